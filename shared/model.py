@@ -56,9 +56,10 @@ from shared.spec_parts import (
 from shared.taints import Taint
 
 # Level 2 (0.2.0): sagas, migration claims, leftovers. Level 3 (0.4.0): images, volumes, networks.
-# Level 4 (0.5.0): CPU models, CDs, hot-plug ports, power devices, tenants and accounts. Older
-# readers would silently drop them.
-SCHEMA_LEVEL = 4
+# Level 4 (0.5.0): CPU models, CDs, hot-plug ports, power devices, tenants and accounts. Level 5
+# (0.6.0): moves of disks and of stopped VMs, clones, standbys. Older readers would silently drop
+# them.
+SCHEMA_LEVEL = 5
 DEFAULT_TENANT = "default"
 
 

@@ -62,6 +62,8 @@ class QueryKind(OpenEnum):
     FOREIGN_DOMAINS = "foreign_domains"
     RELAY_PORT = "relay_port"  # try to reach another node; agents of 0.4 do not know it
     BACKUP = "backup"  # an order of ``shared/backup_orders.py``; the same
+    FILES = "files"  # an order of ``shared/file_orders.py``; from schema level 5 on
+    STANDBY = "standby"  # an order of ``shared/standby_orders.py``; the same
     UNKNOWN = "unknown"
 
 

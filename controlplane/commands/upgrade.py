@@ -39,10 +39,12 @@ IMAGES_LEVEL = 3
 # Allows the features that are new in 0.5: a VM's hardware besides disks and NICs, power devices of
 # nodes, tenants and accounts.
 HARDWARE_LEVEL = 4
+# Allows the features that are new in 0.6: moves of disks and of stopped VMs, clones and standbys.
+STORAGE_LEVEL = 5
 
 _RELEASE = release_of(VERSION)
 # The first release that knows each level which this one can lead.
-FIRST_RELEASES = {2: (0, 2), IMAGES_LEVEL: (0, 4), HARDWARE_LEVEL: (0, 5)}
+FIRST_RELEASES = {2: (0, 2), IMAGES_LEVEL: (0, 4), HARDWARE_LEVEL: (0, 5), STORAGE_LEVEL: (0, 6)}
 
 
 class FinalizeUpgrade(Struct, frozen=True, kw_only=True, tag="finalize_upgrade"):

@@ -1,0 +1,87 @@
+"""Defines the orders by which files of disks travel from one node to another, or within one.
+
+An order is the payload of a query of the kind ``FILES``, and is answered with ``FileWork``. It can
+be repeated at any time: the agent begins the work once, and answers with its state. ``work`` is an
+id that names one transfer on both nodes. The files must not change while they are read; whoever
+gives the orders sees to that.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from shared.attachments import PoolFile
+from shared.images import ImageOrder
+from shared.model import Problem
+from shared.protocol import FilesOffer
+from shared.vault import Stage
+
+
+class FileCopy(Struct, frozen=True, kw_only=True):
+    """A file to copy, and its name on the node that fetches it.
+
+    The copy's backing file is ``below``, in the copy's pool, or the node's copy of ``image``; it
+    has none where neither is set. ``original_below`` is the name that the original must have for
+    its backing file; None for the lowest file of a disk.
+    """
+
+    original: PoolFile
+    copy: PoolFile
+    below: str | None = None
+    original_below: str | None = None
+    image: str | None = None
+
+
+class OfferFiles(Struct, frozen=True, kw_only=True, tag="offer"):
+    """Let the node named ``peer`` read files here; DONE with the ``offer``.
+
+    An offer that is not repeated for some minutes is withdrawn.
+    """
+
+    work: str
+    vm: str
+    peer: str
+
+
+class WithdrawFiles(Struct, frozen=True, kw_only=True, tag="withdraw"):
+    """End an offer, and the connections that use it."""
+
+    work: str
+    vm: str
+
+
+class FetchFiles(Struct, frozen=True, kw_only=True, tag="fetch"):
+    """Copy files from the node named ``peer``, lowest first; without an ``offer``, from this one.
+
+    DONE: all copies are compared and flushed. ``images`` are those that the files lie over.
+    ``mib_per_s`` limits the speed; 0 for no limit.
+    """
+
+    work: str
+    vm: str
+    peer: str = ""
+    offer: FilesOffer | None = None
+    files: tuple[FileCopy, ...]
+    images: tuple[ImageOrder, ...] = ()
+    mib_per_s: int = 0
+
+
+class EndFileFetch(Struct, frozen=True, kw_only=True, tag="end_fetch"):
+    """End a fetch, and delete the files ``delete``; DONE once nothing is written any more."""
+
+    work: str
+    vm: str
+    delete: tuple[PoolFile, ...] = ()
+
+
+FileOrder = OfferFiles | WithdrawFiles | FetchFiles | EndFileFetch
+
+
+class FileWork(Struct, frozen=True, kw_only=True):
+    """The state of the work of an order."""
+
+    stage: Stage
+    offer: FilesOffer | None = None
+    bytes_done: int = 0
+    bytes_total: int = 0
+    problem: Problem | None = None
