@@ -24,6 +24,7 @@ from shared.images import Image
 from shared.model import ApiKey, Cluster, IdempotencyRecord, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
+from shared.standbys import Standby, StandbySeries
 from shared.templates import Template
 from shared.volumes import Volume
 
@@ -76,6 +77,7 @@ REGISTERED: dict[type[Record], Registration] = {
     Vault: Registration("vault", _CELL_VIEWERS, _CELL_ADMINS),
     BackupTarget: Registration("backup-target", _VIEWERS, _CELL_ADMINS),
     BackupPlan: Registration("backup-plan", _CELL_VIEWERS, _CELL_OPERATORS),
+    Standby: Registration("standby", _VIEWERS, _OPERATORS),
 }
 RESOURCES: dict[type[Record], str] = {kind: known.word for kind, known in REGISTERED.items()}
 OTHERS: tuple[type[Record], ...] = (
@@ -95,6 +97,7 @@ OTHERS: tuple[type[Record], ...] = (
     Share,
     Alert,
     BackupSeries,
+    StandbySeries,
 )
 
 # The records that decide who may do what.
@@ -115,6 +118,7 @@ LISTED: frozenset[type[Record]] = frozenset(
         Share,
         Alert,
         BackupSeries,
+        StandbySeries,
         *RESOURCES,
     }
 )

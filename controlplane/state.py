@@ -38,6 +38,7 @@ from shared.model import (
 from shared.networks import Network
 from shared.placement_policies import PlacementPolicy
 from shared.quotas import COUNTED, NOTHING, UNLIMITED, Amounts, added, amounts_of, subtracted
+from shared.standbys import StandbySeries
 from shared.templates import Template
 from shared.vm_properties import (
     held_addresses,
@@ -173,6 +174,7 @@ class ClusterState:
         self._sagas: set[str] = set()
         self._claimed: set[str] = set()
         self._unproven: set[str] = set()
+        self._series_of: dict[str, set[str]] = {}
 
     def id_by_name(self, kind: type[Record], name: str, tenant: str = "") -> str | None:
         """Return the id of the record with a name; nodes and networks belong to no tenant."""
@@ -248,6 +250,11 @@ class ClusterState:
     def unproven_vm_ids(self) -> list[str]:
         """Return the VMs of which only a restored backup says where they are, oldest first."""
         return sorted(self._unproven)
+
+    def standby_series_of(self, vm_id: str) -> list[StandbySeries]:
+        """Return the series of copies that nodes keep of a VM, oldest first."""
+        table = self._table(StandbySeries)
+        return [table[each].record for each in sorted(self._series_of.get(vm_id, ()))]
 
     def saga_ids(self) -> list[str]:
         """Return the open operations that are sagas, oldest first."""
@@ -438,6 +445,8 @@ class ClusterState:
             self._operations_on.setdefault(record.target, set()).add(record.id)
             if record.saga is not None:
                 self._sagas.add(record.id)
+        elif isinstance(record, StandbySeries):
+            self._series_of.setdefault(record.vm, set()).add(record.id)
 
     def _index_vm(self, vm: Vm) -> None:
         attempt = vm.status.attempt
@@ -509,6 +518,8 @@ class ClusterState:
         elif isinstance(record, Operation):
             _discard(self._operations_on, record.target, record.id)
             self._sagas.discard(record.id)
+        elif isinstance(record, StandbySeries):
+            _discard(self._series_of, record.vm, record.id)
 
 
 def name_of(record: Record) -> tuple[type[Record], str, str]:

@@ -53,6 +53,7 @@ from shared.spec_parts import (
     PlacementSpec,
     Vcpus,
 )
+from shared.standby_starts import SalvagedOn, StandbyJournal, StandbyStart
 from shared.taints import Taint
 
 # Level 2 (0.2.0): sagas, migration claims, leftovers. Level 3 (0.4.0): images, volumes, networks.
@@ -288,7 +289,8 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     ``locked_since``: every start since then was refused, because a disk was locked. ``backup`` is
     the backup or restore under way. ``rests_on`` is the node on which nothing of the VM runs, can
     still start or works on its disks; empty where that is not proven. ``failed_on`` are the nodes
-    that have failed to start it since it ran last.
+    that have failed to start it since it ran last. ``standby_on`` is the node on which it would
+    start from its standby unasked, if its own were proven off now.
     """
 
     node: str | None = None
@@ -315,6 +317,9 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     backup: BackupClaim | None = None
     rests_on: str = ""
     failed_on: tuple[FailedStarts, ...] = ()
+    standby_on: str = ""
+    standby_start: StandbyStart | None = None
+    salvaged: tuple[SalvagedOn, ...] = ()
 
 
 class Vm(Record, frozen=True, kw_only=True):
@@ -357,7 +362,8 @@ class Node(Record, frozen=True, kw_only=True):
     ``lost``: a person has stated that it never returns, and its records are being cleared away.
     ``hands_off``: its cordon also forbids switching it off. ``left_at``: its agent was stopped in
     order then, as by a reboot, and has not connected since. ``faults`` keep a connected node from
-    running guests; agents before 0.5 report none.
+    running guests; agents before 0.5 report none. ``standby_gib`` is the room that its pools have
+    promised to standbys.
     """
 
     name: Name
@@ -380,6 +386,7 @@ class Node(Record, frozen=True, kw_only=True):
     left_at: datetime | None = None
     taints: tuple[Taint, ...] = ()
     faults: tuple[NodeFault, ...] = ()
+    standby_gib: dict[str, int] = {}
 
     @property
     def is_off(self) -> bool:
@@ -415,6 +422,7 @@ Journal = (
     | BackupJournal
     | RestoreJournal
     | VerifyJournal
+    | StandbyJournal
 )
 
 

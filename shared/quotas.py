@@ -8,6 +8,7 @@ from msgspec import Meta, Struct
 
 from shared.attachments import DiskState
 from shared.model import ApiKey, DiskSpec, Record, Vm
+from shared.standbys import StandbySeries
 from shared.vm_properties import is_deleted
 from shared.volumes import Volume
 
@@ -19,8 +20,8 @@ Amounts = tuple[int, ...]
 class Quota(Struct, frozen=True, kw_only=True, gc=False):
     """The most that a tenant may use; None for no limit.
 
-    ``disk_gib`` counts the disks of VMs, running or not, and volumes. ``addresses`` are those that
-    networks have assigned.
+    ``disk_gib`` counts the disks of VMs, running or not, their standbys, and volumes.
+    ``addresses`` are those that networks have assigned.
     """
 
     vms: Limit | None = None
@@ -48,7 +49,7 @@ UNITS: dict[str, str] = {
 MEASURES: tuple[str, ...] = Quota.__struct_fields__
 NOTHING: Amounts = (0,) * len(MEASURES)
 # The records that count.
-COUNTED = (Vm, Volume, ApiKey)
+COUNTED = (Vm, Volume, ApiKey, StandbySeries)
 
 
 def amounts_of(record: Record | None) -> Amounts:
@@ -66,6 +67,8 @@ def amounts_of(record: Record | None) -> Amounts:
         return (0, 0, 0, record.size_gib, 1, 0, 0, 0)
     if isinstance(record, ApiKey) and record.tenant:
         return (0, 0, 0, 0, 0, 0, 0, 1)
+    if isinstance(record, StandbySeries) and not (record.superseded or record.deleting):
+        return (0, 0, 0, sum(disk.size_gib for disk in record.disks), 0, 0, 0, 0)
     return NOTHING
 
 

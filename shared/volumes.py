@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from shared.model import DEFAULT_TENANT, Record
+from shared.standby_starts import Salvage
 
 
 class Volume(Record, frozen=True, kw_only=True):
@@ -13,7 +14,8 @@ class Volume(Record, frozen=True, kw_only=True):
     While it is detached, ``files`` are its files, on ``node``: none before it was attached for the
     first time, and any node in a shared pool. ``change`` is the highest number in a name of its
     files. A ``protected`` one cannot be deleted. ``restore`` is the operation that still brings its
-    data from a backup; empty for all others.
+    data from a backup; empty for all others. ``salvage``: it was a disk of a VM whose node was
+    lost.
     """
 
     name: str
@@ -30,3 +32,4 @@ class Volume(Record, frozen=True, kw_only=True):
     protected: bool = False
     deleting: bool = False
     restore: str = ""
+    salvage: Salvage | None = None

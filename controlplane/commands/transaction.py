@@ -38,6 +38,7 @@ from shared.model import (
     Vm,
 )
 from shared.quotas import COUNTED, Amounts, added, growth
+from shared.standbys import StandbySeries
 from shared.tracing import derived_trace
 from shared.vm_properties import held_addresses, images_of, nodes_of, ports_of
 
@@ -272,6 +273,14 @@ class Transaction:
             if (Operation, operation_id) not in self._changes:
                 found.append(self._state.operations[operation_id].record)
         return sorted(found, key=lambda operation: operation.id)
+
+    def standby_series_of(self, vm_id: str) -> list[StandbySeries]:
+        """Return the series of copies that nodes keep of a VM, oldest first."""
+        found = [each for each in self._changed(StandbySeries) if each.vm == vm_id]
+        for each in self._state.standby_series_of(vm_id):
+            if (StandbySeries, each.id) not in self._changes:
+                found.append(each)
+        return sorted(found, key=lambda series: series.id)
 
     def changes_of(self, kind: type[R]) -> Iterator[tuple[R | None, R | None]]:
         """Yield (before, after) of each record of a kind that this transaction changes."""

@@ -10,6 +10,7 @@ from shared.cloud_init import SealedSeed
 from shared.errors import RecordUnreadable
 from shared.identity import LoginLink, Preferences, Session, Share, SigningKey
 from shared.model import ApiKey, Cluster, IdempotencyRecord, Node, Operation, Record, Vm
+from shared.standbys import StandbySeries
 
 ROOT = "/novacron/"
 STATE = f"{ROOT}state/"
@@ -45,6 +46,7 @@ _FOLDERS: dict[type[Record], str] = {
     Share: f"{IDENTITY}shares/",
     Alert: f"{LIBRARY}alerts/",
     BackupSeries: f"{LIBRARY}backups/",
+    StandbySeries: f"{LIBRARY}standby-series/",
     **{record: f"{LIBRARY}{name}s/" for record, name in RESOURCES.items()},
 }
 SEQ_DIGITS = 20
