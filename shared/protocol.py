@@ -19,9 +19,10 @@ from shared.guest_requests import GuestRequest
 from shared.images import ImageOrder
 from shared.inventory import Inventory
 from shared.migration import EndState, MigrationFigures, MigrationStage
-from shared.model import ObservedPower, Problem, Sample, Term, VmSpec
+from shared.model import ObservedPower, Problem, Term, VmSpec
 from shared.node_faults import ReportedFault
 from shared.open_enum import OpenEnum
+from shared.samples import Sample
 
 PROTOCOL_LEVEL = 1
 

@@ -30,7 +30,7 @@ from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader
 from shared.clock import Clock
 from shared.executor import inline
-from shared.model import Sample
+from shared.samples import Sample
 from shared.tasks import until_one_ends
 from shared.tls import TlsMaterial
 from shared.version import VERSION

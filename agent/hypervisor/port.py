@@ -18,8 +18,9 @@ from shared.errors import FieldError
 from shared.foreign_domains import ForeignDomain
 from shared.inventory import CpuFacts, DeviceFacts, ForeignLoad, HugePageFacts, NumaCell, PoolFacts
 from shared.migration import EndState, MigrationFigures
-from shared.model import ObservedPower, Sample, VmSpec
+from shared.model import ObservedPower, VmSpec
 from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.samples import Sample
 from shared.spec_parts import Firmware
 from shared.virtualization import KvmFinding
 from shared.vm_properties import written_files

@@ -67,8 +67,9 @@ from shared.errors import (
 )
 from shared.foreign_domains import ForeignDomain
 from shared.migration import MigrationFigures
-from shared.model import ObservedPower, Sample
+from shared.model import ObservedPower
 from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.samples import Sample
 from shared.tasks import until_one_ends
 from shared.virtualization import EMULATION, KvmFinding
 

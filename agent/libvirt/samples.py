@@ -8,7 +8,7 @@ from typing import Any
 import libvirt
 
 from agent.libvirt.domains import metadata_of
-from shared.model import Sample
+from shared.samples import Sample
 from shared.units import KIB
 
 _GROUPS = (

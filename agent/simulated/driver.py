@@ -42,8 +42,9 @@ from shared.errors import (
 )
 from shared.foreign_domains import ForeignDomain
 from shared.migration import MigrationFigures
-from shared.model import ObservedPower, Sample
+from shared.model import ObservedPower
 from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.samples import Sample
 from shared.spec_parts import Firmware
 
 T = TypeVar("T")

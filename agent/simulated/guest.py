@@ -21,7 +21,8 @@ from shared.attachments import PoolFile
 from shared.errors import GenerationMismatch, HypervisorError
 from shared.inventory import ForeignLoad
 from shared.migration import EndState
-from shared.model import ObservedPower, Sample, VmSpec
+from shared.model import ObservedPower, VmSpec
+from shared.samples import Sample
 from shared.spec_parts import Watchdog
 from shared.units import KIB, MIB
 from shared.virtualization import EMULATION

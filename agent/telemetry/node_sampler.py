@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from shared.clock import Clock
 from shared.executor import Offload
-from shared.model import Sample
+from shared.samples import Sample
 from shared.units import KIB
 
 T = TypeVar("T")

@@ -14,7 +14,6 @@ from controlplane.telemetry.windows import Windows
 from shared.channel import Channel
 from shared.clock import Clock
 from shared.errors import Forbidden, NovacronError
-from shared.model import Sample
 from shared.problems import problem_of
 from shared.protocol import (
     Batch,
@@ -24,6 +23,7 @@ from shared.protocol import (
     TelemetryMessage,
     TelemetryRefused,
 )
+from shared.samples import Sample
 from shared.tls import Identity
 
 # Batches that one answer acknowledges. Each answer costs a third of what taking a batch does, and

@@ -26,7 +26,7 @@ from controlplane.telemetry.points import FIGURES, MINUTE_S, PEAKS, Points, enco
 from controlplane.telemetry.windows import PERIOD_S, WINDOW_S, Windows
 from shared.codec import pack, unpack
 from shared.executor import ThreadOffload, inline
-from shared.model import Sample
+from shared.samples import Sample
 from tests.bench.result import BenchResult, at_most, figure
 from tests.bench.served_apps import access_log, load_client, send, serving, write_certificate
 from tests.running_vms import running_vm

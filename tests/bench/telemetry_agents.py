@@ -18,8 +18,8 @@ from agent.session.grpc import Dialler
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.uploader import SampleUploader, TelemetryChannel
 from shared.clock import SystemClock
-from shared.model import Sample
 from shared.protocol import TelemetryHello
+from shared.samples import Sample
 from shared.tls import ProcessRole
 from tests.bench.telemetry_cell import Certificates, node_id, node_name, vm_ids
 

@@ -27,7 +27,7 @@ from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.stalls import watch_stalls
 from controlplane.telemetry.windows import COLUMNS, PERIOD_S, WINDOW_S, Windows
 from shared.clock import SystemClock
-from shared.model import Sample
+from shared.samples import Sample
 from shared.tls import ProcessRole
 from tests.bench.telemetry_cell import CELL, Certificates, cell_state
 

@@ -35,11 +35,11 @@ from shared.model import (
     NodeState,
     Power,
     Problem,
-    Sample,
     Vm,
     VmSpec,
 )
 from shared.networks import Network
+from shared.samples import Sample
 from shared.spec_patch import BootPatch, SpecParts
 from shared.templates import Template
 from tests.running_vms import running_vm

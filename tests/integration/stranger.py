@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from agent.session.grpc import Dialler
 from agent.session.session import LeaderChannel
 from shared.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
-from shared.model import Sample, Term
+from shared.model import Term
 from shared.protocol import (
     Batch,
     Hello,
@@ -21,6 +21,7 @@ from shared.protocol import (
     TermAccepted,
     Welcome,
 )
+from shared.samples import Sample
 from shared.tls import TlsMaterial
 from shared.version import VERSION
 

@@ -30,7 +30,6 @@ from shared.admission import Issued, Renewal, RenewalRefused
 from shared.clock import SystemClock
 from shared.errors import Disconnected, Unauthenticated
 from shared.join_token import JoinTokenText, parse_join_token
-from shared.model import Sample
 from shared.protocol import (
     BatchSeen,
     Heartbeat,
@@ -39,6 +38,7 @@ from shared.protocol import (
     TelemetryRefused,
     Welcome,
 )
+from shared.samples import Sample
 from shared.tls import Identity, ProcessRole, TlsMaterial
 from tests.integration.joining_node import JoiningNode
 from tests.integration.replica_api import WAIT_LIMIT_S, until

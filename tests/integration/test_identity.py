@@ -16,7 +16,6 @@ from controlplane.cell_files import CellFiles
 from controlplane.services.schemas.views import SeriesView
 from shared.clock import SystemClock
 from shared.errors import Disconnected, Forbidden
-from shared.model import Sample
 from shared.protocol import (
     BatchSeen,
     Rejected,
@@ -24,6 +23,7 @@ from shared.protocol import (
     TelemetryRefused,
     Welcome,
 )
+from shared.samples import Sample
 from shared.tls import Identity, ProcessRole, TlsMaterial
 from tests.integration.simulated_agent import WitnessNode
 from tests.integration.stranger import Stranger

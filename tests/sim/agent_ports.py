@@ -28,8 +28,8 @@ from shared.attachments import PoolFile
 from shared.errors import FieldError, HypervisorError, HypervisorUnavailable
 from shared.foreign_domains import ForeignDomain
 from shared.migration import MigrationFigures
-from shared.model import Sample
 from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.samples import Sample
 from shared.vault import VaultPlace
 from tests.sim.ledger import Pausing, Restarting, SetOut
 from tests.sim.libvirtd import Libvirtd, Observer

@@ -26,8 +26,9 @@ from shared.consoles import CONSOLE_METHOD
 from shared.executor import inline
 from shared.fencing import Reached
 from shared.images import IMAGE_METHOD, ImageRequest
-from shared.model import ObservedPower, Sample
+from shared.model import ObservedPower
 from shared.protocol import SESSION_METHOD, TELEMETRY_METHOD
+from shared.samples import Sample
 from shared.version import VERSION
 from tests.sim.agent_ports import (
     LibvirtdCalls,

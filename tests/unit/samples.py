@@ -43,6 +43,7 @@ from shared import (
 )
 from shared.codec import pack
 from shared.errors import FieldError
+from shared.samples import Sample
 from shared.version import VERSION
 from tests.source_tree import ROOT
 from tests.unit.backup_samples import BACKUPS
@@ -315,8 +316,8 @@ REPORT = protocol.VmReport(
     kept_files=("volume 'vm-1-root.qcow2' in pool 'default' stays: domain 'other' has it",),
     keeps_managed=True,
 )
-_FIGURES = [field.name for field in fields(model.Sample) if field.name not in ("object", "at")]
-SAMPLE = model.Sample(
+_FIGURES = [field.name for field in fields(Sample) if field.name not in ("object", "at")]
+SAMPLE = Sample(
     object=VM.id,
     at=1767323045.5,
     **{name: float(number) for number, name in enumerate(_FIGURES, start=1)},

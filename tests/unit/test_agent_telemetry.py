@@ -10,10 +10,10 @@ import pytest
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.uploader import RECONNECT_BACKOFF, SampleUploader
 from shared.errors import Disconnected, Forbidden
-from shared.model import Sample
 from shared.problems import problem_of
 from shared.protocol import Batch, BatchSeen, TelemetryHello, TelemetryRefused
 from shared.rendezvous import in_order
+from shared.samples import Sample
 from tests.unit.agent_world import StillClock
 from tests.unit.pipes import PipeEnd, pipe
 

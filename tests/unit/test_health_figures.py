@@ -21,9 +21,10 @@ from controlplane.telemetry.windows import Windows
 from shared.admission import Admission
 from shared.coordination import Replica
 from shared.inventory import PoolFacts
-from shared.model import Cluster, NodeState, ObservedPower, Sample
+from shared.model import Cluster, NodeState, ObservedPower
 from shared.node_faults import NodeFault, NodeFaultKind
 from shared.node_power import NodePower, PowerDevice, PowerFault, as_off
+from shared.samples import Sample
 from shared.units import GIB
 from shared.virtualization import EMULATION, KVM
 from tests.unit.core_world import BORN, CELL, INVENTORY, LEADER

@@ -30,7 +30,7 @@ from controlplane.telemetry.points import (
 )
 from controlplane.telemetry.windows import PERIOD_S, Windows
 from shared.executor import inline
-from shared.model import Sample
+from shared.samples import Sample
 from tests.unit.core_world import BORN, HandClock
 
 VM = f"vm-{0:026}"

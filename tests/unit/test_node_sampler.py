@@ -20,7 +20,7 @@ from agent.telemetry.node_sampler import (
 )
 from shared.clock import SystemClock
 from shared.executor import inline
-from shared.model import Sample
+from shared.samples import Sample
 
 
 def sampler(tmp_path: Path | None = None) -> NodeSampler:

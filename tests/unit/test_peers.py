@@ -48,8 +48,9 @@ from shared.errors import (
     Unavailable,
 )
 from shared.executor import inline
-from shared.model import Event, Sample
+from shared.model import Event
 from shared.protocol import Query
+from shared.samples import Sample
 from shared.tls import Identity, ProcessRole
 from tests.sim.image_disk import ImageDisk
 from tests.unit.core_world import BORN, CELL, USER, CoreWorld, HandClock

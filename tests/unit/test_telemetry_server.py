@@ -10,8 +10,8 @@ import pytest
 from controlplane.sessions.telemetry import ACKNOWLEDGED_TOGETHER, TelemetryServer
 from controlplane.telemetry.windows import Windows
 from shared.errors import Disconnected, Forbidden
-from shared.model import Sample
 from shared.protocol import Batch, BatchSeen, TelemetryHello, TelemetryRefused
+from shared.samples import Sample
 from shared.tls import Identity, ProcessRole
 from tests.unit.core_world import CoreWorld
 from tests.unit.pipes import PipeEnd, pipe
