@@ -38,6 +38,7 @@ from shared.protocol import FilesKept, FilesToDelete
 from shared.quotas import Quota
 from shared.restores import Restored
 from shared.taints import Taint, TaintEffect
+from tests.unit.standby_samples import SALVAGE, STANDBYS
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 AT = datetime(2026, 1, 2, 3, 4, 5, 678900, tzinfo=UTC)
@@ -246,7 +247,9 @@ LIBRARY: tuple[Struct, ...] = (
         protected=True,
         deleting=True,
         restore="op-1",
+        salvage=SALVAGE,
     ),
+    *STANDBYS,
 )
 
 FAULTS = (ReportedFault(kind=NodeFaultKind.LIBVIRT_SILENT, why="it is silent"),)
@@ -274,6 +277,7 @@ NODE_FIELDS: dict[str, Any] = {
     "power": NODE_POWER,
     "taints": (Taint(key="gpu", value="yes", effect=TaintEffect.AVOID),),
     "faults": (NodeFault(kind=NodeFaultKind.STARTS_NO_GUESTS, why="no memory", since=AT),),
+    "standby_gib": {"fast": 5},
 }
 
 CLUSTER = Cluster(

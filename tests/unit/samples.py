@@ -61,6 +61,7 @@ from tests.unit.library_samples import (
     TRACE,
 )
 from tests.unit.restore_samples import SURVEY
+from tests.unit.standby_samples import STATUS_FIELDS
 
 TERM = model.Term(2, 918842)
 SPEC = model.VmSpec(
@@ -276,6 +277,7 @@ VM = model.Vm(
         logs_on=("node-k3f9q2000000000000000000ff",),
         has_run=True,
         disk_change=2,
+        **STATUS_FIELDS,
     ),
 )
 REPORT = protocol.VmReport(

@@ -25,6 +25,7 @@ from shared.images import Image
 from shared.model import ApiKey, Cluster, IdempotencyRecord, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
+from shared.standbys import Standby, StandbySeries
 from shared.templates import Template
 from shared.volumes import Volume
 
@@ -66,7 +67,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     state = [Vm, Node, Operation, ApiKey, IdempotencyRecord, JoinToken, Admission, Cluster]
     library = [Image, Network, SshKey, SealedSeed, Volume, Flavor, Template, PlacementRule]
     alerts = [Alert, AlertRoute, Silence]
-    backups = [BackupPlan, BackupSeries, BackupTarget, Vault]
+    backups = [BackupPlan, BackupSeries, BackupTarget, Vault, Standby, StandbySeries]
     accounts = [Tenant, User, ServiceAccount, Session, LoginLink, Preferences, SigningKey, Share]
     known = [*state, *library, *alerts, *backups, *accounts]
     assert not set(below) - set(known), "add the new kind to this test"
