@@ -26,6 +26,7 @@ from tests.bench import (
     bench_packing,
     bench_placement,
     bench_scrape,
+    bench_storage,
     bench_telemetry,
 )
 from tests.bench.result import BenchResult
@@ -45,6 +46,7 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "images": bench_images.run,
     "migrate": bench_migrate.run,
     "backup": bench_backup.run,
+    "storage": bench_storage.run,
     "failover": bench_failover.run,
     "node-loss": bench_node_loss.run,
 }

@@ -24,7 +24,8 @@ from shared.spec_parts import DiskSource
 from shared.units import MIB
 from tests.bench.backup_engines import OwnEngine, Restic
 from tests.bench.changed_disk import RUN_BYTES, SCATTERED_BYTES, ChangedDisk
-from tests.bench.result import BenchResult, at_least, at_most, figure
+from tests.bench.result import BenchResult, at_most, figure
+from tests.bench.steady_writer import Written, kept_share, start_writing, stop_writing, written
 from tests.lab.backup_cell import BackupCell, backup_cell, succeeded
 from tests.lab.link import wait_until
 from tests.lab.obeying_guest import ObeyingGuest, obeying_vm
@@ -34,28 +35,12 @@ RATIOS_MAX = {"runs": 0.5, "scattered": 0.7}
 PIECES = {"runs": RUN_BYTES, "scattered": SCATTERED_BYTES}
 START_MAX_S = 5.0
 STARTS = 3
-RATE_MIB_S = 5.0
 KEPT_SHARE_MIN = 0.8
 STANDSTILL_S = 20.0
 # A backup has begun to copy when its target has so much.
 BEGUN_BYTES = 64 * MIB
 FLOW_LIMIT_S = 120.0
 NAME = "bench"
-# Writes a MiB whenever it is due, and says how many it has written. Only `dd` is a process.
-WRITER = """
-dd if=/dev/urandom of=/piece bs=1M count=1 2>/dev/null
-read -r up rest </proc/uptime; begun=${up%.*}${up#*.}; written=0
-while [ ! -e /stop ]; do
-    read -r up rest </proc/uptime; now=${up%.*}${up#*.}
-    if [ $((written * 20)) -le $((now - begun)) ]; then
-        dd if=/piece of=/dev/vda bs=1M count=1 seek=$((written * 7 % 1000 + 10)) \
-            conv=notrunc oflag=direct 2>/dev/null
-        written=$((written + 1)); echo "$now $written" >/written
-    else
-        usleep 20000
-    fi
-done
-"""
 
 
 def run() -> list[BenchResult]:
@@ -118,41 +103,26 @@ def _start(cell: BackupCell) -> BenchResult:
 
 
 def _writes(cell: BackupCell, guest: ObeyingGuest) -> list[BenchResult]:
-    guest.start(WRITER)
-    wait_until(lambda: _looks(guest) is not None, "the guest to write")
-    began = _written(guest)
+    start_writing(guest)
+    began = written(guest)
     succeeded(cell.api.wait(cell.ask_backup(NAME)))
-    during = _share("during_a_backup", began, _written(guest))
+    during = _share("during_a_backup", began, written(guest))
 
     place = cell.lab.vault.targets / "second"
     cell.make_target("second", place)
     asked = cell.ask_backup(NAME, "second")
     wait_until(lambda: _size_bytes(place) > BEGUN_BYTES, "data to flow", limit_s=FLOW_LIMIT_S)
     with cell.lab.link.stopped(cell.lab.vault.name):
-        began = _written(guest)
+        began = written(guest)
         time.sleep(STANDSTILL_S)
-        still = _share("while_the_vault_stands", began, _written(guest))
+        still = _share("while_the_vault_stands", began, written(guest))
     succeeded(cell.api.wait(asked))
-    guest.run("touch /stop")
+    stop_writing(guest)
     return [during, still]
 
 
-def _looks(guest: ObeyingGuest) -> tuple[float, int] | None:
-    """Return the guest's time in seconds, and how many MiB it has written."""
-    words = guest.run("cat /written 2>/dev/null || true").split()
-    return (int(words[0]) / 100, int(words[1])) if len(words) == len(("time", "written")) else None
-
-
-def _written(guest: ObeyingGuest) -> tuple[float, int]:
-    while (found := _looks(guest)) is None:
-        pass  # the file was just being written
-    return found
-
-
-def _share(name: str, began: tuple[float, int], ended: tuple[float, int]) -> BenchResult:
-    """Return which part of its rate a guest has reached between two looks."""
-    rate = (ended[1] - began[1]) / (ended[0] - began[0])
-    return at_least(f"backup.writes.{name}", rate / RATE_MIB_S, "x", KEPT_SHARE_MIN, "of 5 MiB/s")
+def _share(name: str, began: Written, ended: Written) -> BenchResult:
+    return kept_share(f"backup.writes.{name}", began, ended, KEPT_SHARE_MIN)
 
 
 def _size_bytes(directory: Path) -> int:

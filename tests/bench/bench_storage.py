@@ -1,0 +1,14 @@
+"""The gates of disks that move, of clones and of standbys; each part has a module of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from tests.bench.result import BenchResult
+
+PARTS: tuple[Callable[[], list[BenchResult]], ...] = ()
+
+
+def run() -> list[BenchResult]:
+    """Measure all parts, one after the other."""
+    return [result for part in PARTS for result in part()]
