@@ -14,6 +14,9 @@ from agent.backup.fetch import DiskFetches
 from agent.backup.orders import BackupOrders, Handler
 from agent.backup.send import DiskSendings
 from agent.fence import Fence
+from agent.files.fetcher import FileFetcher
+from agent.files.offers import FileOffers
+from agent.files.orders import FileOrders
 from agent.guest.console_streams import ConsoleStreams, DialConsole
 from agent.guest.monitor import GuestMonitor
 from agent.guest.uefi_variables import UefiKeeper
@@ -98,6 +101,8 @@ class VmManagement(Struct, frozen=True):
     disks: Disks
     health: NodeHealth
     reconciler: VmReconciler
+    images: ImageCopies
+    fetcher: FileFetcher
 
 
 def build_vm_management(
@@ -114,9 +119,8 @@ def build_vm_management(
         ports.hypervisor, ports.disks, ports.restores, ports.exports, fence, queue.add
     )
     changes = DiskChanges(ports.hypervisor, ports.disks, copies, fence, following)
-    files = FileFetches(
-        ports.hypervisor, ports.disks, copies, ports.relays, queue.add, report_progress
-    )
+    fetcher = FileFetcher(ports.disks, ports.relays)
+    files = FileFetches(ports.hypervisor, ports.disks, copies, fetcher, queue.add, report_progress)
     migrations = Migrations(
         ports.hypervisor,
         fence,
@@ -133,7 +137,7 @@ def build_vm_management(
     reconciler = VmReconciler(
         ports.hypervisor, fence, node, report, migrations, disks, queue, ports.rng, health
     )
-    return VmManagement(fence, queue, migrations, disks, health, reconciler)
+    return VmManagement(fence, queue, migrations, disks, health, reconciler, copies, fetcher)
 
 
 class Agent:
@@ -184,6 +188,16 @@ class Agent:
             handlers[SendDisks] = self._sendings.send
             handlers[EndSending] = self._sendings.end
         others[QueryKind.BACKUP] = BackupOrders(handlers).answer
+        self._offers = FileOffers(ports.relays, node.relay_address)
+        self._files = FileOrders(
+            ports.hypervisor,
+            self.fence,
+            self._offers,
+            self._vms.fetcher,
+            self._vms.images,
+            self.reconciler.may_use,
+        )
+        others[QueryKind.FILES] = self._files.answer
         self.session = Session(
             replicas,
             ports.dial,
@@ -225,6 +239,7 @@ class Agent:
                 tasks.create_task(self._vms.health.run())
                 tasks.create_task(self.session.run())
                 tasks.create_task(self._uefi.run())
+                tasks.create_task(self._offers.run())
                 if self._guest_monitor is not None:
                     tasks.create_task(self._guest_monitor.run())
                 if self._sendings is not None:
@@ -232,6 +247,7 @@ class Agent:
         finally:
             self._vms.migrations.close()
             await self._fetches.close()
+            await self._files.close()
             await self._vms.disks.changes.following.close()
             if self._sendings is not None:
                 await self._sendings.close()

@@ -79,7 +79,14 @@ class VmForgotten(Struct, frozen=True, tag="forgotten"):
     vm_id: str
 
 
-FenceRecord = TermSeen | VmFacts | VmForgotten
+class FetchFact(Struct, frozen=True, tag="fetch"):
+    """While a fetch of files is ``begun``, the files with the names of its copies are its own."""
+
+    work: str
+    begun: bool
+
+
+FenceRecord = TermSeen | VmFacts | VmForgotten | FetchFact
 
 
 class Fence:
@@ -90,6 +97,7 @@ class Fence:
         self._log = log
         self._offload = offload
         self._vms: dict[str, VmFacts] = {}
+        self._fetches: dict[str, FetchFact] = {}
         self._records = 0
         self._writing = asyncio.Lock()
         self.term = Term(0, 0)
@@ -189,6 +197,19 @@ class Fence:
     async def end_outgoing(self, vm_id: str) -> None:
         await self._change(vm_id, lambda facts: replace(facts, outgoing=None))
 
+    def has_begun_fetch(self, work: str) -> bool:
+        return work in self._fetches
+
+    async def begin_fetch(self, work: str) -> None:
+        """Persist that no file had the name of one of a fetch's copies, before it makes them."""
+        async with self._writing:
+            await self._write(FetchFact(work, begun=True))
+
+    async def end_fetch(self, work: str) -> None:
+        """Persist that a fetch may delete no file any more."""
+        async with self._writing:
+            await self._write(FetchFact(work, begun=False))
+
     async def forget(self, vm_id: str) -> None:
         async with self._writing:
             if vm_id in self._vms:
@@ -229,6 +250,7 @@ class Fence:
 
     async def _rewrite(self) -> None:
         kept: list[FenceRecord] = [TermSeen(self.term), *self._vms.values()]
+        kept += self._fetches.values()
         try:
             await self._offload(lambda: self._log.rewrite([pack(entry) for entry in kept]))
         except OSError as error:
@@ -241,6 +263,10 @@ class Fence:
             self.term = max(self.term, record.term)
         elif isinstance(record, VmForgotten):
             self._vms.pop(record.vm_id, None)
+        elif isinstance(record, FetchFact):
+            self._fetches[record.work] = record
+            if not record.begun:
+                del self._fetches[record.work]
         elif record.epoch == 0 and record.revision:
             # Written by an agent without epochs: it accepted the revision under the term before it.
             self._vms[record.vm_id] = replace(record, epoch=self.term.epoch)

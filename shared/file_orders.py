@@ -2,11 +2,14 @@
 
 An order is the payload of a query of the kind ``FILES``, and is answered with ``FileWork``. It can
 be repeated at any time: the agent begins the work once, and answers with its state. ``work`` is an
-id that names one transfer on both nodes. The files must not change while they are read; whoever
-gives the orders sees to that.
+id that names one transfer on both nodes: at most 60 lower-case letters, digits, dots and dashes,
+and new for each attempt. The files must not change while they are read; whoever gives the orders
+sees to that.
 """
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 from msgspec import Struct
 
@@ -32,6 +35,18 @@ class FileCopy(Struct, frozen=True, kw_only=True):
     image: str | None = None
 
 
+def same_copies(pool: str, chain: Sequence[str], image: str | None = None) -> list[FileCopy]:
+    """Return the copies of a backing chain, lowest first, that keep their pool and their names."""
+    copies, below = [], None
+    for name in chain:
+        file, lowest = PoolFile(pool=pool, name=name), image if below is None else None
+        copies.append(
+            FileCopy(original=file, copy=file, below=below, original_below=below, image=lowest)
+        )
+        below = name
+    return copies
+
+
 class OfferFiles(Struct, frozen=True, kw_only=True, tag="offer"):
     """Let the node named ``peer`` read files here; DONE with the ``offer``.
 
@@ -54,7 +69,7 @@ class FetchFiles(Struct, frozen=True, kw_only=True, tag="fetch"):
     """Copy files from the node named ``peer``, lowest first; without an ``offer``, from this one.
 
     DONE: all copies are compared and flushed. ``images`` are those that the files lie over.
-    ``mib_per_s`` limits the speed; 0 for no limit.
+    ``mib_per_s`` limits the speed; 0 for no limit. Fails if a file has a copy's name already.
     """
 
     work: str
@@ -67,7 +82,11 @@ class FetchFiles(Struct, frozen=True, kw_only=True, tag="fetch"):
 
 
 class EndFileFetch(Struct, frozen=True, kw_only=True, tag="end_fetch"):
-    """End a fetch, and delete the files ``delete``; DONE once nothing is written any more."""
+    """End a fetch, and delete the files ``delete``; DONE once nothing is written any more.
+
+    Every fetch gets this order, also one that is DONE. Nothing is deleted if the fetch has made no
+    file or was ended before. Fails if the VM or another domain uses one of the files.
+    """
 
     work: str
     vm: str

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
-from agent.hypervisor.backing_files import BackingFile
 from agent.hypervisor.definitions import Definitions
 from agent.hypervisor.disk_plan import AttachedDisk, DiskCopy, Merge, PoolVolumes, WantedDisk
 from shared.attachments import PoolFile
 from shared.errors import HypervisorError
+from shared.file_orders import FileCopy
 
 NO_FREE_PORT = (
     "all PCIe ports of the running guest are in use: detach a disk, or stop the VM and start it "
@@ -146,12 +146,21 @@ class GuestDisks(Protocol):
     async def resize_volume(self, pool: str, volume: str, size_gib: int) -> None: ...
 
     async def fetch(
-        self, uri: str, files: tuple[BackingFile, ...], on_progress: OnProgress
+        self,
+        uri: str | None,
+        files: tuple[FileCopy, ...],
+        on_progress: OnProgress,
+        mib_per_s: int = 0,
     ) -> None:
-        """Copy files from the node behind ``uri``, each with its backing file on this node.
+        """Copy files from the node behind ``uri``, or within this node, byte for byte except for
+        the name of the backing file; at most ``mib_per_s`` fast, unless that is 0.
 
-        Returns once the copies are verified and flushed to disk. Cancelling the caller ends the
-        copy; the caller then deletes partial files. ``uri`` allows one connection;
+        Returns once the copies are compared; fails before they fill their pool. Cancelling the
+        caller ends the copy; the caller then deletes partial files. ``uri`` allows one connection;
         HypervisorUnavailable is raised when it breaks.
         """
+        ...
+
+    async def flush(self) -> None:
+        """Make all fetched files survive a loss of power. This flushes the whole node."""
         ...

@@ -18,6 +18,8 @@ from shared.units import GIB
 
 # The pool usually shares its file system with guests' disks, and guests pause when it is full.
 KEPT_FREE_BYTES = 2 * GIB
+# A fast disk fills less than the space that is kept free in this time.
+ROOM_PERIOD_S = 2.0
 COPY_SUFFIX = ".img"
 
 

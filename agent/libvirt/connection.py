@@ -207,6 +207,10 @@ class LibvirtLink:
         """Run ``work`` in a thread; after ``timeout_s`` it is abandoned."""
         return await self.call(self._statistics, work, timeout_s)
 
+    @property
+    def uri(self) -> str:
+        return self._uri
+
     async def run_long(self, work: Work[T]) -> T:
         """Run ``work`` without a time limit; once started it continues without its caller.
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import os
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -13,7 +15,6 @@ from lxml import etree
 from msgspec import Struct
 from msgspec.structs import replace
 
-from agent.hypervisor.backing_files import BackingFile
 from agent.hypervisor.definitions import Definitions, layers_of
 from agent.hypervisor.disk_names import SEED_TARGET, disk_target
 from agent.hypervisor.disk_plan import AttachedDisk, DiskCopy, Merge, PoolVolumes, WantedDisk
@@ -23,7 +24,6 @@ from agent.hypervisor.image_pool import image_of_file
 from agent.libvirt import checkpoints, disk_copies, storage
 from agent.libvirt import domains as libvirt_domains
 from agent.libvirt.active_merges import end_early, merge_down
-from agent.libvirt.backing_file_fetch import LibvirtFetch
 from agent.libvirt.connection import UNREADABLE, LibvirtLink
 from agent.libvirt.definition_reader import (
     DefinitionReader,
@@ -36,6 +36,7 @@ from agent.libvirt.definition_reader import (
 )
 from agent.libvirt.disk_domains import HELPER_PREFIX, running_helper
 from agent.libvirt.domain_xml import cdrom_element, disk_element, has_free_port, parse_xml
+from agent.libvirt.file_fetch import LibvirtFetch
 from agent.libvirt.hung import xml_of
 from agent.libvirt.images import file_of_copy
 from agent.libvirt.pools import LibvirtPools
@@ -43,6 +44,7 @@ from agent.libvirt.qcow2_header import HEAD_BYTES, cluster_table
 from agent.libvirt.streams import download
 from shared.attachments import PoolFile
 from shared.errors import DomainNotFound, HypervisorError, HypervisorUnavailable
+from shared.file_orders import FileCopy
 from shared.spec_parts import IoLimits
 from shared.units import GIB
 
@@ -232,9 +234,17 @@ class LibvirtDisks:
         await self._pools.call(pool, resize)
 
     async def fetch(
-        self, uri: str, files: tuple[BackingFile, ...], on_progress: OnProgress
+        self,
+        uri: str | None,
+        files: tuple[FileCopy, ...],
+        on_progress: OnProgress,
+        mib_per_s: int = 0,
     ) -> None:
-        await LibvirtFetch(self._link, self._pools, self._image_pool, uri, on_progress).run(files)
+        fetch = LibvirtFetch(self._link, self._pools, self._image_pool, on_progress, mib_per_s)
+        await fetch.run(uri, files)
+
+    async def flush(self) -> None:
+        await asyncio.to_thread(os.sync)  # libvirt has no call for it
 
     async def _path(self, pool: str, volume: str) -> str:
         return str(await self._pools.target(pool) / volume)

@@ -56,12 +56,16 @@ def download(
 
 
 def copy(
-    original: OpenVolume, to: OpenVolume, head: bytes, on_progress: Callable[[int], object]
+    original: OpenVolume,
+    to: OpenVolume,
+    head: bytes,
+    on_progress: Callable[[int], object],
+    on_sent: Callable[[int], object],
 ) -> bytes:
     """Copy a volume's file into another's, with ``head`` as its first bytes; return its SHA-256.
 
     ``on_progress`` gets the number of bytes written since the last call, and may raise. Holes are
-    preserved.
+    preserved; ``on_sent`` gets the same without them, and may wait.
     """
     hashed = hashlib.sha256(head)
     with _stream(original.connection) as source, _stream(to.connection) as target:
@@ -75,6 +79,7 @@ def copy(
                 target.sendHole(piece)
             else:
                 _send(target, piece)
+                on_sent(len(piece))
             on_progress(_hash_piece(hashed, piece))
     return hashed.digest()
 

@@ -8,44 +8,34 @@ ended.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Mapping
+from functools import partial
+
+from msgspec.structs import replace
 
 from agent.definition import orders_of_cds
+from agent.files.fetcher import FileFetch, FileFetcher
 from agent.hypervisor.backing_files import backing_files
 from agent.hypervisor.disk_plan import wanted_disks
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Hypervisor
-from agent.migration_order import delete_copies
-from agent.relay.port import Relays, RelayTarget
+from agent.migration_order import delete_copies, relay_name
 from agent.storage.image_cache import ImageCopies
-from shared.errors import (
-    HypervisorError,
-    HypervisorUnavailable,
-    NovacronError,
-    StateConflict,
-    Unavailable,
-)
+from shared.errors import HypervisorError, NovacronError
+from shared.file_orders import FetchFiles
 from shared.images import ImageOrder
 from shared.protocol import Desired, FilesOffer, MigrationOrder, MigrationProgress
 from shared.units import MIB
 
-log = logging.getLogger(__name__)
-
-# A libvirtd that died is back after this pause; the other node's tokens are few.
-PAUSE_S = 5.0
-
 
 class _Fetch:
-    """``offer`` is the latest one; ``relay`` is in use. ``fault`` says why the fetch failed."""
+    """``fault`` says why the fetch failed."""
 
     task: asyncio.Task[None]
 
-    def __init__(self, generation: int, offer: FilesOffer) -> None:
+    def __init__(self, generation: int, files: FileFetch) -> None:
         self.generation = generation
-        self.offer = offer
-        self.relay = ""
-        self.bytes_done = 0
+        self.files = files
         self.fault: NovacronError | None = None
 
 
@@ -57,14 +47,14 @@ class FileFetches:
         hypervisor: Hypervisor,
         disks: GuestDisks,
         copies: ImageCopies,
-        relays: Relays,
+        fetcher: FileFetcher,
         wake: Callable[[str], None],
         progress: Callable[[MigrationProgress], None],
     ) -> None:
         self._hypervisor = hypervisor
         self._disks = disks
         self._copies = copies
-        self._relays = relays
+        self._fetcher = fetcher
         self._wake = wake
         self._progress = progress
         self._fetches: dict[str, _Fetch] = {}
@@ -84,7 +74,8 @@ class FileFetches:
                 await self.end(desired.vm_id)
                 self._begin(desired, order, order.files)
             return False
-        fetch.offer = order.files or fetch.offer
+        if order.files is not None:
+            fetch.files.order = replace(fetch.files.order, offer=order.files)
         if fetch.task.done() and fetch.fault is not None:
             raise fetch.fault
         return fetch.task.done()
@@ -103,7 +94,7 @@ class FileFetches:
     def bytes_of(self, vm_id: str) -> int:
         """Return how many bytes were fetched for a VM."""
         fetch = self._fetches.get(vm_id)
-        return 0 if fetch is None else fetch.bytes_done
+        return 0 if fetch is None else fetch.files.bytes_done
 
     async def end(self, vm_id: str) -> None:
         """Stop fetching for a VM; the caller deletes the files that are there."""
@@ -113,9 +104,8 @@ class FileFetches:
         if fetch is None:
             return
         if not fetch.task.done():
-            # First of all: this ends a wait for the other node.
-            await self._relays.close(fetch.relay)
-            fetch.task.cancel()
+            if not fetch.task.cancelling():  # a second time would end its wait for the last write
+                fetch.task.cancel()
             await asyncio.wait({fetch.task})
         del self._fetches[vm_id]
 
@@ -132,50 +122,34 @@ class FileFetches:
         return await self.have_images(desired.vm_id, needed)
 
     def _begin(self, desired: Desired, order: MigrationOrder, offer: FilesOffer) -> None:
-        fetch = self._fetches[desired.vm_id] = _Fetch(order.generation, offer)
-        fetch.task = asyncio.ensure_future(self._run(fetch, desired, order))
-        fetch.task.add_done_callback(lambda _: self._wake(desired.vm_id))
-
-    async def _run(self, fetch: _Fetch, desired: Desired, order: MigrationOrder) -> None:
-        tried: dict[str, None] = {}
-        fault: NovacronError = StateConflict(f"{order.peer} does not export the VM's files")
-        while (name := next((n for n in fetch.offer.tokens if n not in tried), None)) is not None:
-            if tried:
-                await asyncio.sleep(PAUSE_S)
-            tried[name] = None
-            try:
-                await self._fetch(fetch, name, desired, order)
-                return
-            except (HypervisorUnavailable, Unavailable) as error:
-                log.warning("%s: its files are fetched again: %s", desired.name, error)
-                fault = error
-            except NovacronError as error:
-                fault = error
-                break
-        # Not a passing fault: all attempts are used up.
-        fetch.fault = HypervisorError(f"cannot copy its files from {order.peer}: {fault}")
-
-    async def _fetch(
-        self, fetch: _Fetch, name: str, desired: Desired, order: MigrationOrder
-    ) -> None:
-        """Copy all files through one relay, then create the volumes that the guest writes to."""
         loop = asyncio.get_running_loop()
         began_s = loop.time()
 
         def report_progress(done: int, total: int) -> None:
-            fetch.bytes_done = done
             rate = done / max(loop.time() - began_s, 0.001)
             self._progress(_progress(order, done, total + desired.spec.memory_mib * MIB, rate))
 
-        await delete_copies(self._hypervisor, desired, order)
-        fetch.relay = name
+        files = FetchFiles(
+            work=relay_name(desired.vm_id, order.generation),
+            vm=desired.vm_id,
+            peer=order.peer,
+            offer=offer,
+            files=backing_files(desired, order.copied),
+        )
+        clear = partial(delete_copies, self._hypervisor, desired, order)
+        fetch = _Fetch(order.generation, FileFetch(files, clear, report_progress))
+        self._fetches[desired.vm_id] = fetch
+        fetch.task = asyncio.ensure_future(self._run(fetch, desired, order))
+        fetch.task.add_done_callback(lambda _: self._wake(desired.vm_id))
+
+    async def _run(self, fetch: _Fetch, desired: Desired, order: MigrationOrder) -> None:
         try:
-            target = RelayTarget(fetch.offer.relay, order.peer)
-            token = fetch.offer.tokens[name]
-            uri = await self._relays.open(name, target, token, for_agent=True)
-            await self._disks.fetch(uri, backing_files(desired, order.copied), report_progress)
-        finally:
-            await self._relays.close(name)
+            await self._fetcher.run(fetch.files)
+            await self._create_written_files(desired, order)
+        except NovacronError as error:
+            fetch.fault = HypervisorError(str(error))  # not a passing one: nothing repeats it
+
+    async def _create_written_files(self, desired: Desired, order: MigrationOrder) -> None:
         for disk in wanted_disks(desired.vm_id, desired.spec, desired.disks):
             if disk.name in order.copied and len(disk.files) > 1:
                 await self._disks.create_overlay(disk)

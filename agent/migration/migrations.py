@@ -17,11 +17,11 @@ from msgspec.structs import replace
 
 from agent.definition import definition_of, delete_seed
 from agent.fence import Fence, OutgoingMigration
+from agent.files.offers import FileOffers
 from agent.hypervisor.image_pool import image_of_file
 from agent.hypervisor.port import Hypervisor, MigrationEnd, MigrationParameters
 from agent.inventory import NodeFacts
 from agent.migration.destination import MigrationDestination
-from agent.migration.file_export import FileExports
 from agent.migration.file_fetch import FileFetches
 from agent.migration.image_disks import ImageDisks
 from agent.migration.job import MigrationCall, MigrationJob, monitor
@@ -41,6 +41,7 @@ from shared.model import Problem
 from shared.problems import problem_of
 from shared.protocol import (
     Desired,
+    FilesOffer,
     Intent,
     MigrationOrder,
     MigrationProgress,
@@ -78,7 +79,8 @@ class Migrations:
         self._changes = changes
         self._files = files
         self._destination = MigrationDestination(hypervisor, fence, relays, node, files, images)
-        self._exports = FileExports(relays, node.relay_address)
+        self._offers = FileOffers(relays, node.relay_address)
+        self._offered: dict[str, str] = {}
         self._wake = wake
         self._progress = progress
         self._jobs: dict[str, MigrationJob] = {}
@@ -95,7 +97,7 @@ class Migrations:
         assert order is not None, "the desired state has a migration order"
         self._fence.check(desired.term, desired.vm_id, desired.revision)
         if order.stage is not MigrationStage.PREPARE:
-            await self._exports.withdraw(desired.vm_id)
+            await self._withdraw_offer(desired.vm_id)
         work = _WORK.get((order.role, order.stage), Migrations._report)
         return await work(self, desired, order)
 
@@ -112,7 +114,7 @@ class Migrations:
     async def settle(self, vm_id: str) -> None:
         """Close a VM's migration on this node: drop its targets, exports, job and record."""
         await self._destination.forget(vm_id)
-        await self._exports.withdraw(vm_id)
+        await self._withdraw_offer(vm_id)
         self._unmerged_s.pop(vm_id, None)
         job = self._jobs.pop(vm_id, None)
         if job is not None:
@@ -160,13 +162,22 @@ class Migrations:
         libvirt migrates no guest meanwhile.
         """
         by_file = moves_by_file(desired.disks, order.copied)
-        if self._exports.known(desired, order) is None and not await self._has_merged(
+        if self._offer_for(desired, order) is None and not await self._has_merged(
             desired, begins=by_file
         ):
             raise PoolAtWork(f"files of the disks of {desired.name} are being merged")
         if by_file and not self._changes.outcome(desired.vm_id).merged:
-            await self._exports.export(desired, order)
+            work = self._offered[desired.vm_id] = relay_name(desired.vm_id, order.generation)
+            await self._offers.offer(work, order.peer)
         return await self._report(desired, order)
+
+    def _offer_for(self, desired: Desired, order: MigrationOrder) -> FilesOffer | None:
+        return self._offers.known(relay_name(desired.vm_id, order.generation))
+
+    async def _withdraw_offer(self, vm_id: str) -> None:
+        if vm_id in self._offered:
+            await self._offers.withdraw(self._offered[vm_id])
+            del self._offered[vm_id]
 
     async def _has_merged(self, desired: Desired, *, begins: bool) -> bool:
         """Return whether no file of a VM's disks changes any more; ``begins`` merges what can be.
@@ -407,7 +418,7 @@ class Migrations:
             target=self._destination.target(desired, order),
             fault=_fault_of(job) if fault is None else problem_of(fault),
             figures=await self._figures(desired),
-            files=self._exports.known(desired, order),
+            files=self._offer_for(desired, order),
         )
 
     async def _figures(self, desired: Desired) -> MigrationFigures | None:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from copy import deepcopy
 from functools import partial
 from itertools import pairwise
 
-from agent.hypervisor.backing_files import BackingFile
 from agent.hypervisor.definitions import DefinedDisk, Definition, Definitions, DiskLayer
 from agent.hypervisor.disk_names import disk_target
 from agent.hypervisor.disk_plan import AttachedDisk, DiskCopy, Merge, PoolVolumes, WantedDisk
@@ -18,8 +18,9 @@ from agent.simulated.images import Call
 from agent.simulated.storage import SimulatedStorage
 from shared.attachments import PoolFile
 from shared.errors import DomainNotFound, HypervisorError, HypervisorUnavailable
+from shared.file_orders import FileCopy
 from shared.model import ObservedPower
-from shared.units import GIB
+from shared.units import GIB, MIB
 
 
 class SimulatedDisks:
@@ -234,35 +235,52 @@ class SimulatedDisks:
         await self._call("resize_volume", volume, resize)
 
     async def fetch(
-        self, uri: str, files: tuple[BackingFile, ...], on_progress: OnProgress
+        self,
+        uri: str | None,
+        files: tuple[FileCopy, ...],
+        on_progress: OnProgress,
+        mib_per_s: int = 0,
     ) -> None:
         for number, file in enumerate(files, start=1):
-            await self._call("fetch_file", file.name, partial(self._begin_fetch, uri, file))
-            await asyncio.sleep(self._fabric.times.fetch_s)
-            await self._call("end_fetch", file.name, partial(self._end_fetch, uri, file))
+            name = file.copy.name
+            await self._call("fetch_file", name, partial(self._begin_fetch, uri, file))
+            # Each file counts as one GiB.
+            limited_s = GIB / MIB / mib_per_s if mib_per_s else 0.0
+            await asyncio.sleep(max(self._fabric.times.fetch_s, limited_s))
+            await self._call("end_fetch", name, partial(self._end_fetch, uri, file))
             on_progress(number * GIB, len(files) * GIB)
 
-    def _begin_fetch(self, uri: str, file: BackingFile) -> None:
-        peer = self._peer(uri)
-        originals, volumes = peer.pool(file.pool), self._storage.pool(file.pool)
-        if file.name not in originals:
-            raise HypervisorError(f"the VM's node has no volume {file.name!r}")
-        below = peer.over.get((file.pool, file.name))
-        if below != (file.below or file.image) and not (below is None and file.image):
-            raise HypervisorError(f"volume {file.name!r} has the backing file {below!r}")
-        if file.name in volumes:
-            raise HypervisorError(f"a volume {file.name!r} already exists")
-        volumes[file.name] = originals[file.name]
-        self._storage.partial[file.pool, file.name] = None
+    async def flush(self) -> None:
+        await self._call("flush_files", "", self._storage.unflushed.clear)
+
+    def _begin_fetch(self, uri: str | None, file: FileCopy) -> None:
+        peer, original, copy = self._peer(uri), file.original, file.copy
+        originals, volumes = peer.pool(original.pool), self._storage.pool(copy.pool)
+        if original.name not in originals:
+            raise HypervisorError(f"the VM's node has no volume {original.name!r}")
+        below = peer.over.get((original.pool, original.name))
+        if below != (file.original_below or file.image) and not (below is None and file.image):
+            raise HypervisorError(f"volume {original.name!r} has the backing file {below!r}")
+        if copy.name in volumes:
+            raise HypervisorError(f"a volume {copy.name!r} already exists")
+        volumes[copy.name] = originals[original.name]
+        self._storage.partial[copy.pool, copy.name] = None
         if below is not None:
-            self._storage.over[file.pool, file.name] = below
+            self._storage.over[copy.pool, copy.name] = file.below or below
 
-    def _end_fetch(self, uri: str, file: BackingFile) -> None:
-        original = self._peer(uri).content(file.pool, file.name)
-        self._storage.content(file.pool, file.name).blocks |= original.blocks
-        self._storage.partial.pop((file.pool, file.name), None)
+    def _end_fetch(self, uri: str | None, file: FileCopy) -> None:
+        peer, storage, key = self._peer(uri), self._storage, (file.copy.pool, file.copy.name)
+        if file.original.name not in peer.pool(file.original.pool):
+            raise HypervisorError(f"the VM's node has no volume {file.original.name!r}")
+        storage.contents[key] = deepcopy(peer.content(file.original.pool, file.original.name))
+        if (file.original.pool, file.original.name) in peer.blank:
+            storage.blank[key] = None
+        storage.partial.pop(key, None)
+        storage.unflushed[key] = None
 
-    def _peer(self, uri: str) -> SimulatedStorage:
+    def _peer(self, uri: str | None) -> SimulatedStorage:
+        if uri is None:
+            return self._storage
         try:
             relay = self._fabric.relay(uri, self._address)
         except HypervisorError as error:

@@ -67,6 +67,7 @@ class SimulatedStorage:
     is copying an image into, ``partial`` those that are not fully copied from another node yet, and
     ``blank`` those that no guest has written to. ``contents`` has what guests have written.
     ``lazy`` are the volumes that read from a vault what they lack, with their relays' sockets.
+    ``unflushed`` are the copies that a loss of power leaves partial.
     """
 
     def __init__(
@@ -84,6 +85,7 @@ class SimulatedStorage:
         self.contents = VolumeMap[VolumeContent]() if contents is None else contents
         self.making: dict[VolumeKey, None] = {}
         self.partial: dict[VolumeKey, None] = {}
+        self.unflushed: dict[VolumeKey, None] = {}
         self.blank: dict[VolumeKey, None] = {}
         self.lazy: dict[VolumeKey, str] = {}
         self._flushed: dict[str, None] = {}
@@ -112,6 +114,7 @@ class SimulatedStorage:
         self.pool(pool).pop(volume, None)
         self.over.pop((pool, volume), None)
         self.partial.pop((pool, volume), None)
+        self.unflushed.pop((pool, volume), None)
         self.blank.pop((pool, volume), None)
         self.contents.pop((pool, volume), None)
         self.lazy.pop((pool, volume), None)
@@ -170,6 +173,8 @@ class SimulatedStorage:
     def lose_power(self) -> None:
         """Lose the data that was not flushed to disk."""
         self.making.clear()
+        self.partial |= self.unflushed
+        self.unflushed.clear()
         for image, content in self.copies.items():
             if image not in self._flushed:
                 content[:] = bytes(len(content))

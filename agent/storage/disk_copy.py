@@ -5,14 +5,11 @@ from __future__ import annotations
 import asyncio
 
 from agent.hypervisor.disks import OnProgress
-from agent.hypervisor.image_pool import KEPT_FREE_BYTES
+from agent.hypervisor.image_pool import KEPT_FREE_BYTES, ROOM_PERIOD_S
 from agent.hypervisor.restores import DiskRestores, Export
 from shared.attachments import PoolFile
 from shared.errors import HypervisorError
 from shared.units import GIB
-
-# A fast disk fills less than the space that is kept free in this time.
-ROOM_PERIOD_S = 2.0
 
 
 async def copy_disk(

@@ -64,8 +64,13 @@ async def ask_node(context: StepContext, node_id: str, order: BackupOrder) -> Ba
         domain_name="",
         payload=pack(order),
     )
+    return unpack(await ask_agent(context, node_id, query), BackupWork)
+
+
+async def ask_agent(context: StepContext, node_id: str, query: Query) -> bytes:
+    """Return a node's answer. Raises the same as ``ask_node``."""
     try:
-        return unpack(await context.nodes.ask(node_id, query), BackupWork)
+        return await context.nodes.ask(node_id, query)
     except NovacronError as error:
         if error.retryable:
             raise

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.hypervisor.backing_files import BackingFile
 from agent.hypervisor.disk_plan import WantedDisk
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.image_pool import ImageDisk
@@ -24,11 +23,12 @@ from agent.simulated.driver import SimulatedDriver
 from shared.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
 from shared.clock import SystemClock
 from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.file_orders import FileCopy, same_copies
 from shared.images import ImageFormat
 from shared.migration import EndState
 from shared.model import DiskSpec
 from shared.spec_parts import Firmware
-from shared.units import MIB
+from shared.units import GIB, MIB
 from shared.vm_properties import volume_name
 from tests.contract.disk_files import qemu_img, shows_the_same
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
@@ -45,8 +45,7 @@ from tests.image_replicas import IMAGE
 ROOT = volume_name(NAME, "root")
 ROOT_1, ROOT_2 = (ROOT.replace(".qcow2", f"+{change}.qcow2") for change in (1, 2))
 DISK = WantedDisk(name="root", pool="default", size_gib=1, files=(ROOT, ROOT_1, ROOT_2))
-LOWEST = BackingFile(pool="default", name=ROOT)
-MIDDLE = BackingFile(pool="default", name=ROOT_1, below=ROOT)
+LOWEST, MIDDLE = same_copies("default", (ROOT, ROOT_1))
 
 
 @pytest.fixture(scope="module")
@@ -125,6 +124,27 @@ async def test_a_guest_finds_every_file_of_its_disk_on_its_new_node(world: Migra
     assert content.below == {ROOT_1: ROOT, ROOT_2: ROOT_1}
 
 
+@pytest.mark.parametrize("within", [False, True], ids=["from another node", "within one node"])
+async def test_copies_under_other_names_lie_over_each_other(
+    world: MigrationWorld, within: bool
+) -> None:
+    source = world.one.driver
+    destination = source if within else world.two.driver
+    await source.ensure_volume("default", ROOT, 1)
+    await disks_of(source).create_overlay(replace(DISK, files=(ROOT, ROOT_1)))
+    lower, upper = (PoolFile(pool="default", name=name) for name in ("a.qcow2", "b.qcow2"))
+    files = (
+        FileCopy(original=LOWEST.original, copy=lower),
+        FileCopy(original=MIDDLE.original, copy=upper, below=lower.name, original_below=ROOT),
+    )
+    uri = None if within else world.open_way_back()
+    await disks_of(destination).fetch(uri, files, lambda *_: None, 1000)
+    await disks_of(destination).flush()
+    content = await disks_of(destination).content("default")
+    assert content.below[upper.name] == lower.name
+    assert content.sizes_bytes[lower.name] == content.sizes_bytes[upper.name] == GIB
+
+
 async def test_a_file_that_is_not_there_or_not_as_said_is_not_fetched(
     world: MigrationWorld,
 ) -> None:
@@ -133,7 +153,7 @@ async def test_a_file_that_is_not_there_or_not_as_said_is_not_fetched(
         await disks.fetch(world.open_way_back(), (LOWEST,), lambda *_: None)
     await source.ensure_volume("default", ROOT, 1)
     await disks_of(source).create_overlay(replace(DISK, files=(ROOT, ROOT_1)))
-    other = replace(MIDDLE, below=ROOT_2)
+    other = replace(MIDDLE, original_below=ROOT_2)
     with pytest.raises(HypervisorError):
         await disks.fetch(world.open_way_back(), (other,), lambda *_: None)
     with pytest.raises(HypervisorUnavailable):
@@ -147,7 +167,7 @@ async def test_files_of_a_cancelled_fetch_can_be_deleted(world: MigrationWorld) 
     names = [ROOT, *(ROOT.replace(".qcow2", f"+{change}.qcow2") for change in range(1, 10))]
     for below, name in pairwise(names):
         await disks_of(source).create_overlay(replace(DISK, files=(below, name)))
-    above = (BackingFile(pool="default", name=n, below=below) for below, n in pairwise(names))
+    above = same_copies("default", names)[1:]
     fetching = asyncio.create_task(
         disks_of(destination).fetch(world.open_way_back(), (LOWEST, *above), lambda *_: None)
     )
@@ -185,7 +205,7 @@ async def test_every_snapshot_holds_there_what_it_held_here(
 ) -> None:
     """The lowest file lies over an image, and each has data of its own over the one below."""
     here, there = (process.pool_dir for process in pair)
-    rng, image = random.Random(1), BackingFile(pool="default", name=ROOT, image=IMAGE)
+    rng, image = random.Random(1), replace(LOWEST, image=IMAGE)
     content = rng.randbytes(8 * MIB)
     async with libvirt_migration_world(pair) as world:
         one, two = world.one.driver, world.two.driver

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from agent.hypervisor.backing_files import BackingFile
 from agent.hypervisor.definitions import Definitions
 from agent.hypervisor.disk_plan import AttachedDisk, DiskCopy, Merge, PoolVolumes, WantedDisk
 from agent.hypervisor.disks import OnProgress
 from agent.hypervisor.restores import Export
 from shared.attachments import PoolFile
+from shared.file_orders import FileCopy
 from tests.sim.agent_ports import LibvirtdCalls
 
 
@@ -96,9 +96,18 @@ class ProcessDisks:
         await self._calls.act(lambda driver: driver.disks.resize_volume(pool, volume, size_gib))
 
     async def fetch(
-        self, uri: str, files: tuple[BackingFile, ...], on_progress: OnProgress
+        self,
+        uri: str | None,
+        files: tuple[FileCopy, ...],
+        on_progress: OnProgress,
+        mib_per_s: int = 0,
     ) -> None:
-        await self._calls.by_process(lambda driver: driver.disks.fetch(uri, files, on_progress))
+        await self._calls.by_process(
+            lambda driver: driver.disks.fetch(uri, files, on_progress, mib_per_s)
+        )
+
+    async def flush(self) -> None:
+        await self._calls.act(lambda driver: driver.disks.flush())
 
 
 class ProcessRestores:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from agent.hypervisor.backing_files import BackingFile, backing_files
+from agent.hypervisor.backing_files import backing_files
 from agent.hypervisor.disk_plan import PoolVolumes, kept_gib
 from agent.libvirt.qcow2_header import HEAD_BYTES, backing_name, with_backing
 from shared.attachments import DiskFiles, DiskOrigin, DiskState, VmSnapshot
 from shared.errors import HypervisorError
+from shared.file_orders import same_copies
 from shared.model import DiskSpec
 from shared.units import GIB
 from shared.vm_properties import moves_by_file
@@ -33,11 +34,7 @@ STATE = DiskState(
 
 def test_backing_files_are_copied_lowest_first_without_the_active_one() -> None:
     wish = desired(spec=spec(disks=DISKS), disks=STATE)
-    assert backing_files(wish, ("root",)) == (
-        BackingFile(pool="default", name="a"),
-        BackingFile(pool="default", name="b", below="a"),
-        BackingFile(pool="default", name="c", below="b"),
-    )
+    assert backing_files(wish, ("root",)) == tuple(same_copies("default", ("a", "b", "c")))
     assert backing_files(wish, ()) == ()
 
 

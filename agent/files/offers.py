@@ -1,0 +1,76 @@
+"""Lets another node read files on this one, so that it can copy them.
+
+That node reaches this node's libvirtd through a relay. Each token is valid for one connection;
+after a restart the agent discards the unused ones and issues new ones.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+
+from agent.relay.port import Relays
+from shared.errors import NovacronError, StateConflict
+from shared.protocol import FilesOffer
+
+log = logging.getLogger(__name__)
+
+# A connection may break, and an agent may die, once or twice in a long fetch.
+CONNECTIONS_MAX = 4
+# Longer than a change of leader takes; a node admits only a few offers at once.
+OFFER_LIMIT_S = 600.0
+EXPIRY_PERIOD_S = 60.0
+
+
+class FileOffers:
+    """``relay`` is the address of this node's relays.
+
+    A ``work`` is an id of at most 60 characters, in lower case. It is offered once: each attempt
+    needs a new one.
+    """
+
+    def __init__(self, relays: Relays, relay: str) -> None:
+        self._relays = relays
+        self._relay = relay
+        self._offers: dict[str, FilesOffer] = {}
+        self._repeated_s: dict[str, float] = {}
+
+    async def run(self) -> None:
+        """Withdraw the offers that were not repeated for OFFER_LIMIT_S, until cancelled."""
+        loop = asyncio.get_running_loop()
+        while True:
+            await asyncio.sleep(EXPIRY_PERIOD_S)
+            for work, repeated_s in list(self._repeated_s.items()):
+                if loop.time() - repeated_s < OFFER_LIMIT_S:
+                    continue
+                try:
+                    await self.withdraw(work)
+                except NovacronError as error:
+                    log.warning("the offer of files %s cannot be withdrawn now: %s", work, error)
+
+    def known(self, work: str) -> FilesOffer | None:
+        """Return the offer for a work; None if there is none."""
+        return self._offers.get(work)
+
+    async def offer(self, work: str, peer: str) -> FilesOffer:
+        """Admit the node named ``peer``, unless it is admitted already. Raises Overloaded."""
+        self._repeated_s[work] = asyncio.get_running_loop().time()
+        if work not in self._offers:
+            tokens = {}
+            for name in _relay_names(work):
+                with contextlib.suppress(StateConflict):  # an earlier agent's token was used
+                    tokens[name] = await self._relays.admit(name, peer)
+            self._offers[work] = FilesOffer(relay=self._relay, tokens=tokens)
+        return self._offers[work]
+
+    async def withdraw(self, work: str) -> None:
+        """End an offer and its connections, also an earlier agent's. Raises OutcomeUnknown."""
+        for name in _relay_names(work):
+            await self._relays.revoke(name)
+        self._offers.pop(work, None)
+        self._repeated_s.pop(work, None)
+
+
+def _relay_names(work: str) -> list[str]:
+    return [f"{work}.{number}" for number in range(CONNECTIONS_MAX)]

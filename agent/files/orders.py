@@ -1,0 +1,212 @@
+"""Answers the leader's orders of ``shared/file_orders.py``.
+
+The state of a fetch is held in memory: an agent that has restarted begins it again with the
+leader's next order. The fence says whether the files that it finds then are its own. So no file is
+deleted that was here before, such as the original itself where two pools are one directory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Collection
+from functools import partial
+from typing import Any, cast
+
+from agent.fence import Fence
+from agent.files.fetcher import FileFetch, FileFetcher
+from agent.files.offers import FileOffers
+from agent.hypervisor.port import Caution, Hypervisor
+from agent.storage.image_cache import ImageCopies
+from shared.attachments import PoolFile
+from shared.codec import pack, unpack
+from shared.errors import HypervisorUnavailable, NovacronError, StateConflict
+from shared.file_orders import (
+    EndFileFetch,
+    FetchFiles,
+    FileOrder,
+    FileWork,
+    OfferFiles,
+    WithdrawFiles,
+)
+from shared.model import Problem
+from shared.problems import problem_of
+from shared.protocol import Query
+from shared.tracing import bind
+from shared.vault import Stage
+
+log = logging.getLogger(__name__)
+
+# An answer waits so long for the work's end, so that the leader learns of it at once.
+ANSWER_WITHIN_S = 0.5
+IMAGES_PERIOD_S = 0.5
+# Keeps the copies of images from being deleted as unused while the files above them arrive.
+IMAGES_USED_PERIOD_S = 60.0
+# An order that was overtaken by the end of its work arrives within seconds.
+ENDED_KEPT_MAX = 256
+# How often, and with which pause, a fetch waits for a libvirtd that is away before it begins.
+PREPARE_ATTEMPTS = 6
+PREPARE_PAUSE_S = 5.0
+
+
+class _Work:
+    task: asyncio.Task[None]
+
+    def __init__(self, fetch: FileFetch) -> None:
+        self.fetch = fetch
+        self.stage = Stage.WAITING
+        self.problem: Problem | None = None
+
+
+class FileOrders:
+    """``may_use(vm_id, file)`` returns whether a VM's guest may have written to a volume."""
+
+    def __init__(
+        self,
+        hypervisor: Hypervisor,
+        fence: Fence,
+        offers: FileOffers,
+        fetcher: FileFetcher,
+        images: ImageCopies,
+        may_use: Callable[[str, PoolFile], bool],
+    ) -> None:
+        self._hypervisor = hypervisor
+        self._fence = fence
+        self._offers = offers
+        self._fetcher = fetcher
+        self._images = images
+        self._may_use = may_use
+        self._works: dict[str, _Work] = {}
+        self._ended: dict[str, None] = {}
+
+    async def answer(self, query: Query) -> bytes:
+        """Answer a query of the kind ``FILES``. Raises NovacronError."""
+        order: FileOrder = unpack(query.payload, cast(Any, FileOrder))
+        match order:
+            case OfferFiles():
+                offer = await self._offers.offer(order.work, order.peer)
+                return pack(FileWork(stage=Stage.DONE, offer=offer))
+            case WithdrawFiles():
+                await self._offers.withdraw(order.work)
+                return pack(FileWork(stage=Stage.DONE))
+            case FetchFiles():
+                return pack(await self._fetch(order))
+            case EndFileFetch():
+                return pack(await self._end(order))
+
+    async def close(self) -> None:
+        """Stop working; no copy outlives this."""
+        tasks = [each.task for each in self._works.values()]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _fetch(self, order: FetchFiles) -> FileWork:
+        if order.work in self._ended:
+            ended = StateConflict("the copying of these files was ended")
+            return FileWork(stage=Stage.FAILED, problem=problem_of(ended))
+        work = self._works.get(order.work)
+        if work is None:
+            clear = partial(self._delete, order.vm, [each.copy for each in order.files])
+            work = self._works[order.work] = _Work(FileFetch(order, clear))
+            work.task = asyncio.create_task(self._run(work))
+        work.fetch.order = order
+        await asyncio.wait({work.task}, timeout=ANSWER_WITHIN_S)
+        return FileWork(
+            stage=work.stage,
+            bytes_done=work.fetch.bytes_done,
+            bytes_total=work.fetch.bytes_total,
+            problem=work.problem,
+        )
+
+    async def _end(self, order: EndFileFetch) -> FileWork:
+        self._ended[order.work] = None
+        if len(self._ended) > ENDED_KEPT_MAX:
+            del self._ended[next(iter(self._ended))]
+        work = self._works.get(order.work)
+        if work is not None:
+            if not work.task.cancelling():  # a second time would end its wait for the last write
+                work.task.cancel()
+            await asyncio.wait({work.task}, timeout=ANSWER_WITHIN_S)
+            if not work.task.done():
+                return FileWork(stage=Stage.WORKING)
+            self._works.pop(order.work, None)
+        if self._fence.has_begun_fetch(order.work):
+            try:
+                await self._delete(order.vm, order.delete)
+            except StateConflict as error:
+                return FileWork(stage=Stage.FAILED, problem=problem_of(error))
+            await self._fence.end_fetch(order.work)
+        return FileWork(stage=Stage.DONE)
+
+    async def _run(self, work: _Work) -> None:
+        order = work.fetch.order
+        bind(vm=order.vm)
+        keeping = None
+        try:
+            await self._prepare(work.fetch)
+            work.stage = Stage.WORKING
+            keeping = asyncio.create_task(self._keep_images(work.fetch))
+            await self._fetcher.run(work.fetch)
+        except NovacronError as error:
+            log.warning("%s: %s", order.vm, error)
+            work.problem, work.stage = problem_of(error), Stage.FAILED
+        else:
+            work.stage = Stage.DONE
+        finally:
+            if keeping is not None:
+                keeping.cancel()
+            self._images.stop_waiting(order.vm)
+
+    async def _prepare(self, fetch: FileFetch) -> None:
+        """Make the copies' names this work's own, and wait for the images below them."""
+        for attempt in range(1, PREPARE_ATTEMPTS + 1):
+            try:
+                await self._take_names(fetch.order)
+                while not await self._have_images(fetch.order):  # noqa: ASYNC110 it wakes VMs only
+                    await asyncio.sleep(IMAGES_PERIOD_S)
+                return
+            except HypervisorUnavailable:
+                if attempt == PREPARE_ATTEMPTS:
+                    raise
+                await asyncio.sleep(PREPARE_PAUSE_S)
+
+    async def _take_names(self, order: FetchFiles) -> None:
+        """Raise StateConflict if a file of somebody else has the name of a copy."""
+        if self._fence.has_begun_fetch(order.work):
+            return
+        copies = {each.copy for each in order.files}
+        for pool in sorted({each.pool for each in copies}):
+            for name in await self._hypervisor.volumes(pool):
+                if PoolFile(pool=pool, name=name) in copies:
+                    raise StateConflict(
+                        f"pool {pool!r} already has a volume {name!r}, which stays as it is: check "
+                        "whether the pool is the same storage as the original's, or what left it"
+                    )
+        await self._fence.begin_fetch(order.work)
+
+    async def _have_images(self, order: FetchFiles) -> bool:
+        orders = {each.id: each for each in order.images}
+        needed = {each.image: orders.get(each.image) for each in order.files if each.image}
+        return not needed or await self._images.have(order.vm, needed)
+
+    async def _keep_images(self, fetch: FileFetch) -> None:
+        while True:
+            await asyncio.sleep(IMAGES_USED_PERIOD_S)
+            try:
+                await self._have_images(fetch.order)
+            except NovacronError as error:
+                log.warning("%s: cannot look at its images: %s", fetch.order.vm, error)
+
+    async def _delete(self, vm_id: str, files: Collection[PoolFile]) -> None:
+        """Delete copies. Raises StateConflict if anybody may need one."""
+        for file in files:
+            if self._may_use(vm_id, file):
+                raise StateConflict(f"volume {file.name!r} stays: {vm_id} may have written to it")
+        pools = {
+            pool: await self._hypervisor.volumes(pool) for pool in sorted({f.pool for f in files})
+        }
+        here = [file for file in files if file.name in pools[file.pool]]
+        kept = await self._hypervisor.delete_unused(here, Caution.KNOWN)
+        if kept:
+            raise StateConflict(kept[0])

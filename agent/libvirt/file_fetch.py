@@ -1,0 +1,227 @@
+"""Copies files of VMs' disks from another node or within this one, through libvirt.
+
+All bytes stay the same except the path of the backing file, which differs between nodes. The copy
+is read back and compared.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable
+from typing import TypeVar
+
+import libvirt
+from msgspec import Struct
+
+from agent.hypervisor.disks import OnProgress
+from agent.hypervisor.image_pool import KEPT_FREE_BYTES, ROOM_PERIOD_S
+from agent.libvirt import storage
+from agent.libvirt.connection import LibvirtLink
+from agent.libvirt.connection_pool import close_quietly, is_alive, open_connection
+from agent.libvirt.images import file_of_copy
+from agent.libvirt.pools import LibvirtPools
+from agent.libvirt.qcow2_header import HEAD_BYTES, backing_name, with_backing
+from agent.libvirt.streams import OpenVolume, copy, digest, download
+from shared.attachments import PoolFile
+from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork
+from shared.file_orders import FileCopy
+from shared.units import GIB, MIB
+
+T = TypeVar("T")
+
+# Progress is reported every 16 MiB.
+_PROGRESS_STEP_BYTES = 16 * 1024 * 1024
+# After a pause, a limited copy catches up with at most this time.
+_BURST_S = 0.5
+
+
+class _Original(Struct, frozen=True):
+    """A file to copy; ``allocated_bytes`` is the space that it uses where it is."""
+
+    file: FileCopy
+    size_bytes: int
+    allocated_bytes: int
+
+
+class LibvirtFetch:
+    """One transfer from one node; ``image_pool`` is the pool of this node's copies of images."""
+
+    def __init__(
+        self,
+        link: LibvirtLink,
+        pools: LibvirtPools,
+        image_pool: str,
+        on_progress: OnProgress,
+        mib_per_s: int,
+    ) -> None:
+        self._link = link
+        self._pools = pools
+        self._image_pool = image_pool
+        self._on_progress = on_progress
+        self._mib_per_s = mib_per_s
+        self._cancelled = threading.Event()
+        self._done_bytes = 0
+        self._total_bytes = 0
+
+    async def run(self, uri: str | None, files: tuple[FileCopy, ...]) -> None:
+        """Copy files one after the other; nothing is written any more once this has returned."""
+        peer = await asyncio.to_thread(open_connection, uri or self._link.uri)
+        try:
+            originals = await self._through(peer, lambda _: _look_at(peer, files))
+            needed: Counter[str] = Counter()
+            for each in originals:
+                needed[each.file.copy.pool] += each.allocated_bytes
+            for pool, size_bytes in needed.items():
+                await self._check_room(pool, size_bytes)
+            self._total_bytes = sum(each.size_bytes for each in originals)
+            self._on_progress(0, self._total_bytes)
+            for original in originals:
+                await self._fetch(peer, original)
+            self._on_progress(self._total_bytes, self._total_bytes)
+        finally:
+            await asyncio.shield(asyncio.to_thread(close_quietly, peer))
+
+    async def _check_room(self, pool: str, size_bytes: int = 0) -> None:
+        """Raise HypervisorError unless a pool has room for more: guests pause when it is full."""
+        free_bytes = await self._pools.call(pool, functools.partial(storage.free_bytes, pool=pool))
+        if free_bytes - KEPT_FREE_BYTES < size_bytes:
+            taken = f", and the files take {size_bytes / GIB:.1f}" if size_bytes else " by now"
+            raise HypervisorError(
+                f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free{taken}; "
+                f"{KEPT_FREE_BYTES / GIB:g} GiB must stay free for guests"
+            )
+
+    async def _fetch(self, peer: libvirt.virConnect, original: _Original) -> None:
+        file, pool = original.file, original.file.copy.pool
+        below = await self._path_below(file)
+        xml = storage.file_xml(file.copy.name, original.size_bytes, read_only=False)
+
+        def make(here: libvirt.virConnect) -> None:
+            storage.find_pool(here, pool).createXML(xml, 0)
+
+        await self._pools.call(pool, make)
+        loop = asyncio.get_running_loop()
+        pace = _Pace(self._mib_per_s, self._cancelled)
+
+        def count(more_bytes: int) -> None:
+            if self._cancelled.is_set():
+                raise HypervisorError("the transfer was cancelled")
+            before, self._done_bytes = self._done_bytes, self._done_bytes + more_bytes
+            if before // _PROGRESS_STEP_BYTES != self._done_bytes // _PROGRESS_STEP_BYTES:
+                # Each file is read twice: the original, and the copy to verify it.
+                done_bytes = self._done_bytes // 2
+                loop.call_soon_threadsafe(self._on_progress, done_bytes, self._total_bytes)
+
+        await self._through(peer, lambda here: _copy(here, peer, file, below, count, pace), pool)
+        # libvirt takes the file for a raw one until it has read it again.
+        await self._check_room(pool)
+
+    async def _path_below(self, file: FileCopy) -> str | None:
+        """Return the path of a copy's backing file; None if it has none."""
+        pool, name = file.copy.pool, file.below
+        if file.image is not None:
+            pool, name = self._image_pool, file_of_copy(file.image)
+        if name is None:
+            return None
+        return str(await self._pools.target(pool) / name)
+
+    async def _through(
+        self, peer: libvirt.virConnect, work: Callable[[libvirt.virConnect], T], pool: str = ""
+    ) -> T:
+        """Run ``work``, which takes long, and watch the room in the pool that it writes to.
+
+        A cancelled caller still waits until it has ended.
+        """
+        working = asyncio.ensure_future(self._link.run_long(work))
+        try:
+            while not (await asyncio.wait({working}, timeout=ROOM_PERIOD_S))[0]:
+                if pool:
+                    with contextlib.suppress(PoolAtWork):
+                        await self._check_room(pool)
+            return working.result()
+        except HypervisorError as error:
+            if is_alive(peer):
+                raise
+            raise HypervisorUnavailable(
+                f"the connection to the libvirtd that has the files is lost: {error}"
+            ) from error
+        finally:
+            if not working.done():
+                self._cancelled.set()
+                with contextlib.suppress(HypervisorError):
+                    await working
+
+
+class _Pace:
+    """Keeps a copy below ``mib_per_s``, unless that is 0; it waits no more once ``cancelled``."""
+
+    def __init__(self, mib_per_s: int, cancelled: threading.Event) -> None:
+        self.bytes_per_s = mib_per_s * MIB
+        self._cancelled = cancelled
+        self._next_s = time.monotonic()
+
+    def wait_after(self, sent_bytes: int) -> None:
+        if self.bytes_per_s:
+            now_s = time.monotonic()
+            self._next_s = max(self._next_s, now_s - _BURST_S) + sent_bytes / self.bytes_per_s
+            self._cancelled.wait(self._next_s - now_s)
+
+
+def _look_at(peer: libvirt.virConnect, files: Iterable[FileCopy]) -> list[_Original]:
+    """Find the originals. Raises HypervisorError for a missing one."""
+    found = []
+    for file in files:
+        volume = _original(peer, file.original)
+        _, _, allocated_bytes = volume.info()
+        _, _, size_bytes = volume.infoFlags(libvirt.VIR_STORAGE_VOL_GET_PHYSICAL)
+        found.append(_Original(file, size_bytes, allocated_bytes))
+    return found
+
+
+def _original(peer: libvirt.virConnect, file: PoolFile) -> libvirt.virStorageVol:
+    volume = storage.find_volume(storage.find_pool(peer, file.pool), file.name)
+    if volume is None:
+        raise HypervisorError(f"the VM's node has no volume {file.name!r} in pool {file.pool!r}")
+    return volume
+
+
+def _copy(
+    here: libvirt.virConnect,
+    peer: libvirt.virConnect,
+    file: FileCopy,
+    below: str | None,
+    count: Callable[[int], None],
+    pace: _Pace,
+) -> None:
+    """Fill the volume created for a file, and verify it. Raises HypervisorError."""
+    original = OpenVolume(peer, _original(peer, file.original))
+    pool = storage.find_pool(here, file.copy.pool)
+    target = OpenVolume(here, pool.storageVolLookupByName(file.copy.name))
+    pieces: list[bytes] = []
+    download(peer, original.volume, 0, HEAD_BYTES, pieces.append)
+    head = _with_local_path(b"".join(pieces), file, below)
+    if copy(original, target, head, count, pace.wait_after) != digest(target, count):
+        raise HypervisorError(
+            f"volume {file.copy.name!r} differs from the original after the transfer"
+        )
+
+
+def _with_local_path(head: bytes, file: FileCopy, below: str | None) -> bytes:
+    """Return a file's first bytes with ``below`` as the path of its backing file, if it has one.
+
+    A disk created from an image may hold a full copy instead.
+    """
+    known = backing_name(head)
+    if known is None and file.original_below is None:
+        return head
+    expected = file.original_below or (file.image and file_of_copy(file.image))
+    if below is None or known != expected:
+        raise HypervisorError(
+            f"volume {file.original.name!r} has the backing file {known!r}, not {expected!r}"
+        )
+    return with_backing(head, below)
