@@ -18,6 +18,7 @@ from controlplane.api import (
     operation_routes,
     power_routes,
     share_routes,
+    standby_routes,
     vm_routes,
 )
 from controlplane.api.route import Route
@@ -34,6 +35,7 @@ ROUTES: tuple[Route, ...] = (
     *alert_routes.ROUTES,
     *backup_target_routes.ROUTES,
     *backup_routes.ROUTES,
+    *standby_routes.ROUTES,
     *capacity_routes.ROUTES,
     *admission_routes.ROUTES,
     *power_routes.ROUTES,

@@ -15,6 +15,7 @@ from controlplane.scheduler.snapshot import loads_of
 from controlplane.services.schemas.requests import ObjectKind
 from controlplane.state import ClusterState, Versioned
 from controlplane.vaults.coverage import covers
+from shared import standby_rules
 from shared.alerts import Alert, Silence, is_matched
 from shared.backups import BackupPlan
 from shared.identity import ServiceAccount, Share, Tenant, User
@@ -22,6 +23,7 @@ from shared.migration import DrainJournal
 from shared.model import Node, NodeState, Operation, Record, Vm
 from shared.networks import Network
 from shared.quotas import COUNTED, amounts_of
+from shared.standbys import Standby
 from shared.vm_properties import images_of, is_deleted, is_watched, nodes_of, ports_of
 
 R = TypeVar("R", bound=Record)
@@ -57,6 +59,7 @@ class ObjectChanges:
             ObjectKind("volume"): self._volumes,
             ObjectKind("network"): self._networks,
             ObjectKind("backup-plan"): self._plans,
+            ObjectKind("standby"): self._standbys,
             ObjectKind("tenant"): self._tenants,
             ObjectKind("user"): lambda: self._accounts(User),
             ObjectKind("service-account"): lambda: self._accounts(ServiceAccount),
@@ -177,6 +180,20 @@ class ObjectChanges:
                 if len({vm is not None and covers(plan, vm) for vm in (before, now)}) > 1:
                     yield plan.id
 
+    def _standbys(self) -> Iterator[str]:
+        """Yield the standbys whose VMs may be others since, and those whose node is gone."""
+        standbys = [versioned.record for versioned in self._state.all_of(Standby)]
+        for before, now in self._changes(Vm) if standbys else ():
+            if _shown_by_standbys(before) == _shown_by_standbys(now):
+                continue
+            vms = [vm for vm in (before, now) if vm is not None]
+            for standby in standbys:
+                if any(standby.vm == vm.id or standby_rules.covers(standby, vm) for vm in vms):
+                    yield standby.id
+        for earlier, node in self._changes(Node):
+            if earlier is not None and node is None:
+                yield from (standby.id for standby in standbys if standby.node == earlier.id)
+
     def _tenants(self) -> Iterator[str]:
         counted: tuple[type[Any], ...] = COUNTED
         for kind in counted:
@@ -215,6 +232,10 @@ def _shown_by_networks(before: Node | None, now: Node | None) -> bool:
 
 def _shown_by_plans(vm: Vm | None) -> object:
     return vm and (vm.labels, is_deleted(vm), is_watched(vm))
+
+
+def _shown_by_standbys(vm: Vm | None) -> object:
+    return vm and (vm.name, vm.labels, vm.deleting)
 
 
 def _taken(vm: Vm | None) -> dict[str, object]:

@@ -18,6 +18,7 @@ from controlplane.services.resources.networks import NETWORKS
 from controlplane.services.resources.placement_rules import PLACEMENT_RULES
 from controlplane.services.resources.ssh_keys import SSH_KEYS
 from controlplane.services.resources.templates import TEMPLATES
+from controlplane.services.standby.standbys import STANDBYS
 from controlplane.services.vm.volumes import VOLUMES
 
 # One for each of ``record_kinds.RESOURCES``. Routes and answers to repeated requests are built from
@@ -38,4 +39,5 @@ RESOURCE_KINDS: tuple[ResourceKind[Any, Any, Any], ...] = (
     VAULTS,
     BACKUP_TARGETS,
     BACKUP_PLANS,
+    STANDBYS,
 )

@@ -34,6 +34,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "usage": ("SeriesView", "UsageView"),
     "alert": ("AlertRouteView", "AlertView", "SilenceView"),
     "backup": ("BackupPlanView", "BackupTargetView", "BackupView", "VaultView"),
+    "standby": ("StandbySummary", "StandbyView", "VmCopiesView"),
     "login": (
         *("LoginLinkView", "MeView", "SessionTokens", "SessionView"),
         *("RecoveryCodes", "SecondFactorSecret"),

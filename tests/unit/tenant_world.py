@@ -25,6 +25,7 @@ from controlplane.commands.resources.placement_rules import AddPlacementRule
 from controlplane.commands.resources.ssh_keys import AddSshKey
 from controlplane.commands.resources.templates import CreateTemplate
 from controlplane.commands.resources.volumes import CreateVolume
+from controlplane.commands.standby.standbys import CreateStandby
 from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.migrations import RequestMigration
 from controlplane.commands.vm.vms import CreateVm
@@ -45,6 +46,7 @@ from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower, VmSpec
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
 from shared.spec_patch import SpecParts
+from shared.standbys import Standby
 from shared.templates import Template
 from tests.unit.api_world import BORN, SECRET, SYSTEM, World
 from tests.unit.archived import TARGET, VAULT, archive
@@ -163,6 +165,7 @@ class Cluster:
             **named,
         )
         program_id = world.apply(CreateAccount(program=program, by=by))
+        standby = Standby(name=f"{name}-standby", updated_at=BORN, vm=vm_id, **named)
         return {
             "vm": vm_id,
             "backup": series.backups[0].id,
@@ -171,6 +174,7 @@ class Cluster:
             "volume": world.apply(volume),
             "template": world.apply(CreateTemplate(template=template, by=by)),
             "ssh_key": world.apply(AddSshKey(key=key, by=by)),
+            "standby": world.apply(CreateStandby(standby=standby, by=by)),
             "service_account": program_id,
             "api_key": key_id_of(token_of(world, program_id, f"{name}-api-key")),
             "tenant": tenant,

@@ -13,9 +13,9 @@ from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import (
-    Duration,
     Invocation,
     KeyValue,
+    Whole,
     once_each,
     output_option,
     pass_invocation,
@@ -43,24 +43,6 @@ _OPTION_OF_POINTER = {
     "/verify_days": "--verify-every",
     "/boot": "--boot",
 }
-
-
-class Whole(Duration):
-    """A duration in whole units, such as days; the command gets their number."""
-
-    def __init__(self, unit_s: int, unit: str) -> None:
-        self._unit_s = unit_s
-        self._unit = unit
-
-    def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> float:
-        if isinstance(value, int):
-            return value
-        number, rest = divmod(super().convert(value, param, ctx), self._unit_s)
-        if rest or not number:
-            self.fail(f"{value!r} is not a whole number of {self._unit}", param, ctx)
-        return int(number)
 
 
 def _plan_options(function: Function) -> Function:

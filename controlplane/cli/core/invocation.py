@@ -129,6 +129,24 @@ class Duration(click.ParamType[float]):
         return seconds
 
 
+class Whole(Duration):
+    """A duration in whole units, such as days; the command gets their number."""
+
+    def __init__(self, unit_s: int, unit: str) -> None:
+        self._unit_s = unit_s
+        self._unit = unit
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        if isinstance(value, int):
+            return value
+        number, rest = divmod(super().convert(value, param, ctx), self._unit_s)
+        if rest or not number:
+            self.fail(f"{value!r} is not a whole number of {self._unit}", param, ctx)
+        return int(number)
+
+
 class KeyValue(click.ParamType[tuple[str, str]]):
     """``KEY=VALUE``."""
 

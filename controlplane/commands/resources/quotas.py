@@ -30,6 +30,11 @@ def check_quotas(transaction: Transaction, since: Savepoint) -> None:
             _check(tenant, transaction.usage(tenant_id), more)
 
 
+def check_quota_for(transaction: Transaction, tenant: Tenant, asked: Amounts) -> None:
+    """Raise QuotaExceeded if a tenant cannot use more, which the leader is to give it later."""
+    _check(tenant, added(transaction.usage(tenant.id), asked), asked)
+
+
 def _check(tenant: Tenant, usage: Amounts, asked: Amounts) -> None:
     """Raise QuotaExceeded with every exceeded limit; ``usage`` includes what is ``asked``."""
     exceeded = []

@@ -122,6 +122,11 @@ export interface Answers {
   "GET /backup-plans/{}": BackupPlanView;
   "DELETE /backup-plans/{}": BackupPlanView;
   "PATCH /backup-plans/{}": BackupPlanView;
+  "GET /standbys": StandbyList;
+  "POST /standbys": StandbyView;
+  "GET /standbys/{}": StandbyView;
+  "DELETE /standbys/{}": StandbyView;
+  "PATCH /standbys/{}": StandbyView;
   "POST /placement-rules/actions/check": PlacementRuleAnswers;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
   "GET /metrics": UsageList;
@@ -145,6 +150,8 @@ export interface Answers {
   "DELETE /backups/{}": BackupView;
   "POST /backups/{}/actions/restore": OperationView | PlanView;
   "POST /backups/{}/actions/verify": OperationView;
+  "GET /standby-summary": StandbySummary;
+  "GET /vms/{}/standby": VmCopiesView;
   "GET /capacity": CapacityView;
   "POST /capacity/fit": FitView;
   "POST /join-tokens": NewJoinTokenView;
@@ -225,6 +232,8 @@ export interface Bodies {
   "POST /backup-targets": NewBackupTargetInput;
   "POST /backup-plans": NewBackupPlanInput;
   "PATCH /backup-plans/{}": BackupPlanPatchInput;
+  "POST /standbys": NewStandbyInput;
+  "PATCH /standbys/{}": StandbyPatchInput;
   "POST /placement-rules/actions/check": ExpressionCheckInput;
   "PATCH /cluster/settings": SettingsPatchInput;
   "POST /backup-targets/actions/adopt": AdoptedBackupTargetInput;
@@ -1986,6 +1995,24 @@ export interface NewSshKeyInput {
   public_key: string;
 }
 
+/**
+ * Has another node keep the last `keep` copies of the disks of `vm`, or of each VM of the tenant
+ * with all of `labels`, one every `every_s` seconds. `node` and `pool` are for the copies; by
+ * default they are chosen. `mib_per_s` limits each transfer; 0 for no limit. `on_node_loss`:
+ * whether a VM starts from its newest copy unasked when its node is proven off.
+ */
+export interface NewStandbyInput {
+  name: string;
+  vm?: string | null;
+  labels?: Record<string, string>;
+  every_s?: number;
+  keep?: number;
+  node?: string | null;
+  pool?: string | null;
+  mib_per_s?: number;
+  on_node_loss?: "restart" | "wait";
+}
+
 /** Defaults for new VMs: any part of a VM's description except secrets. */
 export interface NewTemplateInput {
   name: string;
@@ -2235,7 +2262,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "flavor" | "image" | "network" | "node" | "operation" | "placement-rule" | "service-account" | "silence" | "ssh-key" | "template" | "tenant" | "user" | "vault" | "vm" | "volume";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "flavor" | "image" | "network" | "node" | "operation" | "placement-rule" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -2298,7 +2325,7 @@ export interface OperationView {
   cancellable: boolean;
   parent: string | null;
   notes: string[];
-  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | VerifyJournal | null;
+  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | VerifyJournal | StandbyJournal | null;
   trace: string;
   waits: string;
 }
@@ -2561,7 +2588,7 @@ export interface PublicKeys {
 
 /**
  * The most that a tenant may use; None for no limit. `disk_gib` counts the disks of VMs, running
- * or not, and volumes. `addresses` are those that networks have assigned.
+ * or not, their standbys, and volumes. `addresses` are those that networks have assigned.
  */
 export interface Quota {
   vms: number | null;
@@ -2576,7 +2603,7 @@ export interface Quota {
 
 /**
  * The most that a tenant may use; None for no limit. `disk_gib` counts the disks of VMs, running
- * or not, and volumes. `addresses` are those that networks have assigned.
+ * or not, their standbys, and volumes. `addresses` are those that networks have assigned.
  */
 export interface QuotaInput {
   vms?: number | null;
@@ -2738,6 +2765,15 @@ export interface RoomView {
   vcpus: AmountView;
   memory_mib: AmountView;
   pools: PoolRoom[];
+}
+
+/** A volume that was the VM's disk `disk`; `waits`: its node has not returned yet. */
+export interface SalvagedVolumeView {
+  id: string;
+  name: string;
+  disk: string;
+  node_name: string | null;
+  waits: boolean;
 }
 
 /**
@@ -3007,6 +3043,109 @@ export interface SshKeyView {
   public_key: string;
   fingerprint: string;
   created_at: string;
+}
+
+/**
+ * All `disks` of a VM as they were at `at`. `missing_s` is how much of the guest's work it lacks
+ * at most. `why_whole` says why more than the changes were sent.
+ */
+export interface StandbyCopyView {
+  id: string;
+  at: string;
+  node_name: string | null;
+  disks: string[];
+  missing_s: number;
+  why_whole: string;
+  sent_bytes: number;
+  took_s: number;
+}
+
+/** The copy that a VM is to start from, and its series. `asked`: a person has chosen it. */
+export interface StandbyJournal {
+  type: "standby_start";
+  series: string;
+  copy: string;
+  asked: boolean;
+}
+
+export interface StandbyList {
+  items: StandbyView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/**
+ * What is left out, or null, stays. `labels` are replaced. With `any_node` or `any_pool`, that
+ * is chosen again.
+ */
+export interface StandbyPatchInput {
+  labels?: Record<string, string> | null;
+  every_s?: number | null;
+  keep?: number | null;
+  node?: string | null;
+  any_node?: boolean;
+  pool?: string | null;
+  any_pool?: boolean;
+  mib_per_s?: number | null;
+  on_node_loss?: "restart" | "wait" | null;
+}
+
+/** The worst comes first, here as in the answer. */
+export type StandbyState = "current" | "failing" | "first_copy" | "no_copies" | "no_node" | "overdue";
+
+/**
+ * `items` are at most 200 of the `vms` that standbys cover, the worst first; `states` counts
+ * all.
+ */
+export interface StandbySummary {
+  vms: number;
+  states: Record<string, number>;
+  items: StandbyVmView[];
+}
+
+/**
+ * `vm` is null for a standby by `labels`; `node` and `pool` are null where they are chosen.
+ * `vms` counts the VMs that match now, also those for which another standby counts.
+ */
+export interface StandbyView {
+  id: string;
+  name: string;
+  tenant: string;
+  created_at: string;
+  updated_at: string;
+  vm: string | null;
+  vm_name: string | null;
+  labels: Record<string, string>;
+  every_s: number;
+  keep: number;
+  node: string | null;
+  node_name: string | null;
+  pool: string | null;
+  mib_per_s: number;
+  on_node_loss: NodeLoss;
+  vms: number;
+}
+
+/**
+ * A VM, and the standby that counts for it. The node `node_name` gets its next copies.
+ * `no_node`: no other node can take them. `failing`: the last transfer has failed, but the VM is
+ * not `overdue` yet. `no_copies`: the VM needs none, or can have none. `detail` says why.
+ * `missing_s` is how much of the guest's work the newest of its `copies` lacks at most.
+ */
+export interface StandbyVmView {
+  vm: string;
+  vm_name: string;
+  standby: string;
+  standby_name: string;
+  every_s: number;
+  on_node_loss: NodeLoss;
+  state: StandbyState;
+  overdue: boolean;
+  detail: string;
+  node_name: string | null;
+  copies: number;
+  newest_at: string | null;
+  missing_s: number | null;
 }
 
 /** `running` is written before a step's first side effect, `undoing` before its undo's. */
@@ -3299,6 +3438,16 @@ export interface VersionFacts {
   libvirt: string;
   qemu: string;
   kernel: string;
+}
+
+/**
+ * `standby` is null for a VM that none covers. `copies` are listed oldest first. `salvaged` has
+ * the disks that the VM left behind when it started from a copy.
+ */
+export interface VmCopiesView {
+  standby: StandbyVmView | null;
+  copies: StandbyCopyView[];
+  salvaged: SalvagedVolumeView[];
 }
 
 /** `by_phase` has the phases in lower case. `waiting` VMs are not as their users want. */

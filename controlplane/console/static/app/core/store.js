@@ -15,7 +15,7 @@ import { may } from "./session.js";
 /**
  * Kinds whose names are those of their lists and permissions.
  * @typedef {LibraryKind | "tenant" | "user" | "service-account" | "vault" | "backup-target"
- *   | "backup-plan"} PlainKind
+ *   | "backup-plan" | "standby"} PlainKind
  */
 /** @typedef {"vm" | "node" | "operation" | "alert" | PlainKind} Kind */
 /**
@@ -252,6 +252,7 @@ export const tables = {
   vault: plain("vault"),
   "backup-target": plain("backup-target"),
   "backup-plan": plain("backup-plan"),
+  standby: plain("standby"),
 };
 
 /**

@@ -1,0 +1,25 @@
+"""Defines the routes of standbys beyond those of all resource kinds."""
+
+from __future__ import annotations
+
+from controlplane.api.route import Route, get, patch
+from controlplane.services.standby import copies, standbys
+
+ROUTES: tuple[Route, ...] = (
+    patch(
+        "/standbys/{standby}",
+        standbys.change_standby,
+        "Change a standby",
+        immutable=frozenset({"/name", "/vm"}),
+    ),
+    get(
+        "/standby-summary",
+        copies.get_standby_summary,
+        "List the VMs that standbys cover, with the state of their copies, the worst first",
+    ),
+    get(
+        "/vms/{vm}/standby",
+        copies.get_vm_copies,
+        "Get a VM's standby, and the copies that other nodes keep of it",
+    ),
+)

@@ -1,0 +1,249 @@
+"""Implements `novacron standby`: other nodes keep recent copies of VMs' disks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from datetime import datetime
+from typing import Any, TypeVar
+
+import click
+
+from controlplane.cli.answers.standby import StandbySummary, StandbyView, StandbyVmView
+from controlplane.cli.core import output as out
+from controlplane.cli.core.client import Response, path_of
+from controlplane.cli.core.errors import ApiProblem
+from controlplane.cli.core.invocation import (
+    Invocation,
+    KeyValue,
+    Whole,
+    once_each,
+    output_option,
+    pass_invocation,
+    watch_options,
+)
+from controlplane.cli.core.listing import show_created, show_one
+from controlplane.cli.core.named_resources import add_resource_commands
+from controlplane.cli.core.output import Format, Output, Table
+from controlplane.cli.core.watching import show
+from controlplane.cli.standby.copies import state_words
+from controlplane.cli.vm.options import Document, option_hint
+from shared.standby_words import span
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+_OPTION_OF_POINTER = {
+    "/vm": "--vm",
+    "/labels": "--label",
+    "/every_s": "--every",
+    "/keep": "--keep",
+    "/node": "--to",
+    "/pool": "--pool",
+    "/mib_per_s": "--mib-per-s",
+}
+
+
+def _standby_options(function: Function) -> Function:
+    """Add the options that a new standby and a change of one have in common."""
+    options = (
+        click.option(
+            "-l",
+            "--label",
+            "labels",
+            type=KeyValue(),
+            multiple=True,
+            callback=once_each,
+            help="Cover the VMs with this label, later ones too; with several, those with all.",
+        ),
+        click.option(
+            "--every",
+            "every_s",
+            type=Whole(1, "seconds"),
+            help="Time between two copies, from 5s to 1d.  [new standbys: 5m]",
+        ),
+        click.option("--keep", type=int, metavar="N", help="Keep N copies.  [new standbys: 3]"),
+        click.option(
+            "--to", "node", metavar="NODE", help="Node for the copies.  [new standbys: the best]"
+        ),
+        click.option("--pool", help="Storage pool for the copies on that node."),
+        click.option(
+            "--mib-per-s", type=int, metavar="N", help="Limit each transfer; 0 for no limit."
+        ),
+        click.option(
+            "--on-node-loss",
+            type=click.Choice(("restart", "wait")),
+            help="When a VM's node is proven off: start it from its newest copy, without its last "
+            "minutes, or wait for `standby start`.  [new standbys: wait]",
+        ),
+    )
+    for option in reversed(options):
+        function = option(function)
+    return function
+
+
+@click.group()
+def standby() -> None:
+    """Keep recent copies of VMs on other nodes, and start VMs from them when a node is lost."""
+
+
+@standby.command("create")
+@click.argument("name", metavar="STANDBY")
+@click.option("--vm", metavar="VM", help="Cover this VM.")
+@_standby_options
+@output_option
+@pass_invocation
+def create_standby(invocation: Invocation, /, name: str, form: str | None, **options: Any) -> None:
+    """Create a standby, for one VM or for all with a label.
+
+    Its copies count a second time towards the tenant's disk quota.
+    """
+    if (options["vm"] is None) == (not options["labels"]):
+        raise click.UsageError("say which VMs it is for, with either --vm or --label")
+    body = {"name": name, **_body(options)}
+    answer = _sent(lambda: invocation.client.post(path_of("standbys"), body))
+    output = invocation.output(form)
+    show_created(output, answer, StandbyView, _effect)
+    if output.form is Format.TABLE:
+        for each in _summary(invocation, answer.decode(StandbyView).id).items:
+            if each.state == "no_copies":
+                invocation.terminal.tell(f"{each.vm_name} gets no copies now: {each.detail}")
+
+
+@standby.command("set")
+@click.argument("name", metavar="STANDBY")
+@_standby_options
+@click.option("--any-node", is_flag=True, help="Forget --to: the node is chosen.")
+@click.option("--any-pool", is_flag=True, help="Forget --pool: the pool is chosen.")
+@output_option
+@pass_invocation
+def set_standby(invocation: Invocation, /, name: str, form: str | None, **options: Any) -> None:
+    """Change a standby. What is not given stays; labels are replaced."""
+    for part, option in (("node", "--to"), ("pool", "--pool")):
+        if options[f"any_{part}"] and options[part] is not None:
+            raise click.UsageError(f"--any-{part} and {option} exclude each other")
+    body = _body(options)
+    if not body:
+        raise click.UsageError("say what to change, such as --every 1m")
+    answer = _sent(lambda: invocation.client.patch(path_of("standbys", name), body))
+    output, changed = invocation.output(form), answer.decode(StandbyView)
+    if output.form is Format.JSON:
+        output.json(answer.body)
+    else:
+        line = f"{changed.name} changed: {_effect(changed)}"
+        output.line(changed.name if output.form is Format.NAME else line)
+
+
+@click.command("show")
+@click.argument("name", metavar="STANDBY")
+@output_option
+@watch_options
+@pass_invocation
+def show_standby(
+    invocation: Invocation, name: str, form: str | None, watch: bool, interval: float
+) -> None:
+    """Show one standby, and the copies of each of its VMs."""
+    output = invocation.output(form)
+
+    def draw() -> None:
+        show_one(invocation, output, path_of("standbys", name), StandbyView, _fields)
+        if output.form is Format.TABLE:
+            _show_vms(output, _summary(invocation, name), invocation.terminal.now())
+
+    show(invocation.terminal, draw, watch=watch, interval_s=interval)
+
+
+def _body(options: Document) -> Document:
+    """Return the fields of a request for the options that are given."""
+    fields = options | {"labels": dict(options["labels"]) or None}
+    return {key: value for key, value in fields.items() if value is not None and value is not False}
+
+
+def _sent(send: Callable[[], Response]) -> Response:
+    try:
+        return send()
+    except ApiProblem as error:
+        error.hint = error.hint or option_hint(error, _OPTION_OF_POINTER)
+        raise
+
+
+def _summary(invocation: Invocation, reference: str) -> StandbySummary:
+    answer = invocation.client.get(path_of("standby-summary"), (("standby", reference),))
+    return answer.decode(StandbySummary)
+
+
+def _effect(seen: StandbyView) -> str:
+    count = f"{seen.vms} VM{'' if seen.vms == 1 else 's'}"
+    return f"{count}, a copy every {span(seen.every_s)}; on node loss: {_after_loss(seen)}"
+
+
+def _after_loss(seen: StandbyView) -> str:
+    if seen.on_node_loss == "restart":
+        return "restart from the newest copy"
+    return "wait for novacron standby start"
+
+
+def _selector(seen: StandbyView) -> str:
+    return out.labels(seen.labels) if seen.vm is None else f"VM {seen.vm_name or seen.vm}"
+
+
+def _table(standbys: Sequence[StandbyView], _: datetime) -> Table:
+    rows = tuple(
+        (
+            each.name,
+            str(each.vms),
+            _selector(each),
+            span(each.every_s),
+            str(each.keep),
+            each.node_name or each.node or "any",
+            each.on_node_loss,
+        )
+        for each in standbys
+    )
+    return Table(("NAME", "VMS", "SELECTS", "EVERY", "KEEPS", "TO", "ON NODE LOSS"), rows)
+
+
+def _fields(seen: StandbyView) -> list[tuple[str, str]]:
+    return [
+        ("Name", seen.name),
+        ("Id", seen.id),
+        ("VMs", f"{seen.vms}, selected by {_selector(seen)}"),
+        ("Copies", f"every {span(seen.every_s)}, keeps {seen.keep}"),
+        ("To", seen.node_name or seen.node or "any node"),
+        ("Pool", seen.pool or "any"),
+        ("Limit", f"{seen.mib_per_s} MiB/s" if seen.mib_per_s else "none"),
+        ("On node loss", _after_loss(seen)),
+        ("Created", out.stamp(seen.created_at)),
+    ]
+
+
+def _show_vms(output: Output, summary: StandbySummary, now: datetime) -> None:
+    if not summary.items:
+        return
+    rows = tuple(_vm_row(each, now) for each in summary.items)
+    output.line("")
+    output.table(Table(("VM", "STATE", "COPIES ON", "COPIES", "NEWEST", "NOTE"), rows))
+    if more := summary.vms - len(rows):
+        output.line(f"and {more} more, none of them worse")
+
+
+def _vm_row(seen: StandbyVmView, now: datetime) -> tuple[str, ...]:
+    stopped = "it has been stopped since its newest copy" if seen.missing_s == 0 else ""
+    return (
+        seen.vm_name,
+        state_words(seen),
+        seen.node_name or out.NOTHING,
+        str(seen.copies),
+        out.NOTHING if seen.newest_at is None else f"{out.age(seen.newest_at, now)} ago",
+        seen.detail or stopped or out.NOTHING,
+    )
+
+
+add_resource_commands(
+    standby,
+    "standby",
+    StandbyView,
+    _table,
+    _fields,
+    delete_help="Delete standbys, and the copies of VMs that no other standby covers.",
+    question_suffix=" and its copies",
+)
+standby.add_command(show_standby)

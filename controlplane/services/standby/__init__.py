@@ -1,0 +1,1 @@
+"""Use cases of standbys: which VMs have one, their copies, and starts from them."""

@@ -1,0 +1,103 @@
+"""Finds the VMs that standbys cover, and counts those whose copies are overdue."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+
+from controlplane.state import ClusterState
+from shared.backups import Backup, BackupSeries, BackupTarget, series_id
+from shared.identity import Tenant
+from shared.model import Node, Vm
+from shared.standby_rules import is_overdue, present_series, standby_of, why_without_copies
+from shared.standbys import Standby, StandbySeries
+
+# The shortest of all standbys is overdue after 20 s, the usual one after 20 minutes.
+PERIOD = timedelta(seconds=30)
+# VMs that are looked at without a pause: a few milliseconds.
+VMS_AT_ONCE = 500
+
+
+class CoveredVm(Struct, frozen=True, kw_only=True):
+    """A VM on ``node``, the standby that counts for it, and its series that are not deleted."""
+
+    vm: Vm
+    node: Node | None
+    standby: Standby
+    series: tuple[StandbySeries, ...]
+    why_without_copies: str
+    is_overdue: bool
+
+    @property
+    def present(self) -> StandbySeries | None:
+        return present_series(self.series)
+
+
+def covered_vm(state: ClusterState, standby: Standby, vm: Vm, now: datetime) -> CoveredVm:
+    node = state.find(Node, vm.status.node or "")
+    series = tuple(each for each in state.standby_series_of(vm.id) if not each.deleting)
+    why = why_without_copies(vm, node)
+    return CoveredVm(
+        vm=vm,
+        node=node,
+        standby=standby,
+        series=series,
+        why_without_copies=why,
+        is_overdue=not why and is_overdue(standby, vm, series, _backups(state, vm), now),
+    )
+
+
+async def covered_vms(
+    state: ClusterState, standbys: Iterable[Standby], now: datetime
+) -> list[CoveredVm]:
+    """Return the VMs that some standbys cover, with pauses in which other tasks run."""
+    own: dict[str, list[Standby]] = defaultdict(list)
+    by_labels: dict[str, list[Standby]] = defaultdict(list)
+    for each in standbys:
+        (own[each.vm] if each.vm else by_labels[each.tenant]).append(each)
+    vm_ids = dict.fromkeys(own)
+    for tenant in by_labels:
+        vm_ids |= dict.fromkeys(state.vm_ids_of(tenant))
+    found: list[CoveredVm] = []
+    for position, vm_id in enumerate(vm_ids, start=1):
+        vm = state.find(Vm, vm_id)
+        if vm is not None and (standby := standby_of(own.get(vm_id) or by_labels[vm.tenant], vm)):
+            found.append(covered_vm(state, standby, vm, now))
+        if position % VMS_AT_ONCE == 0:
+            await asyncio.sleep(0)
+    return found
+
+
+def _backups(state: ClusterState, vm: Vm) -> Iterator[Backup]:
+    for target in state.all_of(BackupTarget):
+        series = state.find(BackupSeries, series_id(vm.id, target.record.id))
+        yield from () if series is None else series.backups
+
+
+class StandbyWatch:
+    """Looks at the VMs of all standbys, again and again."""
+
+    def __init__(self, state: ClusterState) -> None:
+        self._state = state
+        self._at: datetime | None = None
+        self._rows: Mapping[tuple[str, ...], float] = {}
+
+    async def look(self, now: datetime) -> Mapping[tuple[str, ...], float]:
+        """Return by the names of tenant and standby how many VMs have no recent copy."""
+        if self._at is not None and self._at <= now < self._at + PERIOD:
+            return self._rows
+        standbys = [stored.record for stored in self._state.all_of(Standby)]
+        names = {each.id: (self._tenant_name(each.tenant), each.name) for each in standbys}
+        overdue: dict[tuple[str, ...], float] = dict.fromkeys(names.values(), 0.0)
+        for covered in await covered_vms(self._state, standbys, now):
+            overdue[names[covered.standby.id]] += covered.is_overdue
+        self._at, self._rows = now, overdue
+        return overdue
+
+    def _tenant_name(self, tenant_id: str) -> str:
+        tenant = self._state.find(Tenant, tenant_id)
+        return tenant_id if tenant is None else tenant.name
