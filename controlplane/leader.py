@@ -71,6 +71,9 @@ from controlplane.reconcilers.placement.placement import PlaceVms
 from controlplane.reconcilers.placement.starts import PermitStarts
 from controlplane.reconcilers.resources.image_release import ReleaseImages
 from controlplane.reconcilers.resources.volumes import DeleteVolumes
+from controlplane.reconcilers.standby.placement import PlaceStandbys
+from controlplane.reconcilers.standby.salvage import SalvageVolumes
+from controlplane.reconcilers.standby.transfers import TransferCopies
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.sagas.context import Picture, SagaDependencies, no_picture
 from controlplane.sagas.engine import SagaEngine
@@ -216,6 +219,7 @@ class Leader:
                 sessions.on_migration_report(sagas.wake)
                 tasks.create_task(sagas.run())
                 tasks.create_task(self._alert_sender(term).run())
+                tasks.create_task(TransferCopies(term).run())
                 others = SeekOtherNodes(term, capacity)
                 tasks.create_task(loop.run_periodically(others))
                 for reconciler in self._reconcilers(term, capacity, others):
@@ -337,6 +341,8 @@ class Leader:
             ForgetOldKeys(term),
             Recover(term),
             DeleteVolumes(term),
+            PlaceStandbys(term, capacity),
+            SalvageVolumes(term),
             DropLostIndexes(term),
             WatchVaults(term),
             BackUpByPlans(term),

@@ -10,7 +10,7 @@ from msgspec import Struct
 from shared.backups import Backup
 from shared.model import Node, Vm
 from shared.node_power import NodeLoss
-from shared.standbys import INTERVALS_MAX, Standby, StandbyCopy, StandbySeries
+from shared.standbys import INTERVALS_MAX, Standby, StandbyCopy, StandbyDisk, StandbySeries
 from shared.vm_properties import may_have_run
 
 
@@ -44,6 +44,28 @@ def why_without_copies(vm: Vm, node: Node | None) -> str:
     if all(disk.pool in node.shared_pools for disk in vm.spec.disks):
         return "all its disks are in shared pools, so it outlives its node as it is"
     return ""
+
+
+def disks_to_copy(
+    standby: Standby, vm: Vm, node: Node, known: Iterable[StandbyDisk]
+) -> tuple[StandbyDisk, ...]:
+    """Return a VM's disks, each with the pool for its copies; ``node`` is the VM's.
+
+    ``known`` disks keep their pool. Shared disks are copied, too, or the VM would start with disks
+    of two moments; they go to the pool of its first local one.
+    """
+    pools = {disk.name: disk.pool for disk in known}
+    local = {disk.name: disk.pool for disk in vm.spec.disks if disk.pool not in node.shared_pools}
+    first = next(iter(local.values()), "default")
+    return tuple(
+        StandbyDisk(
+            name=disk.name,
+            pool=pools.get(disk.name) or standby.pool or local.get(disk.name, first),
+            size_gib=disk.size_gib,
+            volume=disk.volume,
+        )
+        for disk in vm.spec.disks
+    )
 
 
 def present_series(series: Iterable[StandbySeries]) -> StandbySeries | None:

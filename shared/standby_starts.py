@@ -8,11 +8,15 @@ from msgspec import Struct
 
 
 class StandbyJournal(Struct, frozen=True, kw_only=True, tag="standby_start", gc=False):
-    """The copy that a VM is to start from, and its series. ``asked``: a person has chosen it."""
+    """The copy that a VM is to start from, and its series. ``asked``: a person has chosen it.
+
+    ``is_missing``: its node lacks a file of it.
+    """
 
     series: str
     copy: str
     asked: bool = False
+    is_missing: bool = False
 
 
 class StandbyStart(Struct, frozen=True, kw_only=True, gc=False):

@@ -6,6 +6,7 @@ The copies have a record of their own, since each change of a VM's record breaks
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import datetime
 from typing import Annotated
 
@@ -106,3 +107,11 @@ def copy_file(series_id: str, disk: str, copy_id: str) -> str:
     It is unlike the names of a VM's own files, which a failed migration deletes by their prefix.
     """
     return f"{series_id}.{disk}.{copy_id}.qcow2"
+
+
+def gib_by_pool(disks: Iterable[StandbyDisk]) -> dict[str, int]:
+    """Return the room that copies of disks may take in each pool."""
+    sizes: dict[str, int] = {}
+    for disk in disks:
+        sizes[disk.pool] = sizes.get(disk.pool, 0) + disk.size_gib
+    return sizes

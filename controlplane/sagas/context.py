@@ -64,6 +64,10 @@ class Capacity(Protocol):
         """Raise StateConflict unless the node can start a VM that leaves its own one at rest."""
         ...
 
+    def check_standby(self, transaction: Transaction, vm: Vm, node_id: str) -> None:
+        """Raise StateConflict unless the node can start a VM from the copies that it has."""
+        ...
+
 
 class SagaSubmit(Protocol):
     async def __call__(self, command: Command[Result]) -> Result: ...

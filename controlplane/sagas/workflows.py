@@ -9,6 +9,7 @@ from controlplane.sagas.fence import FENCING
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.power_test import POWER_TESTING
 from controlplane.sagas.restore import RESTORING, RESTORING_VOLUME
+from controlplane.sagas.standby_start import STARTING_FROM_STANDBY
 from controlplane.sagas.verify import VERIFYING
 
 SAGAS: dict[str, Saga] = {
@@ -16,5 +17,6 @@ SAGAS: dict[str, Saga] = {
     for saga in (
         *(MIGRATION, DRAINING, FENCING, POWER_TESTING),
         *(BACKING_UP, RESTORING, RESTORING_VOLUME, VERIFYING),
+        STARTING_FROM_STANDBY,
     )
 }

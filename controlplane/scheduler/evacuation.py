@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.scheduler.companions import companions, find_places
-from controlplane.scheduler.moves import restart_request
+from controlplane.scheduler.moves import needs_standby, restart_request, standby_request
 from controlplane.scheduler.planner import Placement, Planner
 from controlplane.scheduler.request import Load, PlacementRequest, Ruled, unruled
 from shared.model import AttemptState, Node, Power, Vm
@@ -130,7 +130,10 @@ def request_elsewhere(vm: Vm, lost: Node, ruled: Ruled) -> PlacementRequest:
 
     It does not name the lost node, so that VMs of all nodes share the planner's answers.
     """
-    request = ruled(vm, restart_request(vm, lost))
+    if vm.status.standby_on and needs_standby(vm, lost):
+        request = ruled(vm, standby_request(vm, lost, vm.status.standby_on))
+    else:
+        request = ruled(vm, restart_request(vm, lost))
     assert request.move is not None, "a VM that starts elsewhere leaves a node"
     return replace(request, move=replace(request.move, source=""))
 

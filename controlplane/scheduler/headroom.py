@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 import numpy as np
 from msgspec import Struct
 
+from controlplane.scheduler.columns import Mask
 from controlplane.scheduler.evacuation import (
     plan_restarts,
     request_elsewhere,
@@ -267,6 +268,11 @@ def _without_place(
 
 def could_take_if_empty(planner: Planner, request: PlacementRequest) -> bool:
     """Return whether any node would take a VM if it had no others."""
+    return bool(takers_if_empty(planner, request).any())
+
+
+def takers_if_empty(planner: Planner, request: PlacementRequest) -> Mask:
+    """Return which nodes, by name, would take a VM if they had no others."""
     nodes = planner.nodes(request)
     is_large = (nodes.cpus >= request.vcpus) & (nodes.vcpus_limit >= request.vcpus)
     is_large &= nodes.memory_limit_mib >= request.memory_needed_mib
@@ -274,7 +280,7 @@ def could_take_if_empty(planner: Planner, request: PlacementRequest) -> bool:
         is_large &= nodes.all_devices(name) >= amount
     if request.hugepages_mib:
         is_large &= nodes.all_devices(request.hugepages_mib) >= request.memory_mib
-    return bool((planner.could_take(request) & is_large).any())
+    return planner.could_take(request) & is_large
 
 
 def _why(placement: Placement) -> str:

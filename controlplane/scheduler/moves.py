@@ -63,6 +63,25 @@ def restart_request(vm: Vm, lost: Node) -> PlacementRequest:
     return replace(request, move=Move(source=lost.id, cold=True, shared_gib=disks_by_pool(vm)))
 
 
+def standby_request(vm: Vm, lost: Node, node_id: str) -> PlacementRequest:
+    """Return the request of ``vm`` for a start from the copies on a node, which have their room."""
+    return replace(
+        request_of(vm),
+        bound_to=node_id,
+        keeps_reservation=False,
+        disks_in=(),
+        # The copies' files have other names than the disks that it has left there.
+        left_behind=tuple(each.node for each in vm.status.leftovers),
+        move=Move(source=lost.id, cold=True),
+    )
+
+
+def needs_standby(vm: Vm, lost: Node) -> bool:
+    """Return whether a VM can leave a node that is off only with copies of its disks."""
+    shared = lost.shared_pools
+    return may_have_disks(vm) and any(disk.pool not in shared for disk in vm.spec.disks)
+
+
 def cold_request(vm: Vm, node: Node, *, stays: bool = False) -> PlacementRequest:
     """Return the request of ``vm``, which does not run, for a start on another node than ``node``.
 
@@ -100,7 +119,7 @@ def loss_blocker(vm: Vm, lost: Node) -> str:
         )
     shared = lost.shared_pools
     local = [disk.name for disk in vm.spec.disks if disk.pool not in shared]
-    if local and may_have_disks(vm):
+    if needs_standby(vm, lost) and vm.status.standby_on in ("", lost.id):
         disks = "disks" if len(local) > 1 else "disk"
         return f"its {disks} {', '.join(local)} {'are' if len(local) > 1 else 'is'} only there"
     return ""

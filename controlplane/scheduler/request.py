@@ -136,9 +136,9 @@ class PlacementRequest(Struct, frozen=True, kw_only=True):
     those that each node creates. ``bound_to`` is the id of the VM's node, the only one on which it
     can start, and ``disks_in`` are the pools of its disks there. ``keeps_reservation``: it still
     has its room there, and only starts again.
-    ``left_behind`` are nodes with a pending cleanup of the VM. ``devices`` are thousandths of one
-    device, by name. ``hugepages_mib`` is the size of the pages that its memory consists of.
-    ``policy`` is the VM's own or None; ``policies.policy_of`` says which counts.
+    ``left_behind`` are nodes with a pending cleanup or old disks of the VM. ``devices`` are
+    thousandths of one device, by name. ``hugepages_mib`` is the size of the pages that its memory
+    consists of. ``policy`` is the VM's own or None; ``policies.policy_of`` says which counts.
     ``rules``: None if no rule refuses a node. ``mix`` and ``busy`` are for the policies
     that keep room for usual VMs, or avoid busy nodes.
     """
@@ -208,6 +208,7 @@ def request_of(vm: Vm) -> PlacementRequest:
     spec = vm.spec
     bound_to = vm.status.node
     boot, ports = spec.boot, ports_of(vm.id, spec, vm.ports)
+    salvaged = (each.node for each in vm.status.salvaged if each.node != bound_to)
     return PlacementRequest(
         vm_id=vm.id,
         tenant=vm.tenant,
@@ -228,7 +229,7 @@ def request_of(vm: Vm) -> PlacementRequest:
         bound_to=bound_to,
         disks_in=() if bound_to is None or not may_have_disks(vm) else tuple(disks_by_pool(vm)),
         keeps_reservation=keeps_reservation(vm),
-        left_behind=tuple(leftover.node for leftover in vm.status.leftovers),
+        left_behind=(*(leftover.node for leftover in vm.status.leftovers), *salvaged),
         devices=devices_by_name(spec),
         policy=spec.placement.policy,
         hugepages_mib=spec.hugepages_mib,

@@ -14,6 +14,7 @@ These rules define what counts as taken on a node:
   is a new placement. Until it fits, it still takes nothing; otherwise waiting VMs would block each
   other.
 - Disks count in full, with their maximum size, on the node that the VM is bound to.
+- Standbys count with the full size of their disks, and take nothing else.
 - A pool that several nodes report as shared is one store: the space promised in it is the sum over
   all of them, with each VM's disks once, on whichever of the VM's nodes they are.
 - A migrating VM takes all of this on both of its nodes, from the moment the second one has a
@@ -503,7 +504,7 @@ def _empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
         bridges={bridge.name: bridge.vlans for bridge in inventory.bridges},
         subnets=tuple(each for each in inventory.subnets if each.active),
         artefacts=frozenset(inventory.artefacts),
-        pools={pool.name: _pool_view(pool) for pool in inventory.pools},
+        pools={pool.name: _pool_view(pool, node) for pool in inventory.pools},
         shared_pools=frozenset(pool.name for pool in inventory.pools if pool.shared),
         devices={
             each.name: DeviceView(each.count * DEVICE, faults=each.faults)
@@ -519,8 +520,8 @@ def _empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
     )
 
 
-def _pool_view(pool: PoolFacts) -> PoolView:
-    return PoolView(capacity_gib=pool.capacity_gib, reported_free_gib=pool.free_gib)
+def _pool_view(pool: PoolFacts, node: Node) -> PoolView:
+    return PoolView(pool.capacity_gib, pool.free_gib, node.standby_gib.get(pool.name, 0))
 
 
 def _with_load(view: NodeView, load: Load, sign: int) -> NodeView:

@@ -28,6 +28,7 @@ from shared.migration import Leftover
 from shared.model import DiskSpec, Node, NodeState, Power, Vm
 from shared.node_power import NodeLoss
 from shared.problems import named
+from shared.standby_rules import kept_copies
 from shared.vm_properties import (
     LOCATED,
     PLACED,
@@ -145,6 +146,12 @@ def _check_removable(transaction: Transaction, node: Node) -> None:
             f"{named('VMs', starting)} of node {node.name!r} are still to start on other nodes: "
             "wait until they run (novacron vm explain), or stop them"
         )
+    if copied := [vm.name for vm in vms if _has_copies(transaction, vm, node)]:
+        raise StateConflict(
+            f"{named('VMs', copied)} would be deleted with node {node.name!r}, although other "
+            "nodes have copies of their disks: start them from these (novacron standby start), or "
+            "delete them first"
+        )
     _check_unprotected(transaction, node, vms)
     stuck = [vm.name for vm in vms if _moves(vm, node) and _new_node(transaction, vm, node) is None]
     if stuck:
@@ -172,6 +179,11 @@ def _check_unprotected(transaction: Transaction, node: Node, vms: list[Vm]) -> N
             f"{named('volumes', volumes)} would be deleted with node {node.name!r}, and are "
             "protected from that: unprotect them first (novacron volume unprotect)"
         )
+
+
+def _has_copies(transaction: Transaction, vm: Vm, node: Node) -> bool:
+    series = (each for each in transaction.standby_series_of(vm.id) if each.node != node.id)
+    return is_lost_with(vm, node) and bool(kept_copies(series))
 
 
 def _is_moving(vm: Vm, node: Node) -> bool:

@@ -20,7 +20,7 @@ from controlplane.commands.vm.migrations import with_log_on
 from shared.errors import StateConflict
 from shared.free_vms import abandoned_disks
 from shared.migration import Leftover
-from shared.model import AttemptState, Condition, Node, NodeState, Vm
+from shared.model import AttemptState, Condition, Node, NodeState, Vm, VmStatus
 from shared.node_power import NodeOff, OffProof, as_off
 from shared.vm_properties import PLACED, attempt_generation, may_run_elsewhere
 
@@ -87,34 +87,12 @@ class LetVmGo(Struct, frozen=True, kw_only=True):
 
     def decide(self, transaction: Transaction) -> None:
         vm, node = transaction.vm(self.vm_id), transaction.node(self.node_id)
-        attempt = vm.status.attempt
-        bound = vm.adoption is not None or vm.status.migration is not None
-        if vm.status.node != node.id or vm.deleting or bound:
-            raise StateConflict(f"{vm.name!r} no longer waits for {node.name!r}")
-        if not node.is_off:
-            raise StateConflict(f"{node.name!r} is back")
-        if attempt is not None and attempt.state is not AttemptState.ENDED:
-            raise StateConflict(f"the last attempt to run {vm.name!r} has not ended yet")
-        if may_run_elsewhere(vm):
-            raise StateConflict(f"{vm.name!r} may still run on another node")
-        check_recovered(transaction, vm)
+        check_let_go(transaction, vm, node)
         self.check(transaction, vm, self.new_node_id)
         new_node = transaction.node(self.new_node_id)
-        left = Leftover(
-            node=node.id,
-            generation=attempt_generation(vm),
-            disks=abandoned_disks(vm, node, new_node),
-            empty=True,
+        status = bound_elsewhere(
+            transaction, vm, node, new_node, abandoned_disks(vm, node, new_node)
         )
-        status = replace(
-            with_log_on(vm.status, node.id, new_node.id),
-            node=new_node.id,
-            attempt=None,
-            leftovers=(*vm.status.leftovers, left),
-            rests_on=new_node.id,
-            fault=None,
-        )
-        placed = Condition(type=PLACED, status=True, since=transaction.now)
         transaction.event(
             "vm.node_lost",
             vm.id,
@@ -125,4 +103,37 @@ class LetVmGo(Struct, frozen=True, kw_only=True):
             new_node=new_node.id,
             new_node_name=new_node.name,
         )
-        put_vm(transaction, replace(vm, status=with_condition(status, placed)))
+        put_vm(transaction, replace(vm, status=status))
+
+
+def check_let_go(transaction: Transaction, vm: Vm, node: Node) -> None:
+    """Raise StateConflict unless a VM waits for a node that is off, and runs nowhere else."""
+    attempt = vm.status.attempt
+    bound = vm.adoption is not None or vm.status.migration is not None
+    if vm.status.node != node.id or vm.deleting or bound:
+        raise StateConflict(f"{vm.name!r} no longer waits for {node.name!r}")
+    if not node.is_off:
+        raise StateConflict(f"{node.name!r} is back")
+    if attempt is not None and attempt.state is not AttemptState.ENDED:
+        raise StateConflict(f"the last attempt to run {vm.name!r} has not ended yet")
+    if may_run_elsewhere(vm):
+        raise StateConflict(f"{vm.name!r} may still run on another node")
+    check_recovered(transaction, vm)
+
+
+def bound_elsewhere(
+    transaction: Transaction, vm: Vm, node: Node, new_node: Node, deleted: tuple[str, ...]
+) -> VmStatus:
+    """Return the status of a VM that leaves a node which is off; if that returns, it removes the
+    domain and the disks ``deleted``.
+    """
+    left = Leftover(node=node.id, generation=attempt_generation(vm), disks=deleted, empty=True)
+    status = replace(
+        with_log_on(vm.status, node.id, new_node.id),
+        node=new_node.id,
+        attempt=None,
+        leftovers=(*vm.status.leftovers, left),
+        rests_on=new_node.id,
+        fault=None,
+    )
+    return with_condition(status, Condition(type=PLACED, status=True, since=transaction.now))

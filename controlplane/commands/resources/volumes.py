@@ -5,12 +5,13 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
 from controlplane.commands.vm.vm_allocation import holder_name
 from shared.errors import NotFound, StateConflict
-from shared.model import Node
+from shared.model import Node, Vm
 from shared.problems import named
 from shared.volumes import Volume
 
@@ -91,7 +92,7 @@ class DeleteVolume(Struct, frozen=True, kw_only=True, tag="delete_volume"):
         if volume.files:
             transaction.put(replace(volume, deleting=True, updated_at=transaction.now))
         else:
-            _gone(transaction, volume, self.by)
+            forget_volume(transaction, volume, self.by)
         return volume.id
 
 
@@ -111,7 +112,7 @@ class NoteVolumeGone(Struct, frozen=True, kw_only=True):
             transaction.event(
                 "volume.files_kept", volume.id, self.by, tenant=volume.tenant, files=kept
             )
-        _gone(transaction, volume, self.by)
+        forget_volume(transaction, volume, self.by)
 
 
 def volumes_on(transaction: Transaction, node: Node) -> list[Volume]:
@@ -126,7 +127,7 @@ def leave_node(transaction: Transaction, volume: Volume, node: Node, by: Author)
     if heir is not None:
         transaction.put(replace(volume, node=heir))
     elif volume.vm is None:
-        _gone(transaction, volume, by)
+        forget_volume(transaction, volume, by)
 
 
 def reassign_volumes(transaction: Transaction, node: Node, by: Author) -> None:
@@ -141,7 +142,7 @@ def reassign_volumes(transaction: Transaction, node: Node, by: Author) -> None:
         if heir is not None:
             transaction.put(replace(volume, node=heir))
         elif volume.deleting:
-            _gone(transaction, volume, by)
+            forget_volume(transaction, volume, by)
         elif volume.vm is None:
             stranded.append(volume.name)
     if stranded:
@@ -163,7 +164,12 @@ def _other_node(transaction: Transaction, node: Node, pool: str) -> str | None:
     return min(found - {node.id}, default=None) if node.id in found else None
 
 
-def _gone(transaction: Transaction, volume: Volume, by: Author) -> None:
+def forget_volume(transaction: Transaction, volume: Volume, by: Author) -> None:
+    """Delete a volume's record; the VM whose disk it was may move to its node again."""
+    vm = None if volume.salvage is None else transaction.find(Vm, volume.salvage.vm)
+    if vm is not None:
+        left = tuple(each for each in vm.status.salvaged if each.volume != volume.id)
+        put_vm(transaction, replace(vm, status=replace(vm.status, salvaged=left)))
     transaction.delete(Volume, volume.id)
     transaction.event("volume.deleted", volume.id, by, tenant=volume.tenant, name=volume.name)
 

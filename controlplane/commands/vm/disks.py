@@ -98,6 +98,10 @@ class AttachVolume(Struct, frozen=True, kw_only=True, tag="attach_volume"):
             raise StateConflict(
                 f"{volume.restore} still restores volume {volume.name!r}: wait for that"
             )
+        if volume.salvage is not None and volume.salvage.tops:
+            raise StateConflict(
+                f"the node of volume {volume.name!r} was lost, and has not returned with it yet"
+            )
         if volume.vm is not None:
             holder = holder_name(transaction, volume.tenant, volume.vm)
             raise StateConflict(

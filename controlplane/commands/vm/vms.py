@@ -20,6 +20,7 @@ from controlplane.commands.operations import (
     record_done,
     vm_gone_from_node,
 )
+from controlplane.commands.standby_series import retire
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
     HARDWARE_LEVEL,
@@ -37,7 +38,8 @@ from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
 from shared.flavors import Flavor
 from shared.guest_requests import GuestRequest, RequestKind
 from shared.ids import domain_uuid
-from shared.model import Power, Record, Vm, VmSpec
+from shared.model import Operation, Power, Record, Vm, VmSpec
+from shared.standby_rules import kept_copies
 from shared.states import VmAction, check_action
 from shared.templates import Template
 from shared.vm_properties import PLACED, attempt_generation, backup_tie, undeletable_data
@@ -246,6 +248,7 @@ class DeleteVm(Struct, frozen=True, kw_only=True, tag="delete_vm"):
         operation_id = open_operation(transaction, DELETE, vm, self.by)
         transaction.audit("vm.delete", vm.id, self.by, vm.tenant)
         transaction.event("vm.delete_requested", vm.id, self.by, tenant=vm.tenant)
+        _delete_copies(transaction, vm, operation_id)
         deleting = replace(vm, deleting=True)
         if vm.status.node is None:
             vm_gone_from_node(transaction, deleting, self.by)
@@ -254,3 +257,13 @@ class DeleteVm(Struct, frozen=True, kw_only=True, tag="delete_vm"):
         else:
             put_vm(transaction, deleting)
         return operation_id
+
+
+def _delete_copies(transaction: Transaction, vm: Vm, operation_id: str) -> None:
+    """Have the copies of a VM's standby deleted, and say so in the operation that deletes it."""
+    series = transaction.standby_series_of(vm.id)
+    operation = transaction.find(Operation, operation_id)
+    if operation is not None and kept_copies(series):
+        note = "the copies of its standby are deleted with it"
+        transaction.put(replace(operation, notes=(*operation.notes, note)))
+    retire(transaction, series)

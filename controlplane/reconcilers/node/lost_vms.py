@@ -1,7 +1,7 @@
 """Starts the VMs of nodes that are proven off on other nodes, the most important ones first.
 
-A VM is released only to a node that has confirmed its disks. One that has to wait for its own node
-says so in its record.
+A VM is released only to a node that has confirmed its disks, or a copy of them. One that has to
+wait for its own node says so in its record.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from controlplane.commands.node.node_off import LetVmGo
 from controlplane.commands.restored import is_recovering
+from controlplane.commands.standby.starts import RequestStandbyStart
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.commands.vm.migrations import RecordCleanup
@@ -24,13 +25,16 @@ from controlplane.reconcilers.placement.node_refusals import refusal_of
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.reconcilers.together import submit_together
 from controlplane.rules.masks import PlacementRules
+from controlplane.sagas.standby_start import STARTING_FROM_STANDBY
 from controlplane.scheduler.evacuation import Restart, is_to_restart, plan_restarts, turn
-from controlplane.scheduler.moves import loss_blocker
+from controlplane.scheduler.moves import loss_blocker, needs_standby
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Ruled
 from shared.errors import NotFound, StateConflict
 from shared.model import AttemptState, Node, Vm
 from shared.node_power import NodeLossSettings
+from shared.standby_rules import kept_copies, standby_of, why_not_by_itself
+from shared.standbys import Standby
 from shared.vm_properties import PLACED, condition
 
 log = logging.getLogger(__name__)
@@ -76,14 +80,31 @@ class RestartLostVms:
         for node in lost:
             await self._empty_leftovers(node)
         waiting = [(vm, node) for node in lost for vm in self._to_restart(node)]
-        free = [(vm, node) for vm, node in waiting if not loss_blocker(vm, node)]
+        free = [(vm, node) for vm, node in waiting if self._may_leave(vm, node)]
         free.sort(key=self._turn)
         room = self._settings().restarts_at_once - len(self._released)
         if free and room > 0:
             await self._release(free, room)
         for vm, node in waiting:
             if why := loss_blocker(vm, node):
-                await self._note(vm, node, f"{why}; it starts when the node returns")
+                await self._note(vm, node, self._waits_for(vm, node, why))
+
+    def _waits_for(self, vm: Vm, lost: Node, why: str) -> str:
+        """Return what a VM waits for that does not start elsewhere by itself."""
+        state, now = self._term.state, self._term.clock.now()
+        series = [each for each in state.standby_series_of(vm.id) if each.node != lost.id]
+        if not kept_copies(series):
+            return f"{why}; it starts when the node returns"
+        standby = standby_of((stored.record for stored in state.all_of(Standby)), vm)
+        return (
+            f"{why_not_by_itself(standby, vm, lost, series, now) or why}; it starts when the node "
+            f"returns, or from a copy (novacron standby start {vm.name})"
+        )
+
+    def _may_leave(self, vm: Vm, lost: Node) -> bool:
+        """Return whether a VM is to start elsewhere, unless its standby's start has begun."""
+        is_begun = vm.id in self._released and needs_standby(vm, lost)
+        return not is_begun and not loss_blocker(vm, lost)
 
     def _turn(self, waiting: tuple[Vm, Node]) -> tuple[bool, tuple[int, str]]:
         """Sort as any loss is planned, but VMs that fit nowhere must not keep others waiting."""
@@ -122,6 +143,9 @@ class RestartLostVms:
             self._unplaced[vm.id] = self._term.clock.now() + REFUSAL_HOLDS
             await self._note(vm, lost, f"no other node can run it at present: {why}")
             return
+        if needs_standby(vm, lost):
+            await self._start_from_standby(vm)
+            return
         why = await refusal_of(self._term.state, self._term.sessions, self._term.ids, vm, new_node)
         if why:
             until = self._term.clock.now() + REFUSAL_HOLDS
@@ -141,6 +165,21 @@ class RestartLostVms:
         except (NotFound, StateConflict) as changed:
             extra = {"vm": vm.id}
             log.info("%s was not released from %s: %s", vm.name, lost.name, changed, extra=extra)
+            return
+        self._released[vm.id] = self._term.clock.now()
+
+    async def _start_from_standby(self, vm: Vm) -> None:
+        request = RequestStandbyStart(
+            vm_id=vm.id,
+            steps=STARTING_FROM_STANDBY.names,
+            no_return=STARTING_FROM_STANDBY.no_return,
+            by=Author("leader"),
+            asked=False,
+        )
+        try:
+            await self._term.applier.submit(request)
+        except (NotFound, StateConflict) as refusal:
+            log.info("%s: %s", vm.name, refusal, extra={"vm": vm.id})
             return
         self._released[vm.id] = self._term.clock.now()
 

@@ -11,7 +11,12 @@ from controlplane.commands.shared_objects import placement_shares
 from controlplane.commands.transaction import Transaction
 from controlplane.reconcilers.placement.domains import depends_on_domains, with_domains
 from controlplane.rules.masks import applied_to_node
-from controlplane.scheduler.moves import cold_request, move_request, restart_request
+from controlplane.scheduler.moves import (
+    cold_request,
+    move_request,
+    restart_request,
+    standby_request,
+)
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.reasons import Reason
 from controlplane.scheduler.request import (
@@ -58,6 +63,19 @@ class Capacity(KeptSnapshot):
         assert vm.status.node is not None, "what leaves a node was bound"
         node = transaction.node(vm.status.node)
         self._check(transaction, vm, node_id, cold_request(vm, node))
+
+    def check_standby(self, transaction: Transaction, vm: Vm, node_id: str) -> None:
+        """Raise StateConflict unless the node can start a VM from the copies that it has."""
+        lost = transaction.node(vm.status.node or "")
+        self._check(transaction, vm, node_id, standby_request(vm, lost, node_id))
+
+    def check_room(self, transaction: Transaction, node_id: str, more_gib: dict[str, int]) -> None:
+        """Raise StateConflict unless the node's pools can promise so much more to a standby."""
+        snapshot = self._alone(transaction, transaction.node(node_id))
+        view = snapshot.nodes[node_id]
+        for pool, size_gib in sorted(more_gib.items()):
+            if pool not in view.pools or snapshot.free_gib(view, pool) < size_gib:
+                raise StateConflict(f"pool {pool} of the standby's node lacks {size_gib} GiB")
 
     def _check(
         self, transaction: Transaction, vm: Vm, node_id: str, request: PlacementRequest

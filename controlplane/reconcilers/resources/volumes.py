@@ -44,6 +44,8 @@ class DeleteVolumes:
 
     def _holder(self, volume: Volume) -> str | None:
         """Return a connected node that has the volume's files."""
+        if volume.salvage is not None and volume.salvage.tops:
+            return None  # A guest may still write to them.
         if volume.node is not None and self._term.sessions.greeted(volume.node):
             return volume.node
         for node_id in self._term.sessions.connected():
@@ -55,7 +57,8 @@ class DeleteVolumes:
 
 
 def _question(volume: Volume) -> Query:
-    files = tuple(PoolFile(pool=volume.pool, name=name) for name in volume.files)
+    others = () if volume.salvage is None else volume.salvage.other_files
+    files = tuple(PoolFile(pool=volume.pool, name=name) for name in (*volume.files, *others))
     return Query(
         id=f"delete-{volume.id}",
         kind=QueryKind.DELETE_FILES,

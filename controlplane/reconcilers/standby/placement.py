@@ -1,0 +1,207 @@
+"""Gives each VM that a standby covers a series of copies on another node, and ends all others.
+
+It only writes records; ``transfers.py`` has the nodes follow them.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict, deque
+from datetime import datetime, timedelta
+
+from controlplane.commands.restored import is_recovering
+from controlplane.commands.standby.series import (
+    ForgetSeries,
+    NoteProblem,
+    NoteStandbyNode,
+    NoteUnplaced,
+    PlaceSeries,
+    ReserveDisks,
+    RetireSeries,
+)
+from controlplane.reconcilers.placement.capacity import Capacity
+from controlplane.reconcilers.term_parts import TermParts
+from controlplane.rules.masks import PlacementRules
+from controlplane.scheduler.standbys import copies_request, place_standby, share_rack
+from shared.errors import Conflict, NotFound
+from shared.migration import DrainJournal
+from shared.model import AttemptState, Node, Vm
+from shared.standby_rules import (
+    disks_to_copy,
+    kept_copies,
+    lacks_nothing,
+    present_series,
+    standby_of,
+    why_not_by_itself,
+    why_without_copies,
+)
+from shared.standbys import Standby, StandbySeries, gib_by_pool
+
+log = logging.getLogger(__name__)
+
+# A look at a VM that needs nothing takes some ten microseconds; the next pass goes on from here.
+LOOKS_MAX = 1000
+# A node that reboots is back by then, and a whole copy elsewhere is dear.
+SILENT_LIMIT = timedelta(minutes=15)
+# A search looks at every node.
+SEARCH_AGAIN = timedelta(seconds=15)
+
+
+class PlaceStandbys:
+    name = "standbys"
+    period_s = 1.0
+
+    def __init__(self, term: TermParts, capacity: Capacity) -> None:
+        self._term = term
+        self._capacity = capacity
+        self._rules = PlacementRules(term.state)
+        self._since = term.clock.now()
+        self._round: deque[str] = deque()
+        # By VM: no node is looked for before then.
+        self._searched: dict[str, datetime] = {}
+
+    async def reconcile(self) -> None:
+        state, now = self._term.state, self._term.clock.now()
+        if is_recovering(state.cluster()):
+            return
+        self._searched = {vm_id: until for vm_id, until in self._searched.items() if until > now}
+        standbys: dict[str, list[Standby]] = defaultdict(list)
+        for stored in state.all_of(Standby):
+            standbys[stored.record.tenant].append(stored.record)
+        if not self._round:
+            covered = {vm_id for tenant in standbys for vm_id in state.vm_ids_of(tenant)}
+            copied = {stored.record.vm for stored in state.all_of(StandbySeries)}
+            self._round.extend(sorted(covered | copied))
+        for _ in range(min(LOOKS_MAX, len(self._round))):
+            vm_id = self._round.popleft()
+            try:
+                await self._look_at(vm_id, standbys)
+            except (Conflict, NotFound) as changed:
+                log.info("the standby of %s is looked at again: %s", vm_id, changed)
+
+    async def _look_at(self, vm_id: str, standbys: dict[str, list[Standby]]) -> None:
+        state, submit = self._term.state, self._term.applier.submit
+        for each in state.standby_series_of(vm_id):
+            if each.node and each.node not in state.nodes:
+                await submit(ForgetSeries(series_id=each.id))
+        vm, series = state.find(Vm, vm_id), state.standby_series_of(vm_id)
+        if vm is not None and vm.status.unproven is not None:
+            return
+        node = None if vm is None else state.find(Node, vm.status.node or "")
+        standby = None if vm is None else standby_of(standbys.get(vm.tenant, ()), vm)
+        if vm is None or node is None or standby is None or why_without_copies(vm, node):
+            standby = None
+            if live := [each for each in series if not each.deleting]:
+                seen = tuple(standbys.get(live[0].tenant, ()))
+                await submit(RetireSeries(vm_id=vm_id, seen=seen))
+        elif not node.is_off and vm.status.migration is None:
+            await self._follow(standby, vm, node, present_series(series))
+        if vm is not None and node is not None:
+            await self._note_restart(standby, vm, node)
+
+    async def _follow(
+        self, standby: Standby, vm: Vm, node: Node, series: StandbySeries | None
+    ) -> None:
+        """Place a VM's copies, move them to a better node, or reserve room for its disks."""
+        there = None if series is None else self._term.state.find(Node, series.node)
+        if series is None or there is None:
+            await self._search(standby, vm, node, None, "")
+            return
+        why = self._why_unfit(standby, series, node, there)
+        is_second_best = standby.node not in ("", there.id, node.id) or (
+            not standby.node and share_rack(node.labels, there.labels)
+        )
+        if (why or is_second_best) and await self._search(standby, vm, node, there, why):
+            return
+        if series.problem and not why and series.copies and lacks_nothing(series.copies[-1], vm):
+            # No further transfer comes that would clear it.
+            await self._term.applier.submit(NoteProblem(series_id=series.id, why=""))
+        disks = disks_to_copy(standby, vm, node, series.disks)
+        if (disks, standby.id) == (series.disks, series.standby):
+            return
+        reserve = ReserveDisks(
+            series_id=series.id, standby_id=standby.id, disks=disks, check=self._capacity.check_room
+        )
+        try:
+            await self._term.applier.submit(reserve)
+        except Conflict as refusal:
+            why = f"its disks have grown: {refusal}"
+            await self._search(standby, vm, node, there, why)
+
+    def _why_unfit(self, standby: Standby, series: StandbySeries, own: Node, node: Node) -> str:
+        """Return why a VM's copies have to leave a node, or their pool; empty if they can stay."""
+        unheard = node.unheard_since
+        if node.id == own.id:
+            return "the VM is on the node of its copies"
+        if node.is_off:
+            return "the node of its copies is off"
+        if unheard and self._term.clock.now() - max(unheard, self._since) > SILENT_LIMIT:
+            return "the node of its copies does not answer"
+        if node.cordoned and self._is_drained(node):
+            return "the node of its copies is drained"
+        if standby.pool and any(disk.pool != standby.pool for disk in series.disks):
+            return f"its copies are not in pool {standby.pool}"
+        return ""
+
+    def _is_drained(self, node: Node) -> bool:
+        """Return whether a cordoned node's guests are leaving it, or have left."""
+        state = self._term.state
+        sagas = (state.operations[each].record.saga for each in state.operation_ids_on(node.id))
+        attempts = (stored.record.status.attempt for stored in state.vms_on(node.id))
+        return any(isinstance(saga, DrainJournal) for saga in sagas) or not any(
+            each is not None and each.node == node.id and each.state is not AttemptState.ENDED
+            for each in attempts
+        )
+
+    async def _search(
+        self, standby: Standby, vm: Vm, own: Node, present: Node | None, why: str
+    ) -> bool:
+        """Look for a node, and return whether the copies go there from now on.
+
+        ``why`` they cannot stay on the ``present`` one; if that is empty, only a better one counts.
+        """
+        if vm.id in self._searched or not self._term.sessions.trusts(own.id):
+            return False
+        disks = disks_to_copy(standby, vm, own, ())
+        self._rules.refresh()
+        request = self._rules.applied(vm, copies_request(vm, gib_by_pool(disks)))
+        planner = self._capacity.planner()
+        place = await self._term.offload(
+            lambda: place_standby(planner, request, own.id, standby.node)
+        )
+        found, refusal = place.node, place.why
+        if found is not None and present is not None and not why:
+            is_apart = not standby.node and not share_rack(own.labels, found.labels)
+            found = found if found.id == standby.node or is_apart else None
+        if found is not None:
+            command = PlaceSeries(
+                vm_id=vm.id,
+                standby_id=standby.id,
+                node_id=found.id,
+                disks=disks,
+                check=self._capacity.check_room,
+            )
+            try:
+                await self._term.applier.submit(command)
+                return True
+            except Conflict as conflict:
+                refusal = str(conflict)
+        self._searched[vm.id] = self._term.clock.now() + SEARCH_AGAIN
+        if why or present is None:
+            why = f"{why}, and {refusal}" if why else refusal
+            await self._term.applier.submit(
+                NoteUnplaced(vm_id=vm.id, standby_id=standby.id, why=why)
+            )
+        return False
+
+    async def _note_restart(self, standby: Standby | None, vm: Vm, node: Node) -> None:
+        """Keep in a VM's record where it would start unasked: fencing and capacity go by that."""
+        state, node_id = self._term.state, ""
+        series = [each for each in state.standby_series_of(vm.id) if each.node != node.id]
+        if not why_not_by_itself(standby, vm, node, series, self._term.clock.now()):
+            there = state.find(Node, kept_copies(series)[-1].series.node)
+            # No node is switched off for a standby that cannot start.
+            if there is not None and (node.is_off or there.unheard_since is None):
+                node_id = there.id
+        if node_id != vm.status.standby_on:
+            await self._term.applier.submit(NoteStandbyNode(vm_id=vm.id, node_id=node_id))

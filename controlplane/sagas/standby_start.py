@@ -1,0 +1,126 @@
+"""Starts a VM from a copy of its standby: the node confirms the copy, then one commit binds it."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from random import Random
+
+from controlplane.commands.backup.restores import note
+from controlplane.commands.sagas import unchanged
+from controlplane.commands.standby.starts import (
+    STANDBY_START,
+    Confirmed,
+    journal_of,
+    start_from,
+    strike_copy,
+    why_no_start,
+)
+from controlplane.commands.transaction import Transaction
+from controlplane.sagas.context import (
+    Done,
+    Outcome,
+    Saga,
+    Step,
+    StepContext,
+    StepFailed,
+    Waits,
+    Writes,
+)
+from controlplane.sagas.standby_work import ask_standby_node, pools_of
+from controlplane.sagas.vault_work import look_again
+from shared.errors import DiskMissing, NovacronError, StateConflict
+from shared.ids import IdSource
+from shared.model import AttemptState, Node, Power, Vm
+from shared.problems import problem, problem_of
+from shared.standby_orders import ConfirmCopy
+from shared.standbys import StandbySeries
+from shared.vault import Stage
+
+# An agent that restarts is back by then.
+BEGIN_LIMIT = timedelta(minutes=2)
+# The leader ends the attempts and migrations of a node within moments of the proof that it is off.
+SETTLE_LIMIT = timedelta(seconds=5)
+# Most guests run within seconds. The VM has its new disks, whatever keeps this one from running.
+START_LIMIT = timedelta(minutes=5)
+
+
+async def _switch(context: StepContext) -> Outcome:
+    """Have the standby's node confirm the copy, and bind the VM to it."""
+    operation, journal = context.operation, journal_of(context.operation)
+    if journal.is_missing:
+        why = "the standby's node lacks a file of this copy: try another one (novacron vm explain)"
+        raise StepFailed(problem(DiskMissing.code, why))
+    vm, stored = (
+        context.state.find(Vm, operation.target),
+        context.state.get(StandbySeries, journal.series),
+    )
+    copies = () if stored is None else stored.record.copies
+    copy = next((each for each in copies if each.id == journal.copy), None)
+    node = None if vm is None else context.state.find(Node, vm.status.node or "")
+    if vm is None or node is None or stored is None or copy is None:
+        raise StepFailed(problem("not_found", "the copy was deleted meanwhile"))
+    if why := why_no_start(vm, node):
+        raise StepFailed(problem(StateConflict.code, why))
+    series = stored.record
+    order = ConfirmCopy(
+        vm=vm.id,
+        series=series.id,
+        revision=stored.revision,
+        copy=copy.id,
+        disks=copy.disks,
+        pools=pools_of(series),
+    )
+    try:
+        work = await ask_standby_node(context.nodes.ask, series.node, order)
+        if work.stage is Stage.DONE:
+            confirmed = Confirmed(series, work.chains, work.other_files)
+            effect = start_from(confirmed, context.parts.capacity.check_standby)
+            # The engine would repeat a refused commit until the deadline, and tell no reason.
+            effect(_draft(context), operation)
+            return Done(effect)
+    except NovacronError as error:
+        if context.is_over_limit(BEGIN_LIMIT if error.retryable else SETTLE_LIMIT):
+            raise StepFailed(problem_of(error)) from error
+        return await look_again(str(error))
+    if work.stage is not Stage.FAILED:
+        return await look_again("the standby's node is ending its work on the copies")
+    fault = work.problem or problem("hypervisor", "the standby's node gives no reason")
+    if fault.code == DiskMissing.code:
+        return Writes(strike_copy)
+    if fault.retryable and not context.is_over_limit(BEGIN_LIMIT):
+        return await look_again(fault.detail)
+    raise StepFailed(fault)
+
+
+async def _nothing(context: StepContext) -> Outcome:
+    return Done(unchanged)
+
+
+async def _run(context: StepContext) -> Outcome:
+    """Wait until the guest runs."""
+    vm = context.state.find(Vm, context.operation.target)
+    if vm is None or vm.deleting or vm.spec.power is Power.STOPPED:
+        return Done(unchanged)
+    if vm.status.attempt is not None and vm.status.attempt.state is AttemptState.RUNNING:
+        return Done(unchanged)
+    if context.is_over_limit(START_LIMIT):
+        why = "" if vm.status.fault is None else f" ({vm.status.fault.detail})"
+        return Done(note(f"it has the copy as its disks, but its guest does not run yet{why}"))
+    return Waits("the guest is starting")
+
+
+STARTING_FROM_STANDBY = Saga(
+    kind=STANDBY_START,
+    steps=(
+        # Guards against a node that returns and a copy that changes: the transaction checks both.
+        Step(name="switch", action=_switch, undo=_nothing, no_return=True),
+        Step(name="run", action=_run, why="the VM has its new disks in any case"),
+    ),
+)
+
+
+def _draft(context: StepContext) -> Transaction:
+    """Return a transaction that is never committed."""
+    cluster, clock = context.state.cluster(), context.parts.clock
+    assert cluster is not None, "a leader has made the cluster's record"
+    return Transaction(context.state, IdSource(cluster.cell, clock, Random(0)), clock.now())

@@ -1,0 +1,70 @@
+"""Chooses the node for a VM's standby. Pure: no I/O, no clock, no logging."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.scheduler.headroom import takers_if_empty
+from controlplane.scheduler.planner import Planner
+from controlplane.scheduler.request import PlacementRequest, request_of
+from controlplane.scheduler.snapshot import NodeView
+from shared.model import Vm
+from shared.names import Labels
+
+RACK = "rack"
+
+
+class StandbyPlace(Struct, frozen=True):
+    """The node for the copies; None with the reason ``why`` if there is none."""
+
+    node: NodeView | None
+    why: str = ""
+
+
+def copies_request(vm: Vm, disks_gib: dict[str, int]) -> PlacementRequest:
+    """Return the request of a VM as if it were new, with its copies for its disks."""
+    return replace(
+        request_of(vm),
+        bound_to=None,
+        keeps_reservation=False,
+        disks_in=(),
+        left_behind=(),
+        disks_gib=disks_gib,
+    )
+
+
+def share_rack(first: Labels, second: Labels) -> bool:
+    return RACK in first and first[RACK] == second.get(RACK)
+
+
+def place_standby(
+    planner: Planner, request: PlacementRequest, own: str, wished: str
+) -> StandbyPlace:
+    """Return the best node beside the VM's ``own`` that has room for its copies and could run it.
+
+    The ``wished`` node comes first, then those in other racks, then those that could run the VM at
+    this moment: a copy on a full node is worth more than none. The most free room decides.
+    """
+    snapshot, home = planner.snapshot, planner.snapshot.nodes.get(own)
+    if home is None:
+        return StandbyPlace(None, "the VM has no node")
+    masks = zip(
+        planner.views, takers_if_empty(planner, request), planner.fitting(request), strict=True
+    )
+    able = [(view, bool(fits)) for view, can, fits in masks if can and view.id != own]
+
+    def left_gib(view: NodeView) -> float:
+        return min(snapshot.free_gib(view, pool) - gib for pool, gib in request.disks_gib.items())
+
+    def rank(found: tuple[NodeView, bool]) -> tuple[bool, bool, bool, float]:
+        view, fits = found
+        return view.id == wished, not share_rack(home.labels, view.labels), fits, left_gib(view)
+
+    best = max((each for each in able if left_gib(each[0]) >= 0), key=rank, default=None)
+    if best is not None:
+        return StandbyPlace(best[0])
+    room = ", ".join(f"{gib} GiB in pool {pool}" for pool, gib in sorted(request.disks_gib.items()))
+    if able:
+        return StandbyPlace(None, f"no other node has room for its copies ({room})")
+    return StandbyPlace(None, f"no other node could run the VM and keep its copies ({room})")
