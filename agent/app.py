@@ -191,6 +191,7 @@ class Agent:
         self._offers = FileOffers(ports.relays, node.relay_address)
         self._files = FileOrders(
             ports.hypervisor,
+            ports.restores,
             self.fence,
             self._offers,
             self._vms.fetcher,

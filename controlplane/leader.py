@@ -293,6 +293,7 @@ class Leader:
             picture=parts.picture,
             vaults=term.vaults,
             progress=parts.progress,
+            addresses=self._replica_addresses,
         )
         return SagaEngine(saga_parts, SAGAS)
 

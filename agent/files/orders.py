@@ -17,6 +17,7 @@ from agent.fence import Fence
 from agent.files.fetcher import FileFetch, FileFetcher
 from agent.files.offers import FileOffers
 from agent.hypervisor.port import Caution, Hypervisor
+from agent.hypervisor.restores import DiskRestores
 from agent.storage.image_cache import ImageCopies
 from shared.attachments import PoolFile
 from shared.codec import pack, unpack
@@ -64,6 +65,7 @@ class FileOrders:
     def __init__(
         self,
         hypervisor: Hypervisor,
+        restores: DiskRestores,
         fence: Fence,
         offers: FileOffers,
         fetcher: FileFetcher,
@@ -71,6 +73,7 @@ class FileOrders:
         may_use: Callable[[str, PoolFile], bool],
     ) -> None:
         self._hypervisor = hypervisor
+        self._restores = restores
         self._fence = fence
         self._offers = offers
         self._fetcher = fetcher
@@ -207,6 +210,8 @@ class FileOrders:
             pool: await self._hypervisor.volumes(pool) for pool in sorted({f.pool for f in files})
         }
         here = [file for file in files if file.name in pools[file.pool]]
+        for file in here:
+            await self._restores.end_leftover(file)
         kept = await self._hypervisor.delete_unused(here, Caution.KNOWN)
         if kept:
             raise StateConflict(kept[0])

@@ -157,7 +157,8 @@ class GuestDisks(Protocol):
 
         Returns once the copies are compared; fails before they fill their pool. Cancelling the
         caller ends the copy; the caller then deletes partial files. ``uri`` allows one connection;
-        HypervisorUnavailable is raised when it breaks.
+        HypervisorUnavailable is raised when it breaks. A copy within this node may fail when a
+        guest starts that writes to one of the files.
         """
         ...
 

@@ -22,7 +22,7 @@ from agent.libvirt.hung import xml_of
 from shared.errors import HypervisorError
 from shared.qemu_faults import loses_writes
 
-_INTO_EXISTING = (
+INTO_EXISTING = (
     libvirt.VIR_DOMAIN_BLOCK_COPY_REUSE_EXT
     # Without this, libvirt refuses to copy a disk of a persistent domain.
     | libvirt.VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB
@@ -46,7 +46,7 @@ def begin(domain: libvirt.virDomain, target: str, path: str) -> None:
         return any(disk.is_covered for disk in read_disks(domain) if disk.target == target)
 
     def start() -> None:
-        domain.blockCopy(target, xml, None, _INTO_EXISTING)
+        domain.blockCopy(target, xml, None, INTO_EXISTING)
 
     if not begin_still(domain, target, start, is_covered):
         raise CopyNeedsStop(

@@ -87,6 +87,7 @@ class LibvirtDisks:
         self._pools = pools
         self._image_pool = image_pool
         self._definitions = DefinitionReader()
+        self._fetches: dict[LibvirtFetch, bool] = {}
 
     async def attached(self, name: str, generation: int) -> tuple[AttachedDisk, ...]:
         directories = await self._pools.directories(())
@@ -241,7 +242,18 @@ class LibvirtDisks:
         mib_per_s: int = 0,
     ) -> None:
         fetch = LibvirtFetch(self._link, self._pools, self._image_pool, on_progress, mib_per_s)
-        await fetch.run(uri, files)
+        self._fetches[fetch] = uri is None
+        try:
+            await fetch.run(uri, files)
+        finally:
+            del self._fetches[fetch]
+
+    async def end_copies_of(self, name: str) -> None:
+        """End the copies within this node that would lock a domain's disks against its start."""
+        if local := [fetch for fetch, is_local in self._fetches.items() if is_local]:
+            disks = await self._link.read(lambda found: _live_disks(found.lookupByName(name)))
+            for fetch in local:
+                await fetch.give_way([disk.paths[0] for disk in disks])
 
     async def flush(self) -> None:
         await asyncio.to_thread(os.sync)  # libvirt has no call for it

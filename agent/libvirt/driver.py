@@ -218,6 +218,7 @@ class LibvirtDriver:
             checkpoints.delete_broken(domain)
 
         try:
+            await self.disks.end_copies_of(name)
             async with self.backups.starts(name):
                 await self._act(name, generation, start)
         finally:

@@ -1,7 +1,7 @@
 """Copies files of VMs' disks from another node or within this one, through libvirt.
 
 All bytes stay the same except the path of the backing file, which differs between nodes. The copy
-is read back and compared.
+is read back and compared; see ``local_copies.py`` for large files within one node.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import functools
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import TypeVar
 
 import libvirt
@@ -24,9 +24,10 @@ from agent.libvirt import storage
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.connection_pool import close_quietly, is_alive, open_connection
 from agent.libvirt.images import file_of_copy
+from agent.libvirt.local_copies import copy_by_helper
 from agent.libvirt.pools import LibvirtPools
 from agent.libvirt.qcow2_header import HEAD_BYTES, backing_name, with_backing
-from agent.libvirt.streams import OpenVolume, copy, digest, download
+from agent.libvirt.streams import OpenVolume, copy, digest, read, upload
 from shared.attachments import PoolFile
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork
 from shared.file_orders import FileCopy
@@ -38,6 +39,10 @@ T = TypeVar("T")
 _PROGRESS_STEP_BYTES = 16 * 1024 * 1024
 # After a pause, a limited copy catches up with at most this time.
 _BURST_S = 0.5
+# Within a node, streams copy less than this before a helper domain has started.
+_HELPER_BYTES_MIN = 32 * MIB
+# A helper ends within a second.
+_GIVE_WAY_LIMIT_S = 10.0
 
 
 class _Original(Struct, frozen=True):
@@ -65,12 +70,33 @@ class LibvirtFetch:
         self._on_progress = on_progress
         self._mib_per_s = mib_per_s
         self._cancelled = threading.Event()
+        self._is_local = False
+        self._ended = asyncio.Event()
+        self._paths: set[str] = set()
         self._done_bytes = 0
         self._total_bytes = 0
 
     async def run(self, uri: str | None, files: tuple[FileCopy, ...]) -> None:
         """Copy files one after the other; nothing is written any more once this has returned."""
-        peer = await asyncio.to_thread(open_connection, uri or self._link.uri)
+        self._is_local = uri is None
+        try:
+            for file in files if self._is_local else ():
+                directory = await self._pools.target(file.original.pool)
+                self._paths.add(str(directory / file.original.name))
+            await self._run(uri or self._link.uri, files)
+        finally:
+            self._ended.set()
+
+    async def give_way(self, written: Collection[str]) -> None:
+        """Fail, if this reads one of the files of this node that a guest is about to write to."""
+        if self._paths.intersection(written):
+            self._cancelled.set()
+            with contextlib.suppress(TimeoutError):  # the new pool may hang
+                async with asyncio.timeout(_GIVE_WAY_LIMIT_S):
+                    await self._ended.wait()
+
+    async def _run(self, uri: str, files: tuple[FileCopy, ...]) -> None:
+        peer = await asyncio.to_thread(open_connection, uri)
         try:
             originals = await self._through(peer, lambda _: _look_at(peer, files))
             needed: Counter[str] = Counter()
@@ -117,7 +143,9 @@ class LibvirtFetch:
                 done_bytes = self._done_bytes // 2
                 loop.call_soon_threadsafe(self._on_progress, done_bytes, self._total_bytes)
 
-        await self._through(peer, lambda here: _copy(here, peer, file, below, count, pace), pool)
+        is_large = original.allocated_bytes >= _HELPER_BYTES_MIN
+        work = _copy_by_helper if self._is_local and is_large else _copy
+        await self._through(peer, lambda here: work(here, peer, file, below, count, pace), pool)
         # libvirt takes the file for a raw one until it has read it again.
         await self._check_room(pool)
 
@@ -199,16 +227,35 @@ def _copy(
     pace: _Pace,
 ) -> None:
     """Fill the volume created for a file, and verify it. Raises HypervisorError."""
-    original = OpenVolume(peer, _original(peer, file.original))
-    pool = storage.find_pool(here, file.copy.pool)
-    target = OpenVolume(here, pool.storageVolLookupByName(file.copy.name))
-    pieces: list[bytes] = []
-    download(peer, original.volume, 0, HEAD_BYTES, pieces.append)
-    head = _with_local_path(b"".join(pieces), file, below)
+    original, target = _open(here, peer, file)
+    head = _with_local_path(read(original, 0, HEAD_BYTES), file, below)
     if copy(original, target, head, count, pace.wait_after) != digest(target, count):
         raise HypervisorError(
             f"volume {file.copy.name!r} differs from the original after the transfer"
         )
+
+
+def _copy_by_helper(
+    here: libvirt.virConnect,
+    peer: libvirt.virConnect,
+    file: FileCopy,
+    below: str | None,
+    count: Callable[[int], None],
+    pace: _Pace,
+) -> None:
+    """Do the same as ``_copy``, within this node."""
+    original, target = _open(here, peer, file)
+    head = _with_local_path(read(original, 0, HEAD_BYTES), file, below)
+    copy_by_helper(original, target, file.copy, pace.bytes_per_s, lambda more: count(2 * more))
+    upload(here, target.volume, 0, [head])
+
+
+def _open(
+    here: libvirt.virConnect, peer: libvirt.virConnect, file: FileCopy
+) -> tuple[OpenVolume, OpenVolume]:
+    """Return the original and its copy."""
+    target = storage.find_pool(here, file.copy.pool).storageVolLookupByName(file.copy.name)
+    return OpenVolume(peer, _original(peer, file.original)), OpenVolume(here, target)
 
 
 def _with_local_path(head: bytes, file: FileCopy, below: str | None) -> bytes:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable
 from functools import partial
 
 import libvirt
@@ -26,7 +25,7 @@ from shared.attachments import PoolFile
 from shared.errors import HypervisorError
 from shared.units import GIB
 
-_TARGET = "vda"
+HELPER_TARGET = "vda"
 _OVERLAY = (
     libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_DISK_ONLY
     | libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_NO_METADATA
@@ -59,13 +58,15 @@ class LibvirtRestores:
             asyncio.run_coroutine_threadsafe(self._make(file, size_bytes), loop).result()
 
         def report(done_bytes: int, total_bytes: int) -> None:
+            if copying.cancelled:
+                raise HypervisorError("the copy was cancelled")
             loop.call_soon_threadsafe(on_progress, done_bytes, total_bytes)
 
         def work(connection: libvirt.virConnect) -> None:
-            with running_helper(connection, _name(file), disk) as domain:
-                make(int(domain.blockInfo(_TARGET)[0]))
-                disk_copies.begin(domain, _TARGET, path)
-                _wait_for_end(domain, copying, report)
+            with running_helper(connection, helper_name(file), disk) as domain:
+                make(int(domain.blockInfo(HELPER_TARGET)[0]))
+                disk_copies.begin(domain, HELPER_TARGET, path)
+                wait_for_copy(domain, report)
 
         await self._run(work, copying)
         await self._grow(file, size_gib)
@@ -74,14 +75,14 @@ class LibvirtRestores:
         disk, path = await self._source(source), await self._path(file)
 
         def work(connection: libvirt.virConnect) -> None:
-            with running_helper(connection, _name(file), disk) as domain:
+            with running_helper(connection, helper_name(file), disk) as domain:
                 domain.snapshotCreateXML(_snapshot_xml(path), _OVERLAY)
 
         await self._run(work, _Copying())
         await self._grow(file, size_gib)
 
     async def end_leftover(self, file: PoolFile) -> None:
-        await self._link.act(partial(end_leftover, name=_name(file)))
+        await self._link.act(partial(end_leftover, name=helper_name(file)))
 
     async def free_bytes(self, pool: str) -> int:
         return await self._pools.call(pool, partial(storage.free_bytes, pool=pool))
@@ -107,7 +108,7 @@ class LibvirtRestores:
         else:
             export = etree.SubElement(disk, "source", protocol="nbd", name=source.name)
             etree.SubElement(export, "host", transport="unix", socket=source.socket)
-        etree.SubElement(disk, "target", dev=_TARGET, bus="virtio")
+        etree.SubElement(disk, "target", dev=HELPER_TARGET, bus="virtio")
         etree.SubElement(disk, "readonly")
         return disk
 
@@ -131,32 +132,31 @@ class LibvirtRestores:
         return str(await self._pools.target(file.pool) / file.name)
 
 
-def _name(file: PoolFile) -> str:
+def helper_name(file: PoolFile) -> str:
     return f"{HELPER_PREFIX}fetch-{short_name(file)}"
 
 
-def _wait_for_end(
-    domain: libvirt.virDomain, copying: _Copying, report: Callable[[int, int], None]
-) -> None:
-    """Return once the copy is complete. Raises HypervisorError if it is not, and never will be."""
+def wait_for_copy(domain: libvirt.virDomain, report: OnProgress) -> None:
+    """Return once a helper's copy is complete; ``report`` may raise.
+
+    Raises HypervisorError if it is not, and never will be.
+    """
     while True:
-        info = domain.blockJobInfo(_TARGET, 0)
+        info = domain.blockJobInfo(HELPER_TARGET, 0)
         if not info:
             raise HypervisorError("QEMU could not read or write all of the disk")
         report(info["cur"], info["end"])
         if info["end"] and info["cur"] == info["end"]:
             # QEMU flushes the copy before it ends the job.
-            domain.blockJobAbort(_TARGET, 0)
+            domain.blockJobAbort(HELPER_TARGET, 0)
             return
-        if copying.cancelled:
-            raise HypervisorError("the copy was cancelled")
         time.sleep(_LOOK_PERIOD_S)
 
 
 def _snapshot_xml(path: str) -> str:
     root = etree.Element("domainsnapshot")
     disks = etree.SubElement(root, "disks")
-    disk = etree.SubElement(disks, "disk", name=_TARGET, snapshot="external", type="file")
+    disk = etree.SubElement(disks, "disk", name=HELPER_TARGET, snapshot="external", type="file")
     etree.SubElement(disk, "driver", type="qcow2")
     etree.SubElement(disk, "source", file=path)
     return str(etree.tostring(root, encoding="unicode"))

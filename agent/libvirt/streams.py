@@ -55,6 +55,13 @@ def download(
             take(piece)
 
 
+def read(volume: OpenVolume, offset: int, size_bytes: int) -> bytes:
+    """Return a small part of a volume's file."""
+    pieces: list[bytes] = []
+    download(volume.connection, volume.volume, offset, size_bytes, pieces.append)
+    return b"".join(pieces)
+
+
 def copy(
     original: OpenVolume,
     to: OpenVolume,

@@ -92,7 +92,8 @@ class SagaDependencies(Struct, frozen=True):
     """Dependencies of all sagas of one term; ``since`` is the start of the term.
 
     ``file_limits`` are those of the replica's configuration file. ``picture`` takes screenshots.
-    ``progress`` gets how far long work is, for clients.
+    ``progress`` gets how far long work is, for clients. ``addresses`` returns the replicas'
+    addresses for agents, by name.
     """
 
     state: ClusterState
@@ -107,6 +108,7 @@ class SagaDependencies(Struct, frozen=True):
     picture: Picture = no_picture
     vaults: VaultCalls = no_vaults
     progress: Callable[[MigrationProgress], None] = _ignore
+    addresses: Callable[[], dict[str, str]] = dict
 
     @property
     def limits(self) -> MigrationLimits:

@@ -10,8 +10,10 @@ from msgspec.structs import replace
 
 from controlplane.sagas.context import StepContext, StepFailed
 from controlplane.sagas.vault_work import ask_agent
+from controlplane.sessions.image_orders import image_order
 from shared.codec import pack, unpack
 from shared.file_orders import FetchFiles, FileOrder, FileWork, OfferFiles
+from shared.images import Image
 from shared.protocol import Query, QueryKind
 from shared.vault import Stage
 
@@ -36,9 +38,13 @@ async def copy_files(
 ) -> FileWork:
     """Have the node ``destination`` copy files of the node ``source``, which may be the same.
 
-    Fills in the order's ``peer`` and ``offer``. Call it until the work is DONE. In the end,
-    whichever it is, give ``EndFileFetch`` once, and ``WithdrawFiles`` to another node.
+    Fills in the order's ``peer``, ``offer`` and ``images``. Call it until the work is DONE. In the
+    end, whichever it is, give ``EndFileFetch`` once, and ``WithdrawFiles`` to another node.
     """
+    below = dict.fromkeys(file.image for file in order.files if file.image is not None)
+    found = (context.state.find(Image, image_id) for image_id in below)
+    addresses = context.parts.addresses()
+    order = replace(order, images=tuple(image_order(each, addresses) for each in found if each))
     if source != destination:
         nodes = context.state.nodes
         offering = OfferFiles(work=order.work, vm=order.vm, peer=nodes[destination].record.name)

@@ -22,7 +22,7 @@ def image_orders(
     """
     needed = dict.fromkeys((*_needed(vm, node_id), *cd_images(vm.spec)))
     found = (image_of(image_id) for image_id in needed)
-    return tuple(_order(image, addresses) for image in found if image is not None)
+    return tuple(image_order(image, addresses) for image in found if image is not None)
 
 
 def _needed(vm: Vm, node_id: str) -> tuple[str, ...]:
@@ -40,7 +40,7 @@ def _needed(vm: Vm, node_id: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(needed))
 
 
-def _order(image: Image, addresses: Mapping[str, str]) -> ImageOrder:
+def image_order(image: Image, addresses: Mapping[str, str]) -> ImageOrder:
     return ImageOrder(
         id=image.id,
         format=image.format,

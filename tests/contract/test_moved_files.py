@@ -242,3 +242,38 @@ async def test_every_snapshot_holds_there_what_it_held_here(
         for driver in (one, two):
             await remove_all(driver)
             await driver.images.delete_copy(IMAGE)
+
+
+@pytest.mark.libvirt
+async def test_large_file_is_copied_within_a_node_and_gives_way_to_a_start(
+    pair: tuple[LibvirtProcess, LibvirtProcess],
+) -> None:
+    here, data = pair[0].pool_dir, pair[0].root / "data"
+    data.write_bytes(random.Random(1).randbytes(40 * MIB))
+    file = replace(MIDDLE, copy=PoolFile(pool="default", name="copy.qcow2"))
+    async with libvirt_migration_world(pair) as world:
+        driver = world.one.driver
+        disks = disks_of(driver)
+        await driver.ensure_volume("default", ROOT, 1)
+        await disks.create_overlay(replace(DISK, files=(ROOT, ROOT_1)))
+        qemu_img("convert", "-n", "-f", "raw", "-O", "qcow2", data, here / ROOT_1)
+        await disks.fetch(None, (file,), lambda *_: None)
+        assert (here / file.copy.name).read_bytes().rstrip(b"\0") == (
+            (here / ROOT_1).read_bytes().rstrip(b"\0")
+        )
+        await driver.delete_volume("default", file.copy.name)
+
+        done_bytes = [0]
+        slowly = disks.fetch(None, (file,), lambda done, _: done_bytes.append(done), 1)
+        fetching = asyncio.create_task(slowly)
+
+        async def has_begun() -> bool:
+            return done_bytes[-1] > 0
+
+        await until(has_begun, "the first bytes")
+        state = DiskState(files=(DiskFiles(disk="root", files=(ROOT, ROOT_1)),))
+        await driver.define(replace(with_snapshots(), disks=state))
+        await driver.start(NAME, 1)
+        with pytest.raises(HypervisorError, match="cancelled"):
+            await fetching
+        await remove_all(driver)

@@ -40,7 +40,13 @@ class Orders:
         vms = node.vms
         self.offers = FileOffers(node.relays, node.name)
         self.part = FileOrders(
-            node.driver, vms.fence, self.offers, vms.fetcher, vms.images, lambda *_: is_used
+            node.driver,
+            node.driver.restores,
+            vms.fence,
+            self.offers,
+            vms.fetcher,
+            vms.images,
+            lambda *_: is_used,
         )
 
     async def give(self, order: FileOrder) -> FileWork:
