@@ -70,6 +70,7 @@ from controlplane.reconcilers.placement.free_vms import SeekOtherNodes
 from controlplane.reconcilers.placement.placement import PlaceVms
 from controlplane.reconcilers.placement.starts import PermitStarts
 from controlplane.reconcilers.resources.image_release import ReleaseImages
+from controlplane.reconcilers.resources.temporary_snapshots import DropTemporarySnapshots
 from controlplane.reconcilers.resources.volumes import DeleteVolumes
 from controlplane.reconcilers.standby.placement import PlaceStandbys
 from controlplane.reconcilers.standby.salvage import SalvageVolumes
@@ -354,6 +355,7 @@ class Leader:
             ForgetOldLogins(term),
             RecordAlerts(term, parts.alert_watch),
             ForgetReplaced(term),
+            DropTemporarySnapshots(term),
             KeepOwnBackups(term, parts.own_backup),
         ]
 

@@ -114,6 +114,7 @@ class VmSnapshot(Struct, frozen=True, kw_only=True, gc=False):
     ``quiesced``: the guest's filesystems were frozen. ``replaced``: a restore has replaced these
     disks, maybe not all of the VM's; the snapshot is deleted once the guest has run on the restored
     ones for a while. ``uefi_variables`` are the VM's from before, None if the restore left them.
+    ``temporary``: a clone reads its files, so none of them is merged; users do not see it.
     """
 
     id: str
@@ -123,6 +124,7 @@ class VmSnapshot(Struct, frozen=True, kw_only=True, gc=False):
     quiesced: bool = False
     replaced: bool = False
     uefi_variables: bytes | None = None
+    temporary: bool = False
 
 
 class DiskState(Struct, frozen=True, kw_only=True, gc=False):

@@ -68,7 +68,7 @@ def tie_to_node(vm: Vm, node: Node, now: datetime) -> str:
         are = "s {} are" if len(local) > 1 else " {} is"
         return f"its disk{are.format(', '.join(local))} only there"
     if vm.spec.boot.firmware is Firmware.UEFI and may_have_run(vm):
-        return _tie_by_uefi(vm, node, now)
+        return tie_by_uefi(vm, node, now)
     return ""
 
 
@@ -128,7 +128,7 @@ def _never_wrote(vm: Vm) -> bool:
     return vm.status.has_run is False and not (state.snapshots or state.files or state.change)
 
 
-def _tie_by_uefi(vm: Vm, node: Node, now: datetime) -> str:
+def tie_by_uefi(vm: Vm, node: Node, now: datetime) -> str:
     """Return why a guest's boot entries may be only on its node."""
     if not vm.uefi_variables:
         return "its UEFI variables are only there"

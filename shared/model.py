@@ -20,6 +20,7 @@ from shared.adoption import Adoption
 from shared.attachments import DiskOrigin, DiskState, Port
 from shared.audit import FieldChange
 from shared.backup_work import BackupClaim, BackupJournal, RestoreJournal, VerifyJournal
+from shared.clones import CloneJournal
 from shared.cluster_settings import AuditSettings, BackupSlots, MigrationSlots, PlacementLimits
 from shared.cpu_models import CpuModel, CpuSettings
 from shared.errors import FieldError
@@ -422,6 +423,7 @@ Journal = (
     | BackupJournal
     | RestoreJournal
     | VerifyJournal
+    | CloneJournal
     | StandbyJournal
 )
 

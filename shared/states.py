@@ -177,9 +177,9 @@ def check_action(action: VmAction, vm: Vm) -> None:
             f"it (novacron op cancel {operation})"
         )
     if vm.status.backup is not None and vm.status.backup.restores:
-        operation = vm.status.backup.operation
+        operation, verb = vm.status.backup.operation, vm.status.backup.verb
         raise StateConflict(
-            f"cannot {action} {vm.name!r} while {operation} restores its disks: wait for that, or "
+            f"cannot {action} {vm.name!r} while {operation} {verb} its disks: wait for that, or "
             f"cancel it (novacron op cancel {operation})"
         )
     phase = vm_phase(vm)

@@ -145,12 +145,12 @@ def follows_backup(vm: Vm) -> bool:
 
 
 def backup_tie(vm: Vm) -> str:
-    """Return which backup or restore keeps a VM's disks as they are; empty if none does."""
+    """Return which backup, restore or clone keeps a VM's disks as they are; empty if none does."""
     claim = vm.status.backup
     if claim is None:
         return ""
     return (
-        f"{claim.operation} {'restores' if claim.restores else 'backs up'} its disks: wait for "
+        f"{claim.operation} {claim.verb} its disks: wait for "
         f"that, or cancel it (novacron op cancel {claim.operation})"
     )
 

@@ -195,6 +195,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.power.port",
         "controlplane.rules",
         "controlplane.scheduler",
+        # The images below files that a node copies.
+        "controlplane.sessions.image_orders",
         "controlplane.state",
         "controlplane.store.applier",
         # The key whose reading shows how quickly etcd answers.

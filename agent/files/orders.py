@@ -159,7 +159,7 @@ class FileOrders:
         finally:
             if keeping is not None:
                 keeping.cancel()
-            self._images.stop_waiting(order.vm)
+            self._images.stop_waiting(order.work)
 
     async def _prepare(self, fetch: FileFetch) -> None:
         """Make the copies' names this work's own, and wait for the images below them."""
@@ -191,7 +191,8 @@ class FileOrders:
     async def _have_images(self, order: FetchFiles) -> bool:
         orders = {each.id: each for each in order.images}
         needed = {each.image: orders.get(each.image) for each in order.files if each.image}
-        return not needed or await self._images.have(order.vm, needed)
+        # Not in the VM's name: each look at a VM that does not start ends its downloads.
+        return not needed or await self._images.have(order.work, needed)
 
     async def _keep_images(self, fetch: FileFetch) -> None:
         while True:

@@ -286,6 +286,7 @@ def next_merge(state: DiskState, attached: tuple[AttachedDisk, ...]) -> Merge | 
 def merges(state: DiskState, attached: tuple[AttachedDisk, ...]) -> Iterator[Merge]:
     """Yield each two neighbouring files that no snapshot needs to be separate."""
     tops = {each.files[-1] for snapshot in state.snapshots for each in snapshot.files}
+    tops |= held_files(state)
     chains = [each.files for each in state.files]
     chains += [each.files for snapshot in state.snapshots for each in snapshot.files]
     over: dict[str, set[str]] = {}
@@ -299,6 +300,12 @@ def merges(state: DiskState, attached: tuple[AttachedDisk, ...]) -> Iterator[Mer
         for lower, upper in pairwise(own):
             if lower not in tops and len(over.get(lower, ())) < 2 and len(over.get(upper, ())) < 2:
                 yield Merge(disk.target, upper, lower)
+
+
+def held_files(state: DiskState) -> set[str]:
+    """Return the files that a clone reads, and that no merge may change."""
+    held = (each for snapshot in state.snapshots if snapshot.temporary for each in snapshot.files)
+    return {name for each in held for name in each.files}
 
 
 def others_over(merge: Merge, pools: Mapping[str, PoolVolumes]) -> set[str]:

@@ -27,6 +27,7 @@ from agent.hypervisor.disk_plan import (
     Resize,
     SwitchToOverlays,
     followed_disks,
+    held_files,
     kept_gib,
     merged_files,
     merges,
@@ -317,6 +318,9 @@ class DiskChanges:
             desired, runs=runs
         ):
             return False
+        holds_files = runs and bool(held_files(desired.disks))
+        if holds_files and await self.is_merging(desired):
+            return False
         try:
             # Checked first: once the guest writes to a new file, the change must not be undone.
             next_deletion(desired.disks.discarded, await self._pools(desired))
@@ -335,6 +339,8 @@ class DiskChanges:
         if not desired.disks_final:
             await self._fence.ask_for_disks(desired.vm_id, ())
         self._end(desired, None, await self._kept_gib(desired), kept_files)
+        if holds_files:
+            await self.tidy(desired)  # the same report has to name files that were just merged
         return True
 
     async def tidy(self, desired: Desired) -> bool:

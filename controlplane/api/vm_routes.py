@@ -20,7 +20,7 @@ from controlplane.services.schemas.requests import (
 )
 from controlplane.services.schemas.views import PlacementView
 from controlplane.services.spec.vm_defaults import resolved_vm
-from controlplane.services.vm import adoption, console, consoles, guests, migrations, vms
+from controlplane.services.vm import adoption, clones, console, consoles, guests, migrations, vms
 from shared.states import VmAction
 
 _VM = "/vms/{vm}"
@@ -115,6 +115,12 @@ ROUTES: tuple[Route, ...] = (
         migrations.migrate_vm,
         "Migrate a running VM live to another node",
         plan=migrations.plan_migration,
+    ),
+    post(
+        f"{_ACTIONS}/clone",
+        clones.clone_vm,
+        "Make a new VM with copies of the disks of a running or stopped one",
+        plan=clones.plan_clone,
     ),
     post(f"{_ACTIONS}/manage", adoption.manage_vm, "Start managing an adopted VM"),
     post(

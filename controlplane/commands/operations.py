@@ -18,6 +18,7 @@ from controlplane.commands.transaction import Author, Transaction
 from shared.adoption import AdoptionStage
 from shared.attachments import DiskState
 from shared.backup_work import RestoreJournal
+from shared.clones import CloneJournal
 from shared.cloud_init import SealedSeed
 from shared.errors import DiskElsewhere, StateConflict
 from shared.guest_requests import RequestKind
@@ -318,7 +319,7 @@ def _volumes_in(
 def end_last_operations(transaction: Transaction, vm: Vm, notes: tuple[str, ...] = ()) -> None:
     """End the open operations on a VM that is gone; ``notes`` are for those that deleted it."""
     for operation in transaction.operations_on(vm.id):
-        if isinstance(operation.saga, RestoreJournal):
+        if isinstance(operation.saga, RestoreJournal | CloneJournal):
             continue  # It ends by itself, and may be what deletes the VM.
         if operation.kind in _LAST:
             steps = tuple(

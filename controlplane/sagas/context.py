@@ -56,6 +56,10 @@ class Capacity(Protocol):
         """Return a planner of the cluster, for the caller alone."""
         ...
 
+    def check(self, transaction: Transaction, vm: Vm, node_id: str) -> None:
+        """Raise StateConflict unless the node can take a VM that is placed there."""
+        ...
+
     def check_move(self, transaction: Transaction, vm: Vm, node_id: str) -> None:
         """Raise StateConflict unless the node can take a VM that moves to it."""
         ...

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from controlplane.sagas.backup import BACKING_UP
+from controlplane.sagas.clone import CLONING
 from controlplane.sagas.context import Saga
 from controlplane.sagas.drain import DRAINING
 from controlplane.sagas.fence import FENCING
@@ -18,5 +19,6 @@ SAGAS: dict[str, Saga] = {
         *(MIGRATION, DRAINING, FENCING, POWER_TESTING),
         *(BACKING_UP, RESTORING, RESTORING_VOLUME, VERIFYING),
         STARTING_FROM_STANDBY,
+        CLONING,
     )
 }

@@ -112,6 +112,8 @@ def loss_blocker(vm: Vm, lost: Node) -> str:
         return "it is not to be restarted (ha.restart is false)"
     if vm.spec.ha.on_node_loss is not NodeLoss.RESTART:
         return "it is to wait for its node (ha.on_node_loss)"
+    if vm.status.backup is not None and vm.status.backup.clones and vm.status.backup.restores:
+        return "it is a clone whose disks were being copied there"
     if follows_backup(vm):
         return (
             "its disks are being copied from its backup, and only that node knows to which files "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
@@ -23,7 +24,12 @@ def test_everything_that_a_release_offered_still_exists(release: str, present: s
 
 
 def _parts(fact: str) -> list[str]:
-    """Return each field of an object's default as a fact of its own: objects may get new fields."""
+    """Return each field of an object's default as a fact of its own: objects may get new fields.
+
+    So is each kind of details of an operation: new kinds of operations bring their own.
+    """
+    if fact.startswith("api schema OperationView.details: "):
+        return [f"details of operations: {each}" for each in re.findall(r'"\w+": "[^"]+"', fact)]
     subject, found, default = fact.partition('", "default": {')
     if not found:
         return [fact]

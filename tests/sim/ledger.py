@@ -226,6 +226,12 @@ class WrongBackup(Struct, frozen=True):
     complaint: str
 
 
+class WrongClone(Struct, frozen=True):
+    """A clone may start, whose disks are not what its original had."""
+
+    complaint: str
+
+
 class Died(Struct, frozen=True):
     """A process ended, or a callback failed, by an error of its own."""
 
@@ -256,6 +262,7 @@ SimEvent = (
     | RecordsLost
     | SaidOff
     | WrongBackup
+    | WrongClone
     | Died
 )
 Attempts = tuple[str, int]

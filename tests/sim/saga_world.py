@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from controlplane.commands.backup.backups import BACKUP
 from controlplane.commands.backup.restores import RESTORE, RESTORE_VOLUME
 from controlplane.commands.backup.verification import VERIFY
+from controlplane.commands.clone.clones import CLONE
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.node.fencing import FENCE
 from controlplane.commands.node.power_test import POWER_TEST
@@ -40,6 +41,7 @@ from controlplane.services.schemas.backups import (
     VerifyOrder,
 )
 from controlplane.services.schemas.requests import CordonOrder, DrainOrder, MigrateOrder, NewVm
+from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm
 from shared.errors import StateConflict
@@ -250,6 +252,15 @@ async def _migrate(world: SagaWorld, target: str) -> None:
     await migrate_vm(world.cluster.context(), ADMIN, target, MigrateOrder())
 
 
+async def _one_disk(world: SagaWorld) -> str:
+    return await world.vm("web", "default")
+
+
+async def _clone(world: SagaWorld, target: str) -> None:
+    order = CloneOrder(name="copy", destination=world.away)
+    await clone_vm(world.cluster.context(), ADMIN, target, order)
+
+
 async def _full_node(world: SagaWorld) -> str:
     await world.vm("web", "default")
     await world.vm("db", SHARED_POOL)
@@ -344,6 +355,7 @@ async def _verify(world: SagaWorld, target: str) -> None:
 
 SETUPS: dict[str, Setup] = {
     MIGRATE: Setup(_one_vm, _migrate, back=("web",)),
+    CLONE: Setup(_one_disk, _clone, back=("web",)),
     DRAIN: Setup(_full_node, _drain),
     FENCE: Setup(_silent_node, _fence, back=("web",)),
     BACKUP: Setup(_written_vm, _back_up, back=("web",)),

@@ -18,6 +18,7 @@ from shared.model import SCHEMA_LEVEL, Operation
 from tests import previous_release
 from tests.sim.aim import Aim
 from tests.sim.backups import Backups
+from tests.sim.clones import Clones
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.faults.healing import heal
 from tests.sim.faults.injector import Faults, Pair
@@ -68,7 +69,8 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     """The amount of operations, of faults, of nodes that lose power for long, and of teams.
 
     ``restarts`` VMs are started again while their node cannot do that. ``moves``: there are mostly
-    migrations, and half of the faults are theirs.
+    migrations, and half of the faults are theirs. ``clones`` come only beside ``backups``, for
+    which guests write.
     """
 
     operations: int = 60
@@ -76,6 +78,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     losses: LossSettings = LossSettings()
     teams: TeamSettings = TeamSettings()
     backups: bool = True
+    clones: bool = True
     restarts: int = 3
     moves: bool = False
     duration_s: float = 600.0
@@ -127,6 +130,7 @@ class _Run:
         self._aim: Aim | None = None
         self._faults: Faults | None = None
         self._losses: Losses | None = None
+        self._clones: Clones | None = None
         self._restarts: Restarts | None = None
 
     async def main(self) -> Outcome:
@@ -212,6 +216,10 @@ class _Run:
                 backups = Backups(cluster, self._judge.ledger, self._seed)
                 backups.client.outcomes = workload.client.outcomes
                 tasks.create_task(backups.run(self._settings.duration_s))
+            if cluster.settings.backups and self._settings.clones:
+                self._clones = Clones(cluster, self._judge.ledger, self._seed)
+                self._clones.client.outcomes = workload.client.outcomes
+                tasks.create_task(self._clones.run(self._settings.duration_s))
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
             elif self._settings.teams.tenants:  # until an upgrade's end there is one tenant
@@ -291,6 +299,9 @@ class _Run:
                 self._judge.take(event)
             except Violation as violation:
                 self._stop(violation)
+        if self._clones is not None and self._violation is None:
+            for fault in self._clones.faults(event):
+                self._observe(fault)
         if self._aim is not None:
             self._aim.take(event)
         if self._faults is not None:

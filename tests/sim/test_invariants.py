@@ -75,6 +75,7 @@ from tests.sim.ledger import (
     ToldGone,
     Viewed,
     WrongBackup,
+    WrongClone,
 )
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
@@ -289,6 +290,7 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
     ),
     "operation_ends_once": ((finished(3, 3),), finished(4, 4)),
     "nothing_acknowledged_is_lost": ((Acknowledged("op-a", "vm-a"),), gone(3, VM)),
+    "clone_is_its_original": ((), WrongClone("disk root differs")),
     "backup_is_the_disk": ((), WrongBackup("disk root differs")),
     "backup_has_the_disks_alone": (
         (commit(3, BACKED_UP),),

@@ -26,6 +26,7 @@ from controlplane.cli.core.protection import add_protection
 from controlplane.cli.vm.actions import ACTIONS, remove
 from controlplane.cli.vm.adoption import manage_vms, release_vms
 from controlplane.cli.vm.change import set_fields
+from controlplane.cli.vm.clone import clone
 from controlplane.cli.vm.console import console, screenshot
 from controlplane.cli.vm.create import create
 from controlplane.cli.vm.disks import cdrom, grow_disk, snapshot
@@ -97,6 +98,7 @@ def show_log(invocation: Invocation, name: str, count: int) -> None:
 
 
 vm.add_command(create)
+vm.add_command(clone)
 vm.add_command(remove)
 vm.add_command(console)
 vm.add_command(screenshot)

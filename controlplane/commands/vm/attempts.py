@@ -134,7 +134,7 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         if attempt is not None and attempt.state is not AttemptState.ENDED:
             raise StateConflict(f"generation {attempt.generation} of {vm.name!r} has not ended yet")
         if vm.status.backup is not None and vm.status.backup.restores:
-            raise StateConflict(f"the disks of {vm.name!r} are still being restored")
+            raise StateConflict(f"the disks of {vm.name!r} are not whole yet")
         check_recovered(transaction, vm)
         self.check(transaction, vm, vm.status.node)
         node = transaction.node(vm.status.node)
@@ -319,10 +319,9 @@ def _is_current(report: VmReport, vm: Vm) -> bool:
 
 
 def _observe(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> Vm:
-    vm = files_merged(vm, report.merged_files)
     if report.kept_files and disks_change(vm) and report.disk_change == vm.disks.change:
         note_kept_files(transaction, vm, report.kept_files, by)
-    vm = with_disk_report(transaction, vm, report)
+    vm = files_merged(with_disk_report(transaction, vm, report), report.merged_files)
     if vm.uefi_restored:
         # Its node may still tell those from before; the guest has the restored ones once it runs.
         runs = report.power is ObservedPower.RUNNING and _is_current(report, vm)

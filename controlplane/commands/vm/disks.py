@@ -273,14 +273,7 @@ class DeleteSnapshot(Struct, frozen=True, kw_only=True, tag="delete_snapshot"):
 
     def decide(self, transaction: Transaction) -> str:
         vm = changeable(transaction, self.vm_id)
-        snapshot = snapshot_of(vm, self.snapshot_id)
-        left = tuple(each for each in vm.disks.snapshots if each is not snapshot)
-        state, now = replace(vm.disks, snapshots=left), files_of(vm.id, vm.spec, vm.disks)
-        tops = {each.files[-1] for each in snapshot.files}
-        if _runs(vm) and any(tops & {*each.files[-2:-1]} for each in now):
-            # The guest must stop writing to the file that will be merged into the snapshot's.
-            state = with_new_overlays(vm, state, now)
-        state = discard_unused_files(vm, state)
+        state = without_snapshot(vm, snapshot_of(vm, self.snapshot_id))
         return change_disks(transaction, vm, DELETE_SNAPSHOT, self.by, vm.spec.disks, state)
 
 
@@ -477,6 +470,18 @@ def snapshot_of(vm: Vm, reference: str) -> VmSnapshot:
         if reference in (snapshot.id, snapshot.name):
             return snapshot
     raise NotFound(f"{vm.name!r} has no snapshot {reference!r}")
+
+
+def without_snapshot(vm: Vm, snapshot: VmSnapshot) -> DiskState:
+    """Return the state of a VM's disks for the change that deletes a snapshot."""
+    left = tuple(each for each in vm.disks.snapshots if each is not snapshot)
+    state, now = replace(vm.disks, snapshots=left), files_of(vm.id, vm.spec, vm.disks)
+    tops = {each.files[-1] for each in snapshot.files}
+    tops -= {each.files[-1] for other in left for each in other.files}
+    if _runs(vm) and any(tops & {*each.files[-2:-1]} for each in now):
+        # The guest must stop writing to the file that will be merged into the snapshot's.
+        state = with_new_overlays(vm, state, now)
+    return discard_unused_files(vm, state)
 
 
 def with_new_overlays(vm: Vm, state: DiskState, below: tuple[DiskFiles, ...]) -> DiskState:

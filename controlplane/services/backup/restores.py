@@ -20,7 +20,6 @@ from controlplane.commands.backup.restores import (
     RestoreAsVm,
     RestoreDisk,
 )
-from controlplane.commands.shared_objects import usable
 from controlplane.commands.upgrade import check_spec
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.sagas.restore import RESTORING
@@ -45,20 +44,21 @@ from controlplane.services.schemas.views import (
 from controlplane.services.scope import authorize, find_vm, needs
 from controlplane.services.spec.cloud_init import sealed_seed
 from controlplane.services.spec.validation import name_faults, new_vm_faults, pool_faults
+from controlplane.services.spec.vm_copies import (
+    NO_FAULTS,
+    copied_spec,
+    kept_flavor,
+    without_deleted_references,
+)
 from controlplane.services.vm.disks import check_room
 from controlplane.state import ClusterState
-from shared.attachments import bare_address
 from shared.backups import ArchivedVm, Backup, BackupSeries, BackupTarget
-from shared.cloud_init import SealedSeed, SshKey
+from shared.cloud_init import SealedSeed
 from shared.errors import FieldError, NotFound, Unavailable, ValidationFailed
-from shared.flavors import Flavor
-from shared.images import Image
-from shared.model import NicSpec, Power, Vm, VmSpec
+from shared.model import Vm
 from shared.names import Labels
-from shared.spec_parts import Cdrom
 from shared.spec_patch import merged
 from shared.vault import ReadRecord, RecordRead
-from shared.vm_properties import ports_of
 from shared.volumes import Volume
 
 NAME_MAX = 63
@@ -73,8 +73,6 @@ _FIELDS: dict[RestoreInto, frozenset[str]] = {
     RestoreInto.VOLUME: frozenset({"name", "pool", "disk", "attach_to"}),
 }
 _COMMON_FIELDS = ("into", "allow_damaged")
-# These faults cannot be corrected in a request: the disks of the backup are there.
-_NO_FAULTS = frozenset({"nothing_to_boot"})
 _BY_POOL = "/spec/disks/"
 
 
@@ -200,8 +198,8 @@ def _as_vm(
 def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
     """Return the complete new VM. Raises ValidationFailed with every fault and its remedy."""
     tenant, archived = found.series.tenant, found.archived
-    spec = archived_spec(archived, found.backup, keep_addresses=order.keep_addresses)
-    spec = _without_deleted_references(state, tenant, spec)
+    spec = copied_spec(archived, found.backup.disks, keep_addresses=order.keep_addresses)
+    spec = without_deleted_references(state, tenant, spec)
     faults: list[FieldError] = []
     if order.spec is not None:
         if order.spec.disks is not UNSET:
@@ -210,55 +208,19 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
         spec = merged(spec, replace(order.spec, disks=UNSET))
     if order.pool is not None:
         spec = replace(spec, disks=tuple(replace(each, pool=order.pool) for each in spec.disks))
-    flavor = None if archived.flavor is None else usable(state, Flavor, archived.flavor, tenant)
-    is_same = flavor is not None and (flavor.vcpus, flavor.memory_mib) == (
-        spec.vcpus,
-        spec.memory_mib,
-    )
     new = NewVm(
         name=order.name or _free_name(state, tenant, archived.name),
         description=archived.description,
         spec=spec,
         labels=_labels(archived.labels, order),
-        flavor=flavor if is_same else None,
+        flavor=kept_flavor(state, tenant, archived, spec),
     )
     check_spec(state, new.spec)
     faults += (_with_remedy(each, order) for each in new_vm_faults(state, tenant, new))
-    faults = [each for each in faults if each.code not in _NO_FAULTS]
+    faults = [each for each in faults if each.code not in NO_FAULTS]
     if faults:
         raise ValidationFailed(tuple(faults))
     return new
-
-
-def archived_spec(archived: Vm, backup: Backup, *, keep_addresses: bool = False) -> VmSpec:
-    """Return the spec of a backed-up VM as a new VM can have it: all its disks become its own."""
-    disks = tuple(
-        replace(each, source=None, volume=None)
-        for each in archived.spec.disks
-        if each.name in backup.disks
-    )
-    ports = ports_of(archived.id, archived.spec, archived.ports)
-    nics = tuple(
-        NicSpec(
-            network=nic.network,
-            mac=port.mac if keep_addresses else None,
-            address=bare_address(port.address) if keep_addresses and port.address else None,
-        )
-        for nic, port in zip(archived.spec.nics, ports, strict=True)
-    )
-    cdroms = tuple(Cdrom(image=each.image) for each in archived.spec.cdroms)
-    return replace(archived.spec, disks=disks, nics=nics, cdroms=cdroms, power=Power.RUNNING)
-
-
-def _without_deleted_references(state: ClusterState, tenant: str, spec: VmSpec) -> VmSpec:
-    """Return the spec without CDs and SSH keys that are gone: a guest that has run needs none."""
-    cdroms = (
-        each if each.image is None or usable(state, Image, each.image, tenant) else Cdrom()
-        for each in spec.cdroms
-    )
-    keys = (each for each in spec.guest.ssh_keys if state.named(SshKey, each, tenant) is not None)
-    guest = replace(spec.guest, ssh_keys=tuple(keys))
-    return replace(spec, cdroms=tuple(cdroms), guest=guest)
 
 
 def _free_name(state: ClusterState, tenant: str, name: str) -> str:

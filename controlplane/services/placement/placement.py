@@ -72,8 +72,13 @@ def hypothetical_vm(context: Context, principal: Principal, new: NewVm) -> Vm:
     )
 
 
-async def planned(context: Context, principal: Principal, vm: Vm) -> PlacementView:
-    """Return the node that a VM would get if it were placed now. Does not check permissions."""
+async def planned(
+    context: Context, principal: Principal, vm: Vm, only: str | None = None
+) -> PlacementView:
+    """Return the node that a VM would get if it were placed now. Does not check permissions.
+
+    ``only`` is the one node that it may get.
+    """
     cluster = await snapshot_now(context)
     revision, rules = cluster_revision(context.state), PlacementRules(context.state)
     asked = _request(context, vm)
@@ -84,7 +89,21 @@ async def planned(context: Context, principal: Principal, vm: Vm) -> PlacementVi
         return plan(snapshot, request), _at_odds(snapshot, request)
 
     decision, at_odds = await context.offload(work)
+    if only is not None:
+        decision = only_node(decision, only)
     return replace(placement_view(principal, decision, revision), at_odds=_reasons(at_odds))
+
+
+def only_node(decision: Plan, node_id: str) -> Plan:
+    """Return a plan reduced to one node."""
+    candidates = tuple(each for each in decision.candidates if each.node == node_id)
+    chosen: Candidate | None = next((each for each in candidates if each.fits), None)
+    return replace(
+        decision,
+        node=None if chosen is None else chosen.node,
+        node_name=None if chosen is None else chosen.node_name,
+        candidates=candidates,
+    )
 
 
 def _at_odds(snapshot: Snapshot, request: PlacementRequest) -> tuple[Reason, ...]:

@@ -92,7 +92,8 @@ async def eject_cd(
 async def list_snapshots(context: Context, principal: Principal, reference: str) -> SnapshotList:
     """Return a VM's snapshots, oldest first. Raises Forbidden, NotFound."""
     vm = find_vm(context, principal, reference).record
-    return SnapshotList(items=tuple(map(_view, vm.disks.snapshots)))
+    shown = (each for each in vm.disks.snapshots if not each.temporary)
+    return SnapshotList(items=tuple(map(_view, shown)))
 
 
 @needs(Permission.VMS_WRITE)

@@ -15,13 +15,13 @@ from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.migration_refusals import with_group_hint
 from controlplane.sagas.preflight import arrival_blockers, blockers_of
 from controlplane.scheduler.moves import cold_request, move_request
-from controlplane.scheduler.place import Candidate, Plan, plan
+from controlplane.scheduler.place import plan
 from controlplane.scheduler.reasons import ReasonCode
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
 from controlplane.services.history.operations import find_operation, list_operations, show_operation
 from controlplane.services.operation_starts import start_operation
-from controlplane.services.placement.placement import placement_view, snapshot_now
+from controlplane.services.placement.placement import only_node, placement_view, snapshot_now
 from controlplane.services.placement.plans import MOVE, plan_view, planned_vm, with_copy_note
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.migration_views import MigrationList, MigrationView
@@ -87,7 +87,7 @@ async def plan_migration(
     decision = await context.offload(lambda: plan(snapshot, rules.applied(vm, asked)))
     wanted = _destination(context, principal, order)
     if wanted is not None:
-        decision = _only(decision, wanted)
+        decision = only_node(decision, wanted)
     planned = planned_vm(context, vm, MOVE, placement_view(principal, decision, revision))
     if planned.target is None and ReasonCode.AFFINITY in decision.refusals:
         together = ReasonView(code="with_group", message=with_group_hint(vm))
@@ -208,18 +208,6 @@ def _destination(context: Context, principal: Principal, order: MigrateOrder) ->
         return None
     authorize(principal, Permission.NODES_READ)
     return find_node(context, order.destination).record.id
-
-
-def _only(decision: Plan, node_id: str) -> Plan:
-    """Return a plan reduced to one node."""
-    candidates = tuple(each for each in decision.candidates if each.node == node_id)
-    chosen: Candidate | None = next((each for each in candidates if each.fits), None)
-    return replace(
-        decision,
-        node=None if chosen is None else chosen.node,
-        node_name=None if chosen is None else chosen.node_name,
-        candidates=candidates,
-    )
 
 
 def _node_name(state: ClusterState, node_id: str | None) -> str | None:

@@ -33,13 +33,14 @@ I23 version skew          all of them, in the seeds that begin with the release 
 I24 liveness              no_process_dies_by_itself; at rest: everything_settles; the loop itself
                           finds one that is busy without end
 I25 backups               backup_is_the_disk, backup_has_the_disks_alone
+I26 clones                clone_is_its_original; at rest: everything_settles
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from tests.sim.invariants import backups, guests, losses, moves, records, teams
+from tests.sim.invariants import backups, clones, guests, losses, moves, records, teams
 from tests.sim.invariants.settled import Found, everything_settles, replicas_agree
 from tests.sim.ledger import Committed, Ledger, SimEvent
 
@@ -101,6 +102,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     losses.brake_is_respected,
     backups.backup_is_the_disk,
     backups.backup_has_the_disks_alone,
+    clones.clone_is_its_original,
     teams.quota_is_kept,
     teams.usage_is_a_recount,
     teams.tenants_are_apart,

@@ -29,5 +29,7 @@ def backup_has_the_disks_alone(before: Ledger, event: SimEvent) -> Iterator[str]
         if vm is None or known is None or known.operation != claim.operation:
             continue
         # Those of a guest that runs from its backup are completed by the restore itself.
-        if vm.disks.change != record.disks.change and not vm.disks.lazy:
+        # The refusal of a clone's snapshot is a change, too.
+        is_refusal = claim.clones and vm.disks_before is not None
+        if vm.disks.change != record.disks.change and not (vm.disks.lazy or is_refusal):
             yield f"the disks of {vm_id} change while {claim.operation} backs it up"

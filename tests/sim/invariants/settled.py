@@ -21,6 +21,7 @@ from shared.vm_properties import (
     condition,
     is_deleted,
     names_volume,
+    nodes_of,
     own_files,
 )
 from tests.sim.ledger import Ledger, attempt_is_open
@@ -64,6 +65,8 @@ def everything_settles(ledger: Ledger, nodes: Iterable[Found]) -> Iterator[str]:
     for vm in ledger.vms.values():
         if vm.status.backup is not None:
             yield f"{vm.id} is still claimed by {vm.status.backup.operation}"
+        if vm.id not in waiting and _keeps_temporary_snapshot(vm, ledger, gone):
+            yield f"{vm.id} still has the temporary snapshot of a clone"
         if vm.id not in waiting:
             yield from _settled_vm(vm, ledger, found)
     for each in found.values():
@@ -78,6 +81,12 @@ def _waits_for_lost_node(operation: Operation, ledger: Ledger, gone: set[str]) -
     node = ledger.nodes.get(operation.target if vm is None else vm.status.node or "")
     is_known = operation.kind == FENCE or operation.saga is None
     return node is not None and node.name in gone and is_known and not (vm and vm.deleting)
+
+
+def _keeps_temporary_snapshot(vm: Vm, ledger: Ledger, gone: set[str]) -> bool:
+    """Return whether a VM has one, and does not wait for a lost node to change its disks."""
+    waits = any(ledger.names.get(node_id) in gone for node_id in nodes_of(vm))
+    return not waits and any(each.temporary for each in vm.disks.snapshots)
 
 
 def _waits_for_newest_data(vm: Vm, ledger: Ledger, gone: set[str]) -> bool:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from tests.sim.invariants import (
     Check,
     backups,
+    clones,
     everything_settles,
     guests,
     losses,
@@ -25,6 +26,7 @@ from tests.sim.invariants import (
 )
 from tests.sim.losses import LossSettings
 from tests.sim.planted import agents, control_plane, fencing, free_vms, migrations, tenants
+from tests.sim.planted.clones import begun_copies_are_whole
 from tests.sim.power import DeviceFault
 from tests.sim.simulation import SimulationSettings, simulate
 from tests.sim.teams import TeamSettings
@@ -70,7 +72,10 @@ SOUND_DEVICES = replace(LOSSES, losses=LossSettings(count=5, faulty_devices=0.0)
 TEAMS = SimulationSettings(operations=8, losses=LossSettings(count=0), backups=False, restarts=0)
 
 # Backups of VMs that do much, and nothing else.
-BACKUPS = SimulationSettings(faults=0, losses=LossSettings(count=0), teams=NO_TEAMS, restarts=0)
+BACKUPS = SimulationSettings(
+    faults=0, losses=LossSettings(count=0), teams=NO_TEAMS, clones=False, restarts=0
+)
+CLONES = replace(BACKUPS, clones=True, operations=12, duration_s=150.0)
 # VMs that start again while their node cannot start them, and little else.
 RESTARTS = SimulationSettings(
     operations=4, faults=0, losses=LossSettings(count=0), teams=NO_TEAMS, backups=False, restarts=12
@@ -167,6 +172,7 @@ PLANTED: tuple[PlantedBug, ...] = (
         first=2,
         among=BACKUPS,
     ),
+    PlantedBug(begun_copies_are_whole, clones.clone_is_its_original, among=CLONES),
     PlantedBug(free_vms.old_node_is_not_awaited, guests.single_runner, among=RESTARTS),
     PlantedBug(free_vms.refused_starts_are_ends, guests.single_runner, among=RESTARTS),
 )

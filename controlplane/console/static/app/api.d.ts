@@ -21,6 +21,7 @@ export interface Answers {
   "POST /vms/{}/actions/pause": OperationView;
   "POST /vms/{}/actions/resume": OperationView;
   "POST /vms/{}/actions/migrate": OperationView | PlanView;
+  "POST /vms/{}/actions/clone": OperationView | PlanView;
   "POST /vms/{}/actions/manage": OperationView;
   "POST /vms/{}/actions/release": OperationView | PlanView;
   "POST /batches": BatchView;
@@ -199,6 +200,7 @@ export interface Bodies {
   "POST /vms/{}/actions/console": NewConsoleInput;
   "POST /vms/{}/actions/shutdown": ShutdownOrderInput;
   "POST /vms/{}/actions/migrate": MigrateOrderInput;
+  "POST /vms/{}/actions/clone": CloneOrderInput;
   "POST /batches": BatchOrderInput;
   "POST /placement-plans": VmOrderInput;
   "POST /nodes/{}/actions/cordon": CordonOrderInput;
@@ -746,6 +748,39 @@ export interface Check {
 }
 
 /**
+ * `original` is the VM that is cloned, and `snapshot` the one of its snapshots that the clone is
+ * made of; empty for its present disks. The target of the operation is the clone. `node` is the
+ * clone's, `source` the original's. `power_on`: the clone starts when its disks are there.
+ * `temporary` is the snapshot that keeps the `files` unchanged while they are read. `stopped_at`
+ * is the original's generation, if it was stopped when that was taken.
+ */
+export interface CloneJournal {
+  type: "clone";
+  original: string;
+  snapshot: string;
+  node: string;
+  source: string;
+  power_on: boolean;
+  temporary: string;
+  files: DiskFiles[];
+  stopped_at: number | null;
+}
+
+/**
+ * A new VM `name` with copies of all disks of a VM, as they are at one moment. `snapshot`: the
+ * disks as they were in this one, by id or name. `destination`: a node's id or name; by default
+ * the best node is chosen. `pool`: the storage pool for all disks; by default each has that of
+ * its original. With `start` false, the clone stays stopped.
+ */
+export interface CloneOrderInput {
+  name: string;
+  snapshot?: string | null;
+  destination?: string | null;
+  pool?: string | null;
+  start?: boolean;
+}
+
+/**
  * Data for cloud-init in the guest, in the formats of its documentation; the API never returns
  * it. `network_config` must have version 2; by default it is made from the VM's NICs.
  */
@@ -859,6 +894,15 @@ export interface DeviceSpec {
 export interface DeviceSpecInput {
   name: string;
   amount?: number;
+}
+
+/**
+ * The volumes that a disk consists of in its pool: each is the backing file of the next, and the
+ * guest writes to the last.
+ */
+export interface DiskFiles {
+  disk: string;
+  files: string[];
 }
 
 /**
@@ -2325,7 +2369,7 @@ export interface OperationView {
   cancellable: boolean;
   parent: string | null;
   notes: string[];
-  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | VerifyJournal | StandbyJournal | null;
+  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | VerifyJournal | CloneJournal | StandbyJournal | null;
   trace: string;
   waits: string;
 }
@@ -3060,12 +3104,16 @@ export interface StandbyCopyView {
   took_s: number;
 }
 
-/** The copy that a VM is to start from, and its series. `asked`: a person has chosen it. */
+/**
+ * The copy that a VM is to start from, and its series. `asked`: a person has chosen it.
+ * `is_missing`: its node lacks a file of it.
+ */
 export interface StandbyJournal {
   type: "standby_start";
   series: string;
   copy: string;
   asked: boolean;
+  is_missing: boolean;
 }
 
 export interface StandbyList {

@@ -1,0 +1,67 @@
+"""Implements `novacron vm clone`, which makes a new VM with copies of another one's disks."""
+
+from __future__ import annotations
+
+import click
+
+from controlplane.cli.core.client import Response, path_of
+from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
+from controlplane.cli.core.errors import ApiProblem
+from controlplane.cli.core.invocation import (
+    Invocation,
+    output_option,
+    pass_invocation,
+    wait_options,
+)
+from controlplane.cli.vm.actions import change
+from controlplane.cli.vm.options import option_hint
+
+_OPTION_OF_POINTER = {
+    "/name": "NAME",
+    "/snapshot": "--snapshot",
+    "/destination": "--to",
+    "/pool": "--pool",
+}
+
+
+@click.command("clone")
+@click.argument("vm", metavar="VM")
+@click.argument("name", metavar="NAME")
+@click.option("--snapshot", metavar="SNAPSHOT", help="Copy the disks as they were in this one.")
+@click.option("--to", "destination", metavar="NODE", help="Node.  [default: the best one]")
+@click.option("--pool", metavar="POOL", help="Storage pool of all disks.  [default: the VM's]")
+@click.option("--stopped", is_flag=True, help="Do not start the clone.")
+@dry_run_option
+@output_option
+@wait_options
+@pass_invocation
+def clone(
+    invocation: Invocation,
+    /,
+    vm: str,
+    name: str,
+    stopped: bool,
+    dry_run: bool,
+    form: str | None,
+    no_wait: bool,
+    timeout: float | None,
+    **options: str | None,
+) -> None:
+    """Make a new VM with copies of the disks of a running or stopped one. It gets its own MACs and
+    addresses, and by cloud-init its own host name and host keys.
+    """
+    given = {field: value for field, value in options.items() if value is not None}
+    body = {"name": name, "start": not stopped, **given}
+
+    def submit(_: str) -> Response:
+        path = path_of("vms", vm, "actions", "clone")
+        return invocation.client.post(path, body, DRY_RUN if dry_run else ())
+
+    try:
+        if dry_run:
+            show_dry_runs(invocation, form, (name,), submit)
+        else:
+            change(invocation, (name,), form, submit, f"cloned from {vm}", no_wait, timeout)
+    except ApiProblem as error:
+        error.hint = error.hint or option_hint(error, _OPTION_OF_POINTER)
+        raise

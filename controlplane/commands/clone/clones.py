@@ -1,0 +1,355 @@
+"""Begins clones of VMs, and writes what their steps change in the original and in the clone.
+
+The clone has a claim that keeps it from starting until its disks are whole. The original has one
+while its files are read: it starts and stops as before, but its disks stay as they are. The
+functions below the command are effects of the steps in ``controlplane/sagas/clone.py``.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator
+from datetime import timedelta
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.backup.backups import reason_to_wait
+from controlplane.commands.clone.temporary_snapshots import (
+    DropTemporarySnapshot,
+    is_heard,
+    temporary_snapshot,
+    with_temporary_snapshot,
+    without_blank_overlays,
+)
+from controlplane.commands.operations import put_vm
+from controlplane.commands.sagas import Effect, open_saga, saga_steps
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.commands.vm.attempts import BindVm, NodeCheck
+from controlplane.commands.vm.conditions import without_condition
+from controlplane.commands.vm.disks import changeable, snapshot_of
+from controlplane.commands.vm.vms import CreateVm, DeleteVm
+from shared.attachments import DiskFiles, DiskOrigin, DiskState, VmSnapshot
+from shared.backup_work import BackupClaim
+from shared.clones import CloneJournal
+from shared.errors import StateConflict
+from shared.free_vms import is_at_rest
+from shared.model import DisksBefore, DiskSpec, Node, Operation, OperationState, Power, Vm
+from shared.vm_properties import (
+    PLACED,
+    data_elsewhere,
+    disks_change,
+    first_file,
+    may_have_run,
+    next_file,
+)
+
+CLONE = "vm.clone"
+# Even over a slow link, 10 TiB arrive in this time.
+CLONE_DEADLINE = timedelta(days=2)
+# From or to one node. One copy fills a link or a disk; a second uses the time in which that waits.
+CLONES_MAX = 2
+
+
+class CloneVm(Struct, frozen=True, kw_only=True, tag="clone_vm"):
+    """Makes ``vm`` with copies of another VM's disks, or of those in its snapshot ``snapshot_id``.
+
+    ``node_id`` is the clone's node; by default the scheduler chooses one. ``notes`` tell the user
+    what stays the same. Returns the operation's id. Raises what ``CreateVm`` raises, NotFound, and
+    StateConflict for an original that cannot be cloned.
+    """
+
+    original_id: str
+    snapshot_id: str = ""
+    vm: CreateVm
+    node_id: str = ""
+    power_on: bool = True
+    notes: tuple[str, ...] = ()
+    steps: tuple[str, ...]
+    no_return: frozenset[str]
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, STORAGE_LEVEL, "a clone")
+        original, by = transaction.vm(self.original_id), self.vm.by
+        check_cloneable(original, self.snapshot_id)
+        if not reason_to_wait(original):
+            changeable(transaction, original.id)
+        if not is_heard(transaction, original):
+            raise StateConflict(
+                f"cannot clone {original.name!r} while its node does not answer: wait for it"
+            )
+        vm = self.vm.make(transaction)
+        operation = self._operation(transaction, vm)
+        open_saga(transaction, operation)
+        transaction.audit(CLONE, vm.id, by, vm.tenant)
+        transaction.event("vm.created", vm.id, by, tenant=vm.tenant, name=vm.name)
+        transaction.event(
+            "vm.clone_requested", original.id, by, tenant=vm.tenant, clone=vm.id, clone_name=vm.name
+        )
+        claim = BackupClaim(operation=operation.id, restores=True, clones=True)
+        # The scheduler gives a node to each VM that should run, and to no other.
+        spec = replace(vm.spec, power=Power.STOPPED if self.node_id else Power.RUNNING)
+        source = transaction.node(original.status.node or "")
+        origins = origins_of_clone(original, source, spec.disks)
+        status = replace(vm.status, backup=claim)
+        put_vm(transaction, replace(vm, spec=spec, origins=origins, status=status))
+        return operation.id
+
+    def _operation(self, transaction: Transaction, vm: Vm) -> Operation:
+        return Operation(
+            id=transaction.new_id("op"),
+            kind=CLONE,
+            target=vm.id,
+            tenant=vm.tenant,
+            state=OperationState.RUNNING,
+            steps=saga_steps(self.steps, self.no_return),
+            by=self.vm.by.principal,
+            created_at=transaction.now,
+            updated_at=transaction.now,
+            deadline_at=transaction.now + CLONE_DEADLINE,
+            saga=CloneJournal(
+                original=self.original_id,
+                snapshot=self.snapshot_id,
+                node=self.node_id,
+                power_on=self.power_on,
+            ),
+            notes=self.notes,
+            trace=self.vm.by.trace,
+        )
+
+
+def check_cloneable(vm: Vm, snapshot_id: str) -> None:
+    """Raise StateConflict if waiting does not help to clone a VM; NotFound without the snapshot."""
+    if why := next(_blockers(vm, snapshot_of(vm, snapshot_id) if snapshot_id else None), ""):
+        raise StateConflict(f"cannot clone {vm.name!r}: {why}")
+
+
+def _blockers(vm: Vm, snapshot: VmSnapshot | None) -> Iterator[str]:
+    if vm.deleting:
+        yield "it is being deleted"
+    if vm.adoption is not None:
+        yield (
+            "it was adopted, and NovaCron takes no snapshots of such disks: back it up, and "
+            "restore the backup as a new VM (novacron backup restore BACKUP --name NEW)"
+        )
+    if vm.status.unproven is not None:
+        yield "its node is not known yet since the cluster was restored: wait for that"
+    if vm.status.backup is not None and vm.status.backup.restores:
+        yield f"its own disks are not whole yet: wait for {vm.status.backup.operation}"
+    if not vm.spec.disks or not may_have_run(vm) or vm.status.node is None:
+        lack = "has never run, so its disks have no data" if vm.spec.disks else "has no disks"
+        yield f"it {lack}: create another VM like it instead (novacron vm create)"
+    if why := data_elsewhere(vm):
+        yield why
+    if snapshot is not None:
+        saved = {each.disk for each in snapshot.files}
+        own = {disk.name for disk in vm.spec.disks if disk.volume is None}
+        if snapshot.temporary or not own <= saved:
+            yield f"snapshot {snapshot.name!r} does not keep all of its disks: name another one"
+
+
+def cloned_disks(vm: Vm, snapshot_id: str) -> tuple[DiskSpec, ...]:
+    """Return the disks of a VM that its clone gets; a snapshot lacks volumes that came later."""
+    if not snapshot_id:
+        return vm.spec.disks
+    saved = {each.disk for each in snapshot_of(vm, snapshot_id).files}
+    return tuple(disk for disk in vm.spec.disks if disk.name in saved)
+
+
+def origins_of_clone(
+    original: Vm, source: Node, disks: Iterable[DiskSpec]
+) -> tuple[DiskOrigin, ...]:
+    """Return the images that a clone's disks lie over: disks in shared pools lie over none."""
+    local = {disk.name for disk in original.spec.disks if disk.pool not in source.shared_pools}
+    names = local & {disk.name for disk in disks}
+    return tuple(each for each in original.origins if each.disk in names and not each.copied)
+
+
+def image_faults(clone: Vm, shared_pools: frozenset[str]) -> Iterator[str]:
+    """Yield a fault for each disk of a clone that would lie over an image in a shared pool."""
+    over_images = {each.disk for each in clone.origins}
+    for disk in clone.spec.disks:
+        if disk.name in over_images and disk.pool in shared_pools:
+            yield (
+                f"disk {disk.name!r} lies over an image, which a clone cannot take along into the "
+                f"shared pool {disk.pool!r}: clone it into a pool of a node, and move it from "
+                "there (novacron vm move-disk)"
+            )
+
+
+def journal_of(operation: Operation) -> CloneJournal:
+    assert isinstance(operation.saga, CloneJournal), "a clone's journal"
+    return operation.saga
+
+
+def is_held(vm: Vm, operation: Operation) -> bool:
+    """Return whether an operation has the claim on a VM."""
+    return vm.status.backup is not None and vm.status.backup.operation == operation.id
+
+
+def reason_to_queue(original: Vm, operation: Operation, others: Iterable[Operation]) -> str:
+    """Return what a clone has to wait for before it can claim its original; empty if nothing."""
+    if why := reason_to_wait(original):
+        return why
+    if temporary_snapshot(original) is not None:
+        return "the VM still has the snapshot of an earlier clone"
+    copying = [
+        (each.saga.source, each.saga.node)
+        for each in others
+        if isinstance(each.saga, CloneJournal) and each.saga.temporary and each.id != operation.id
+    ]
+    for node_id in (original.status.node, journal_of(operation).node):
+        if (busy := sum(node_id in ends for ends in copying)) >= CLONES_MAX:
+            return f"{busy} clones are being made from or on one of its nodes (limit {CLONES_MAX})"
+    return ""
+
+
+# Effects of the saga's steps.
+
+
+def bind(check: NodeCheck) -> Effect:
+    """Bind the clone to the node that its user has named. Raises StateConflict unless it fits."""
+
+    def effect(transaction: Transaction, operation: Operation) -> Operation:
+        vm, by = _held(transaction, operation, operation.target), Author(operation.by)
+        put_vm(transaction, replace(vm, spec=replace(vm.spec, power=Power.RUNNING)))
+        node_id = journal_of(operation).node
+        BindVm(vm_id=vm.id, node_id=node_id, by=by, check=check).decide(transaction)
+        return operation
+
+    return effect
+
+
+def placed(transaction: Transaction, operation: Operation) -> Operation:
+    """Record the clone's node. One that stays stopped takes no memory there from now on."""
+    vm, journal = _held(transaction, operation, operation.target), journal_of(operation)
+    if vm.status.node is None:
+        raise StateConflict(f"{vm.name!r} has no node any more")
+    if not journal.power_on:
+        spec = replace(vm.spec, power=Power.STOPPED)
+        put_vm(transaction, replace(vm, spec=spec, status=without_condition(vm.status, PLACED)))
+    return replace(operation, saga=replace(journal, node=vm.status.node))
+
+
+def hold_original(transaction: Transaction, operation: Operation) -> Operation:
+    """Claim the original, and take the temporary snapshot. Raises StateConflict while it cannot."""
+    journal = journal_of(operation)
+    vm, clone = changeable(transaction, journal.original), transaction.vm(operation.target)
+    if why := reason_to_queue(vm, operation, transaction.all_of(Operation)):
+        raise StateConflict(f"cannot clone {vm.name!r} yet: {why}")
+    if not has_same_disks(vm, clone, journal.snapshot):
+        raise StateConflict(f"the disks of {vm.name!r} have changed")
+    assert vm.status.node is not None, "its node is settled"
+    named = snapshot_of(vm, journal.snapshot) if journal.snapshot else None
+    held = with_temporary_snapshot(transaction, vm, named)
+    claim = BackupClaim(operation=operation.id, node=vm.status.node, clones=True)
+    put_vm(transaction, replace(held, status=replace(held.status, backup=claim)))
+    journal = replace(
+        journal,
+        source=vm.status.node,
+        temporary=held.disks.snapshots[-1].id,
+        stopped_at=vm.status.generation if named is None and is_at_rest(vm) else None,
+    )
+    return replace(operation, saga=journal)
+
+
+def has_same_disks(original: Vm, clone: Vm, snapshot_id: str) -> bool:
+    """Return whether the original still has the disks for which its clone has got room."""
+    sizes = {disk.name: disk.size_gib for disk in cloned_disks(original, snapshot_id)}
+    return sizes == {disk.name: disk.size_gib for disk in clone.spec.disks}
+
+
+def name_files(transaction: Transaction, operation: Operation) -> Operation:
+    """Record which files are read, and name their copies.
+
+    These are the clone's before they exist, so that its deletion removes whatever is there of them.
+    """
+    journal = journal_of(operation)
+    original = _held(transaction, operation, journal.original)
+    clone = _held(transaction, operation, operation.target)
+    files = snapshot_of(original, journal.temporary).files
+    counts = {each.disk: len(each.files) for each in files}
+    copies = tuple(_copies(clone.id, disk, counts[disk.name]) for disk in clone.spec.disks)
+    change = max(counts.values()) - 1
+    status = replace(clone.status, disk_change=change)
+    put_vm(transaction, replace(clone, disks=DiskState(change=change, files=copies), status=status))
+    return replace(operation, saga=replace(journal, files=files))
+
+
+def _copies(vm_id: str, disk: DiskSpec, count: int) -> DiskFiles:
+    upper = (next_file(vm_id, disk, number) for number in range(1, count))
+    return DiskFiles(disk=disk.name, files=(first_file(vm_id, disk), *upper))
+
+
+def release_clone(transaction: Transaction, operation: Operation) -> Operation:
+    """Let a clone start, whose disks are whole, and give up the original.
+
+    A change of its disks has the node enlarge those that have grown since their snapshot.
+    """
+    vm, journal = _held(transaction, operation, operation.target), journal_of(operation)
+    if vm.status.node != journal.node:
+        raise StateConflict(f"{vm.name!r} is no longer on the node that has its disks")
+    original = _held(transaction, operation, journal.original)
+    then = snapshot_of(original, journal.snapshot).uefi_variables if journal.snapshot else None
+    state = replace(vm.disks, change=vm.disks.change + 1)
+    whole = replace(
+        vm,
+        disks=state,
+        disks_before=DisksBefore(disks=vm.spec.disks, state=state, cdroms=vm.spec.cdroms),
+        uefi_variables=then or original.uefi_variables,
+        status=replace(vm.status, backup=None, has_run=True),
+    )
+    put_vm(transaction, whole)
+    transaction.event(
+        "vm.cloned",
+        vm.id,
+        Author(operation.by),
+        tenant=vm.tenant,
+        original=original.id,
+        original_name=original.name,
+    )
+    return free_original(transaction, operation)
+
+
+def free_original(transaction: Transaction, operation: Operation) -> Operation:
+    """Give up the claim on the original, and drop the temporary snapshot.
+
+    If its disks cannot be changed now, ``DropTemporarySnapshots`` does that later.
+    """
+    journal = journal_of(operation)
+    vm = transaction.find(Vm, journal.original)
+    if vm is not None and is_held(vm, operation):
+        snapshot = temporary_snapshot(vm)
+        vm = replace(vm, status=replace(vm.status, backup=None))
+        has_rested = is_at_rest(vm) and vm.status.generation == journal.stopped_at
+        if (
+            snapshot is not None
+            and has_rested
+            and is_heard(transaction, vm)
+            and not disks_change(vm)
+        ):
+            vm = without_blank_overlays(vm, snapshot)
+        put_vm(transaction, vm)
+        with contextlib.suppress(StateConflict):
+            DropTemporarySnapshot(vm_id=vm.id).decide(transaction)
+    return replace(operation, saga=replace(journal, temporary=""))
+
+
+def give_up(transaction: Transaction, operation: Operation) -> Operation:
+    """Undo the request: the clone is deleted, with its files."""
+    vm = transaction.find(Vm, operation.target)
+    if vm is not None and is_held(vm, operation) and not vm.deleting:
+        # Only a VM that has run keeps its record until a node that is off has deleted its files.
+        status = replace(vm.status, backup=None, has_run=bool(vm.disks.files))
+        put_vm(transaction, replace(vm, status=status, protected=False))
+        DeleteVm(vm_id=vm.id, by=Author(operation.by)).decide(transaction)
+    return replace(operation, notes=())
+
+
+def _held(transaction: Transaction, operation: Operation, vm_id: str) -> Vm:
+    """Return a VM that the operation holds. Raises StateConflict if it does not any more."""
+    vm = transaction.find(Vm, vm_id)
+    if vm is None or vm.deleting or not is_held(vm, operation):
+        raise StateConflict(f"{operation.id} no longer holds {vm_id}")
+    return vm

@@ -1,0 +1,57 @@
+"""Derives a new VM from one whose disks it gets: from a backed-up VM, or a clone's original."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from controlplane.commands.shared_objects import usable
+from controlplane.state import ClusterState
+from shared.attachments import bare_address
+from shared.cloud_init import SshKey
+from shared.flavors import Flavor
+from shared.images import Image
+from shared.model import NicSpec, Power, Vm, VmSpec
+from shared.spec_parts import Cdrom
+from shared.vm_properties import ports_of
+
+# These faults cannot be corrected in a request: the disks are there.
+NO_FAULTS = frozenset({"nothing_to_boot"})
+
+
+def copied_spec(vm: Vm, names: Collection[str], *, keep_addresses: bool = False) -> VmSpec:
+    """Return a VM's spec as a new VM can have it: the disks ``names`` become its own."""
+    disks = tuple(
+        replace(each, source=None, volume=None) for each in vm.spec.disks if each.name in names
+    )
+    ports = ports_of(vm.id, vm.spec, vm.ports)
+    nics = tuple(
+        NicSpec(
+            network=nic.network,
+            mac=port.mac if keep_addresses else None,
+            address=bare_address(port.address) if keep_addresses and port.address else None,
+        )
+        for nic, port in zip(vm.spec.nics, ports, strict=True)
+    )
+    cdroms = tuple(Cdrom(image=each.image) for each in vm.spec.cdroms)
+    return replace(vm.spec, disks=disks, nics=nics, cdroms=cdroms, power=Power.RUNNING)
+
+
+def without_deleted_references(state: ClusterState, tenant: str, spec: VmSpec) -> VmSpec:
+    """Return the spec without CDs and SSH keys that are gone: a guest that has run needs none."""
+    cdroms = (
+        each if each.image is None or usable(state, Image, each.image, tenant) else Cdrom()
+        for each in spec.cdroms
+    )
+    keys = (each for each in spec.guest.ssh_keys if state.named(SshKey, each, tenant) is not None)
+    guest = replace(spec.guest, ssh_keys=tuple(keys))
+    return replace(spec, cdroms=tuple(cdroms), guest=guest)
+
+
+def kept_flavor(state: ClusterState, tenant: str, vm: Vm, spec: VmSpec) -> Flavor | None:
+    """Return the flavor of a VM, if it still exists and has the sizes of its copy's ``spec``."""
+    flavor = None if vm.flavor is None else usable(state, Flavor, vm.flavor, tenant)
+    if flavor is None or (flavor.vcpus, flavor.memory_mib) != (spec.vcpus, spec.memory_mib):
+        return None
+    return flavor

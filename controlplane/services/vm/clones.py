@@ -1,0 +1,237 @@
+"""Starts and plans clones of VMs. The plan makes the checks of the clone itself."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.clone.clones import (
+    CLONE,
+    CloneVm,
+    check_cloneable,
+    cloned_disks,
+    image_faults,
+    origins_of_clone,
+)
+from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.commands.vm.disks import snapshot_of
+from controlplane.commands.vm.vms import CreateVm
+from controlplane.sagas.clone import CLONING
+from controlplane.services.context import Context, Permission, Principal, Scope
+from controlplane.services.dry_run import dry_run
+from controlplane.services.operation_starts import check_room, start_operation
+from controlplane.services.placement.placement import hypothetical_vm, planned
+from controlplane.services.placement.plans import plan_view, planned_vm
+from controlplane.services.revisions import cluster_revision
+from controlplane.services.schemas.requests import CloudInit, NewVm
+from controlplane.services.schemas.views import OperationView, PlannedSpec, PlannedVm, PlanView
+from controlplane.services.scope import authorize, find_node, find_vm, needs
+from controlplane.services.spec.cloud_init import sealed_seed
+from controlplane.services.spec.validation import new_vm_faults
+from controlplane.services.spec.vm_copies import (
+    NO_FAULTS,
+    copied_spec,
+    kept_flavor,
+    without_deleted_references,
+)
+from shared.cloud_init import SealedSeed
+from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
+from shared.free_vms import is_at_rest
+from shared.model import Vm
+from shared.names import Name, Reference
+
+_SAME_WITH_CLOUD_INIT = (
+    "cloud-init gives the clone its own host name, SSH host keys and addresses at its first start, "
+    "and does not run the original's user data again. All else inside stays the same: "
+    "/etc/machine-id (by which some DHCP servers give out addresses), certificates, passwords. A "
+    "guest without cloud-init also keeps its host name, host keys and fixed addresses"
+)
+_SAME_WITHOUT_CLOUD_INIT = (
+    "the original has no cloud-init data, so all inside stays the same: host name, SSH host keys, "
+    "fixed addresses, /etc/machine-id, certificates, passwords. Only the clone's MACs are new: "
+    "change the rest at its console, or the two may collide in their network"
+)
+_RUNS = (
+    "the original runs, so the clone finds its disks as after a power loss; for frozen file "
+    "systems, clone a snapshot that was taken with --quiesced"
+)
+
+
+class CloneOrder(Struct, frozen=True, kw_only=True):
+    """A new VM ``name`` with copies of all disks of a VM, as they are at one moment.
+
+    ``snapshot``: the disks as they were in this one, by id or name. ``destination``: a node's id or
+    name; by default the best node is chosen. ``pool``: the storage pool for all disks; by default
+    each has that of its original. With ``start`` false, the clone stays stopped.
+    """
+
+    name: Name
+    snapshot: Reference | None = None
+    destination: Reference | None = None
+    pool: Name | None = None
+    start: bool = True
+
+
+class _Clone(Struct, frozen=True):
+    """A checked order. ``vm`` is the record that the clone would have; ``principal`` acts in the
+    original's tenant.
+    """
+
+    principal: Principal
+    original: Vm
+    snapshot_id: str
+    node_id: str
+    new: NewVm
+    vm: Vm
+
+
+@needs(Permission.VMS_WRITE)
+async def clone_vm(
+    context: Context, principal: Principal, reference: str, order: CloneOrder
+) -> OperationView:
+    """Start a clone; the operation's target is the new VM.
+
+    Raises Forbidden, NotFound, ValidationFailed with all faults, NameTaken, StateConflict, also if
+    no node can take it; StoreFull, Unavailable, what committing raises.
+    """
+    clone = _checked(context, principal, reference, order)
+    if reasons := (await _planned_clone(context, principal, clone, order)).reasons:
+        raise StateConflict(
+            f"cannot place {order.name!r}: {'; '.join(each.message for each in reasons)}. Free "
+            "resources, or name another pool or node"
+        )
+    # Its user data has run long ago; a new instance gets its own name, keys and addresses.
+    seeded = replace(clone.new, cloud_init=CloudInit())
+    seed = None if clone.original.seed is None else sealed_seed(context, clone.principal, seeded)
+    return await start_operation(context, _command(clone, order, seed))
+
+
+@needs(Permission.VMS_WRITE)
+async def plan_clone(
+    context: Context, principal: Principal, reference: str, order: CloneOrder
+) -> PlanView:
+    """Return where a clone would be made. Raises what ``clone_vm`` raises, except for no node."""
+    revision = cluster_revision(context.state)
+    clone = _checked(context, principal, reference, order)
+    return plan_view(CLONE, (await _planned_clone(context, principal, clone, order),), revision)
+
+
+def _checked(context: Context, principal: Principal, reference: str, order: CloneOrder) -> _Clone:
+    original = find_vm(context, principal, reference).record
+    require_level(context.state, STORAGE_LEVEL, "a clone")
+    faults: list[FieldError] = []
+    snapshot_id = _snapshot_id(original, order, faults)
+    node_id = _node_id(context, principal, order, faults)
+    check_cloneable(original, snapshot_id)
+    acting = replace(principal, scope=Scope(tenant=original.tenant))
+    new = _new_vm(context, original, snapshot_id, order)
+    source = find_node(context, original.status.node or "").record
+    origins = origins_of_clone(original, source, new.spec.disks)
+    vm = replace(hypothetical_vm(context, acting, new), origins=origins)
+    faults += _faults(context, new, vm, order)
+    if faults:
+        raise ValidationFailed(tuple(dict.fromkeys(faults)))
+    check_room(context)
+    return _Clone(acting, original, snapshot_id, node_id, new, vm)
+
+
+def _snapshot_id(original: Vm, order: CloneOrder, faults: list[FieldError]) -> str:
+    try:
+        return "" if order.snapshot is None else snapshot_of(original, order.snapshot).id
+    except NotFound as missing:
+        message = f"{missing}: see novacron vm snapshot ls {original.name}"
+        faults.append(FieldError("/snapshot", missing.code, message))
+        return ""
+
+
+def _node_id(
+    context: Context, principal: Principal, order: CloneOrder, faults: list[FieldError]
+) -> str:
+    if order.destination is None:
+        return ""
+    authorize(principal, Permission.NODES_READ)
+    try:
+        return find_node(context, order.destination).record.id
+    except NotFound as missing:
+        faults.append(FieldError("/destination", missing.code, f"{missing}: see novacron node ls"))
+        return ""
+
+
+def _new_vm(context: Context, original: Vm, snapshot_id: str, order: CloneOrder) -> NewVm:
+    spec = copied_spec(original, {disk.name for disk in cloned_disks(original, snapshot_id)})
+    spec = without_deleted_references(context.state, original.tenant, spec)
+    disks = tuple(replace(disk, pool=order.pool or disk.pool) for disk in spec.disks)
+    return NewVm(
+        name=order.name,
+        description=original.description,
+        labels=original.labels,
+        spec=replace(spec, disks=disks, guest=replace(spec.guest, hostname=None)),
+        flavor=kept_flavor(context.state, original.tenant, original, spec),
+    )
+
+
+def _faults(context: Context, new: NewVm, vm: Vm, order: CloneOrder) -> Iterator[FieldError]:
+    """Yield the faults of a clone, with pointers into the order where that can correct them."""
+    for fault in new_vm_faults(context.state, vm.tenant, new):
+        if fault.pointer.startswith("/spec/disks/"):
+            remedy = "" if order.pool else ", which the original uses: name another one"
+            yield replace(fault, pointer="/pool", message=fault.message + remedy)
+        elif fault.code not in NO_FAULTS:
+            yield fault
+    if order.pool is not None:
+        nodes = (stored.record for stored in context.state.nodes.values())
+        shared = frozenset(pool for node in nodes for pool in node.shared_pools)
+        yield from (FieldError("/pool", "not_allowed", why) for why in image_faults(vm, shared))
+
+
+async def _planned_clone(
+    context: Context, principal: Principal, clone: _Clone, order: CloneOrder
+) -> PlannedVm:
+    """Return the clone's node, or why it has none. Raises what its command raises."""
+    command, vm = _command(clone, order), clone.vm
+    await dry_run(context, command)
+    placement = await planned(context, principal, vm, only=clone.node_id or None)
+    plan = planned_vm(context, vm, "clone", placement)
+    if clone.node_id and placement.node is None:
+        plan = replace(plan, reasons=placement.candidates[0].reasons)
+    made_as = PlannedSpec(labels=vm.labels, flavor=vm.flavor, spec=vm.spec)
+    return replace(plan, made_as=made_as, notes=command.notes)
+
+
+def _command(clone: _Clone, order: CloneOrder, seed: SealedSeed | None = None) -> CloneVm:
+    new = clone.new
+    return CloneVm(
+        original_id=clone.original.id,
+        snapshot_id=clone.snapshot_id,
+        vm=CreateVm(
+            name=new.name,
+            tenant=clone.original.tenant,
+            description=new.description,
+            labels=new.labels,
+            spec=new.spec,
+            by=clone.principal.author,
+            seed=seed,
+            flavor=None if new.flavor is None else new.flavor.id,
+        ),
+        node_id=clone.node_id,
+        power_on=order.start,
+        notes=tuple(_notes(clone)),
+        steps=CLONING.names,
+        no_return=CLONING.no_return,
+    )
+
+
+def _notes(clone: _Clone) -> Iterator[str]:
+    """Yield what the user has to know about the inside of a clone."""
+    original = clone.original
+    yield _SAME_WITHOUT_CLOUD_INIT if original.seed is None else _SAME_WITH_CLOUD_INIT
+    if not clone.snapshot_id and not is_at_rest(original):
+        yield _RUNS
+    cloned = {disk.name for disk in clone.new.spec.disks}
+    for disk in original.spec.disks:
+        if disk.name not in cloned:
+            yield f"the clone lacks disk {disk.name!r}, which was attached after the snapshot"
+        elif disk.volume is not None:
+            yield f"disk {disk.name!r} is no volume in the clone, and is deleted with it"

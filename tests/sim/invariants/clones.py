@@ -1,0 +1,13 @@
+"""Invariants of clones: what their disks hold."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tests.sim.ledger import Ledger, SimEvent, WrongClone
+
+
+def clone_is_its_original(before: Ledger, event: SimEvent) -> Iterator[str]:
+    """I26: A clone that may start has all that was on its original's disks at one moment."""
+    if isinstance(event, WrongClone):
+        yield event.complaint

@@ -1,0 +1,23 @@
+"""Planted bugs of clones."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+from typing import Any
+from unittest.mock import patch
+
+from msgspec.structs import replace
+
+from controlplane.sagas import clone
+from controlplane.sagas.file_work import copy_files
+from shared.file_orders import FileWork
+from shared.vault import Stage
+
+
+def begun_copies_are_whole() -> AbstractContextManager[Any]:
+    """A clone is released once its node has begun to copy."""
+
+    async def begun(*arguments: Any) -> FileWork:
+        return replace(await copy_files(*arguments), stage=Stage.DONE)
+
+    return patch.object(clone, "copy_files", begun)
