@@ -7,6 +7,7 @@ interrupted fetch continues with the next segment.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from datetime import datetime
 
 from msgspec import Struct
@@ -111,3 +112,15 @@ class ImageRefused(Struct, frozen=True, kw_only=True, tag="refused"):
 
 
 ImageAnswer = ImageHead | ImagePiece | ImageRefused
+
+
+def image_order(image: Image, addresses: Mapping[str, str]) -> ImageOrder:
+    """Return where nodes get an image; ``addresses`` are those of the replicas, by name."""
+    return ImageOrder(
+        id=image.id,
+        format=image.format,
+        size_bytes=image.size_bytes,
+        virtual_bytes=image.virtual_bytes,
+        segments_sha256=image.segments_sha256,
+        replicas=tuple(addresses[name] for name in image.replicas if name in addresses),
+    )

@@ -10,10 +10,9 @@ from msgspec.structs import replace
 
 from controlplane.sagas.context import StepContext, StepFailed
 from controlplane.sagas.vault_work import ask_agent
-from controlplane.sessions.image_orders import image_order
 from shared.codec import pack, unpack
 from shared.file_orders import FetchFiles, FileOrder, FileWork, OfferFiles
-from shared.images import Image
+from shared.images import Image, image_order
 from shared.protocol import Query, QueryKind
 from shared.vault import Stage
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from shared.images import Image, ImageOrder
+from shared.images import Image, ImageOrder, image_order
 from shared.model import Vm
 from shared.vm_properties import cd_images, may_have_run, moves_by_file
 
@@ -38,14 +38,3 @@ def _needed(vm: Vm, node_id: str) -> tuple[str, ...]:
     made = may_have_run(vm)
     needed = (origin.image for origin in vm.origins if not (made and origin.copied))
     return tuple(dict.fromkeys(needed))
-
-
-def image_order(image: Image, addresses: Mapping[str, str]) -> ImageOrder:
-    return ImageOrder(
-        id=image.id,
-        format=image.format,
-        size_bytes=image.size_bytes,
-        virtual_bytes=image.virtual_bytes,
-        segments_sha256=image.segments_sha256,
-        replicas=tuple(addresses[name] for name in image.replicas if name in addresses),
-    )
