@@ -36,7 +36,7 @@ from shared.vm_properties import data_elsewhere
 
 log = logging.getLogger(__name__)
 
-PERIOD_S = 0.5
+PERIOD_S = 1.0
 # A node answers four queries at once, and guests need its disks and links.
 TRANSFERS_OF_NODE_MAX = 3
 # Whole copies take hours, and must leave room for the others.
@@ -44,6 +44,8 @@ WHOLE_OF_NODE_MAX = 1
 RETRY_FIRST = timedelta(seconds=5)
 # A whole copy that fails near its end costs both nodes much.
 RETRY_CAP = timedelta(minutes=15)
+# Other work on a VM's disks ends a transfer, which is no problem unless it happens again and again.
+PASSING_FAILURES_MAX = 3
 
 
 class _Known(Struct):
@@ -120,17 +122,15 @@ class TransferCopies:
             known.is_busy = False
 
     async def _failed(self, series: StandbySeries, known: _Known, error: NovacronError) -> None:
-        problem = error.problem if isinstance(error, WorkFailed) else None
-        if problem is not None and problem.retryable:
-            # Other work on the VM's disks has come first.
-            log.info("the transfer of %s is repeated later: %s", series.vm, error)
-            known.not_before = self._term.clock.now() + RETRY_FIRST
-            return
-        log.warning("the standby of %s gets no copy: %s", series.vm, error)
         standby = self._term.state.find(Standby, series.standby)
         cap = RETRY_CAP if standby is None else min(RETRY_CAP, timedelta(seconds=standby.every_s))
         known.not_before = self._term.clock.now() + min(cap, RETRY_FIRST * 2**known.failures)
         known.failures = min(known.failures + 1, 16)
+        is_passing = isinstance(error, WorkFailed) and error.problem.retryable
+        if is_passing and known.failures <= PASSING_FAILURES_MAX:
+            log.info("the transfer of %s is repeated later: %s", series.vm, error)
+            return
+        log.warning("the standby of %s gets no copy: %s", series.vm, error)
         try:
             await self._term.applier.submit(NoteProblem(series_id=series.id, why=str(error)))
         except LeadershipLost:
