@@ -124,6 +124,7 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
         guests=GuestPorts(hypervisor.consoles, hypervisor.guest_agents, dialler.console),
         reach=reach,
         backups=hypervisor.backups,
+        standbys=hypervisor.standbys,
     )
     agent = Agent(node, config.controlplane, ports)
     sampler = _sampler(config, agent, hypervisor, buffer, sampling)

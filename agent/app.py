@@ -13,6 +13,7 @@ from agent.append_log import AppendLog
 from agent.backup.fetch import DiskFetches
 from agent.backup.orders import BackupOrders, Handler
 from agent.backup.send import DiskSendings
+from agent.disk_precedence import Precedence
 from agent.fence import Fence
 from agent.files.fetcher import FileFetcher
 from agent.files.offers import FileOffers
@@ -26,6 +27,7 @@ from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.guest_agents import GuestAgents
 from agent.hypervisor.port import Hypervisor
 from agent.hypervisor.restores import DiskRestores
+from agent.hypervisor.standbys import StandbyDisks
 from agent.inventory import NodeFacts
 from agent.migration.file_fetch import FileFetches
 from agent.migration.image_disks import ImageDisks
@@ -34,6 +36,10 @@ from agent.node_health import NodeHealth
 from agent.relay.port import Relays, VaultExports
 from agent.relay.reach import Reach, answer_probe, cannot_reach
 from agent.session.session import Answering, Dial, Joined, ReportQueue, Session
+from agent.standby.captures import Captures
+from agent.standby.orders import StandbyOrders
+from agent.standby.salvage import Salvages
+from agent.standby.series import SeriesKeeper
 from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_following import DiskFollowing
 from agent.storage.disks import Disks
@@ -74,7 +80,7 @@ class AgentPorts(Struct, frozen=True):
     leads to the disks that vaults offer, and ``restores`` makes disks from them.
 
     Without ``guests`` the agent manages VMs, but offers no consoles and no data of guests; without
-    ``backups`` it refuses backups.
+    ``backups`` it refuses backups, and without ``standbys`` standbys.
     """
 
     hypervisor: Hypervisor
@@ -90,6 +96,7 @@ class AgentPorts(Struct, frozen=True):
     guests: GuestPorts | None = None
     reach: Reach = cannot_reach
     backups: GuestBackups | None = None
+    standbys: StandbyDisks | None = None
 
 
 class VmManagement(Struct, frozen=True):
@@ -118,7 +125,9 @@ def build_vm_management(
     following = DiskFollowing(
         ports.hypervisor, ports.disks, ports.restores, ports.exports, fence, queue.add
     )
-    changes = DiskChanges(ports.hypervisor, ports.disks, copies, fence, following)
+    changes = DiskChanges(
+        ports.hypervisor, ports.disks, copies, fence, following, Precedence(queue)
+    )
     fetcher = FileFetcher(ports.disks, ports.relays)
     files = FileFetches(ports.hypervisor, ports.disks, copies, fetcher, queue.add, report_progress)
     migrations = Migrations(
@@ -126,6 +135,7 @@ def build_vm_management(
         fence,
         ports.relays,
         node,
+        ports.disks,
         changes,
         files,
         ImageDisks(ports.images.pool, files),
@@ -138,6 +148,23 @@ def build_vm_management(
         ports.hypervisor, fence, node, report, migrations, disks, queue, ports.rng, health
     )
     return VmManagement(fence, queue, migrations, disks, health, reconciler, copies, fetcher)
+
+
+def build_standbys(
+    node: NodeFacts, ports: AgentPorts, vms: VmManagement, offers: FileOffers
+) -> StandbyOrders | None:
+    """Build what answers the orders for standbys; None without their port."""
+    hypervisor, port, disks = ports.hypervisor, ports.standbys, ports.disks
+    if port is None:
+        return None
+    desired, precedence = vms.reconciler.desired, vms.disks.changes.precedence
+    return StandbyOrders(
+        Captures(
+            node.name, hypervisor, port, disks, vms.fence, offers, precedence, desired, ports.rng
+        ),
+        SeriesKeeper(hypervisor, port, disks, vms.fetcher, vms.fence, desired),
+        Salvages(hypervisor, disks, vms.fetcher),
+    )
 
 
 class Agent:
@@ -183,22 +210,17 @@ class Agent:
         self._sendings: DiskSendings | None = None
         if ports.backups is not None:
             self._sendings = DiskSendings(
-                ports.backups, ports.disks, ports.relays, ports.rng, self.reconciler.is_here
+                ports.backups,
+                ports.disks,
+                ports.relays,
+                ports.rng,
+                self.reconciler.is_here,
+                self._vms.disks.changes.precedence,
             )
             handlers[SendDisks] = self._sendings.send
             handlers[EndSending] = self._sendings.end
         others[QueryKind.BACKUP] = BackupOrders(handlers).answer
-        self._offers = FileOffers(ports.relays, node.relay_address)
-        self._files = FileOrders(
-            ports.hypervisor,
-            ports.restores,
-            self.fence,
-            self._offers,
-            self._vms.fetcher,
-            self._vms.images,
-            self.reconciler.may_use,
-        )
-        others[QueryKind.FILES] = self._files.answer
+        self._build_file_work(node, ports, others)
         self.session = Session(
             replicas,
             ports.dial,
@@ -212,6 +234,26 @@ class Agent:
             self._note_joined,
             others,
         )
+
+    def _build_file_work(
+        self, node: NodeFacts, ports: AgentPorts, others: dict[QueryKind, Answering]
+    ) -> None:
+        """Build the parts that send files to other nodes and fetch theirs; add their answers."""
+        self._offers = FileOffers(ports.relays, node.relay_address)
+        self._files = FileOrders(
+            ports.hypervisor,
+            ports.restores,
+            self.fence,
+            self._offers,
+            self._vms.fetcher,
+            self._vms.images,
+            self.reconciler.may_use,
+            self._vms.disks.changes.precedence,
+        )
+        others[QueryKind.FILES] = self._files.answer
+        self._standbys = build_standbys(node, ports, self._vms, self._offers)
+        if self._standbys is not None:
+            others[QueryKind.STANDBY] = self._standbys.answer
 
     @property
     def node_id(self) -> str | None:
@@ -235,6 +277,8 @@ class Agent:
         """Reconcile VMs and keep the session, until cancelled."""
         try:
             async with asyncio.TaskGroup() as tasks:
+                if self._standbys is not None:
+                    tasks.create_task(self._standbys.run())
                 tasks.create_task(self._vms.disks.run())
                 tasks.create_task(self.reconciler.run())
                 tasks.create_task(self._vms.health.run())
@@ -249,6 +293,8 @@ class Agent:
             self._vms.migrations.close()
             await self._fetches.close()
             await self._files.close()
+            if self._standbys is not None:
+                await self._standbys.close()
             await self._vms.disks.changes.following.close()
             if self._sendings is not None:
                 await self._sendings.close()

@@ -13,6 +13,7 @@ from agent.hypervisor.guest_agents import GuestAgents
 from agent.hypervisor.image_pool import ImagePool
 from agent.hypervisor.port import Hypervisor
 from agent.hypervisor.restores import DiskRestores
+from agent.hypervisor.standbys import StandbyDisks
 from agent.kvm.state import known_finding, probe_file
 from agent.libvirt.driver import LibvirtDriver
 from agent.libvirt.settings import LibvirtSettings
@@ -29,6 +30,9 @@ class Driver(Hypervisor, Protocol):
 
     @property
     def backups(self) -> GuestBackups: ...
+
+    @property
+    def standbys(self) -> StandbyDisks: ...
 
     @property
     def restores(self) -> DiskRestores: ...

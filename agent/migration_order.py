@@ -4,11 +4,19 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from agent.hypervisor.disk_plan import chain_of
+from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Caution, Hypervisor, MigrationEnd
 from shared.attachments import PoolFile
 from shared.migration import EndState, MigrationStage
 from shared.protocol import Desired, MigrationOrder, MigrationRole
-from shared.vm_properties import arrives_paused, files_of_disk, written_files
+from shared.vm_properties import (
+    arrives_paused,
+    files_of,
+    files_of_disk,
+    is_inherited,
+    written_files,
+)
 
 # The destination reads the same domain state differently from the source.
 AS_DESTINATION: dict[EndState, EndState] = {
@@ -60,21 +68,45 @@ async def files_here(
     """Return pool and name of all files here that belong to the copied disks.
 
     It finds them by name, since the backing files of a disk may have been merged elsewhere since.
+    The lowest files of a disk that came from a standby, or was salvaged, have other names.
     """
     found = []
+    chains = [*files_of(desired.vm_id, desired.spec, desired.disks)]
+    chains += [each for snapshot in desired.disks.snapshots for each in snapshot.files]
     written = written_files(desired.vm_id, desired.spec, desired.disks)
     for disk, file in zip(desired.spec.disks, written, strict=True):
         if disk.name in order.copied:
             here = await hypervisor.volumes(file.pool)
             ours = files_of_disk(here, desired.vm_id, disk, file.name)
-            found += [(file.pool, name) for name in ours]
+            recorded = {name for each in chains if each.disk == disk.name for name in each.files}
+            found += [(file.pool, name) for name in here if name in ours or name in recorded]
     return found
 
 
-async def delete_copies(hypervisor: Hypervisor, desired: Desired, order: MigrationOrder) -> None:
-    """Delete this end's files of the copied disks, backing files too."""
+async def delete_copies(
+    hypervisor: Hypervisor, desired: Desired, order: MigrationOrder, disks: GuestDisks | None = None
+) -> None:
+    """Delete this end's files of the copied disks, backing files too.
+
+    With ``disks`` also those that only the files' own headers name: the record of a VM that has
+    moved as one file has no others.
+    """
     here = await files_here(hypervisor, desired, order)
     files = [PoolFile(pool=pool, name=name) for pool, name in here]
+    if disks is not None and not desired.adopted:
+        # The lowest first: after an interruption the others still lead to what is left.
+        files = list(dict.fromkeys([*await _inherited_files(disks, files), *files]))
     # Files of a VM of our own would be in its way when it comes back.
     caution = Caution.ALL_POOLS if desired.adopted else Caution.KNOWN
     await hypervisor.delete_unused(files, caution, vm_id=desired.vm_id)
+
+
+async def _inherited_files(disks: GuestDisks, files: list[PoolFile]) -> list[PoolFile]:
+    """Return the files below these that came from a standby or were salvaged, lowest first."""
+    pools = {pool: await disks.content(pool) for pool in sorted({file.pool for file in files})}
+    return [
+        PoolFile(pool=file.pool, name=name)
+        for file in files
+        for name in chain_of(file.name, pools[file.pool])
+        if is_inherited(name, file.name)
+    ]

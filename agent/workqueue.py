@@ -63,6 +63,10 @@ class WorkQueue:
             self._again.discard(key)
             self.add(key)
 
+    def is_taken(self, key: str) -> bool:
+        """Return whether a worker has a key at this moment."""
+        return key in self._working
+
     async def finished(self) -> None:
         """Return once every key that a worker has at this moment is done."""
         left, ended = set(self._working), asyncio.Event()

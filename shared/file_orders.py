@@ -25,7 +25,8 @@ class FileCopy(Struct, frozen=True, kw_only=True):
 
     The copy's backing file is ``below``, in the copy's pool, or the node's copy of ``image``; it
     has none where neither is set. ``original_below`` is the name that the original must have for
-    its backing file; None for the lowest file of a disk.
+    its backing file; None for the lowest file of a disk. ``adds_backing``: the original has no
+    backing file, and the copy gets ``below`` all the same.
     """
 
     original: PoolFile
@@ -33,6 +34,7 @@ class FileCopy(Struct, frozen=True, kw_only=True):
     below: str | None = None
     original_below: str | None = None
     image: str | None = None
+    adds_backing: bool = False
 
 
 def same_copies(pool: str, chain: Sequence[str], image: str | None = None) -> list[FileCopy]:

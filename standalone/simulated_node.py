@@ -133,6 +133,7 @@ async def _run_agent(
         rng=rng,
         guests=GuestPorts(SimulatedConsoles(state), SimulatedGuestAgents(state), dialler.console),
         backups=driver.backups,
+        standbys=driver.standbys,
     )
 
     def metrics_text() -> bytes:

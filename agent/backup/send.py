@@ -13,6 +13,7 @@ import random
 from collections.abc import Callable, Collection
 from functools import partial
 
+from agent.disk_precedence import Precedence
 from agent.drift.guard import check_at_rest
 from agent.hypervisor.backups import BackupSource, GuestBackups, OpenDisks
 from agent.hypervisor.disk_plan import wanted_disks
@@ -65,7 +66,10 @@ class DiskSendings:
         relays: Relays,
         rng: random.Random,
         is_here: Callable[[str], bool],
+        precedence: Precedence,
     ) -> None:
+        self._precedence = precedence
+        precedence.add_rival("the VM is backed up", self._has_vm)
         self._is_here = is_here
         self._backups = backups
         self._disks = disks
@@ -130,6 +134,10 @@ class DiskSendings:
             return BackupWork(stage=Stage.FAILED, problem=problem_of(error))
         return BackupWork(stage=Stage.DONE)
 
+    def _has_vm(self, vm_id: str) -> bool:
+        task = self._sendings[vm_id].task if vm_id in self._sendings else None
+        return vm_id in self._endings or (task is not None and not task.done())
+
     async def _send(self, sending: _Sending) -> None:
         order = sending.order
         bind(vm=order.vm)
@@ -157,6 +165,7 @@ class DiskSendings:
         )
         if {disk.name for disk in source.disks} != order.tokens.keys():
             raise StateConflict("the vault does not expect the disks that the VM has")
+        await self._precedence.interrupt(order.vm, "the VM is backed up")
         if not source.generation:
             adopted = order.domain_name != order.vm
             await check_at_rest(self._disks, source.name, source.disks, adopted=adopted)

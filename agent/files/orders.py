@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, cast
 
+from agent.disk_precedence import Precedence
 from agent.fence import Fence
 from agent.files.fetcher import FileFetch, FileFetcher
 from agent.files.offers import FileOffers
@@ -48,6 +49,7 @@ ENDED_KEPT_MAX = 256
 # How often, and with which pause, a fetch waits for a libvirtd that is away before it begins.
 PREPARE_ATTEMPTS = 6
 PREPARE_PAUSE_S = 5.0
+_COPIED = "files of its disks are copied"
 
 
 class _Work:
@@ -71,7 +73,11 @@ class FileOrders:
         fetcher: FileFetcher,
         images: ImageCopies,
         may_use: Callable[[str, PoolFile], bool],
+        precedence: Precedence,
     ) -> None:
+        self._precedence = precedence
+        precedence.add_rival(_COPIED, self._reads_files_of)
+        self._offered: dict[str, str] = {}  # the VM, by work
         self._hypervisor = hypervisor
         self._restores = restores
         self._fence = fence
@@ -88,6 +94,9 @@ class FileOrders:
         match order:
             case OfferFiles():
                 offer = await self._offers.offer(order.work, order.peer)
+                self._offered = {w: vm for w, vm in self._offered.items() if self._offers.known(w)}
+                self._offered[order.work] = order.vm
+                await self._precedence.interrupt(order.vm, _COPIED)
                 return pack(FileWork(stage=Stage.DONE, offer=offer))
             case WithdrawFiles():
                 await self._offers.withdraw(order.work)
@@ -103,6 +112,13 @@ class FileOrders:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _reads_files_of(self, vm_id: str) -> bool:
+        """Return whether this node or another may be reading files of a VM here."""
+        orders = (each.fetch.order for each in self._works.values() if not each.task.done())
+        return any(order.vm == vm_id and order.offer is None for order in orders) or any(
+            vm == vm_id and self._offers.known(work) for work, vm in self._offered.items()
+        )
 
     async def _fetch(self, order: FetchFiles) -> FileWork:
         if order.work in self._ended:
@@ -147,6 +163,8 @@ class FileOrders:
         bind(vm=order.vm)
         keeping = None
         try:
+            if order.offer is None:
+                await self._precedence.interrupt(order.vm, _COPIED)
             await self._prepare(work.fetch)
             work.stage = Stage.WORKING
             keeping = asyncio.create_task(self._keep_images(work.fetch))

@@ -141,6 +141,31 @@ def wanted_disks(vm_id: str, spec: VmSpec, state: DiskState) -> tuple[WantedDisk
     )
 
 
+def chain_of(name: str, pool: PoolVolumes) -> tuple[str, ...]:
+    """Return a file and those below it as far as the pool has them, lowest first."""
+    chain: list[str] = []
+    while name in pool.sizes_bytes and name not in chain:
+        chain.insert(0, name)
+        name = pool.below.get(name, "")
+    return tuple(chain)
+
+
+def chain_of_disk(disk: WantedDisk, chains: Collection[tuple[str, ...]]) -> tuple[str, ...]:
+    """Return which of a guest's backing chains, lowest file first, is a disk; empty if none is.
+
+    Another tool may have put a file over the recorded one. A volume that was salvaged from this
+    very disk has files with like names below its own.
+    """
+    own = disk_of_file(disk.files[-1])
+    alike = (
+        chain
+        for chain in chains
+        if any(disk_of_file(name) == own for name in chain)
+        and not any(names_volume(name) and disk_of_file(name) != own for name in chain)
+    )
+    return next((chain for chain in chains if disk.files[-1] in chain), None) or next(alike, ())
+
+
 def next_step_running(
     wanted: tuple[WantedDisk, ...], attached: tuple[AttachedDisk, ...]
 ) -> DiskStep | None:
@@ -293,9 +318,13 @@ def merges(state: DiskState, attached: tuple[AttachedDisk, ...]) -> Iterator[Mer
     for chain in chains:
         for lower, upper in pairwise(chain):
             over.setdefault(lower, set()).add(upper)
+    # The lowest files of a disk that came from a standby, or was salvaged, have other names.
+    recorded = {name for chain in chains for name in chain}
     for disk in attached:
         own = [
-            name for name in disk.files[:-1] if disk_of_file(name) == disk_of_file(disk.files[-1])
+            name
+            for name in disk.files[:-1]
+            if name in recorded or disk_of_file(name) == disk_of_file(disk.files[-1])
         ]
         for lower, upper in pairwise(own):
             if lower not in tops and len(over.get(lower, ())) < 2 and len(over.get(upper, ())) < 2:

@@ -162,6 +162,13 @@ class Caution(enum.Enum):
     ALL_POOLS = "all pools"
 
 
+def deletion_order(files: Collection[PoolFile]) -> list[PoolFile]:
+    """Return the order in which ``delete_unused`` deletes files."""
+    if isinstance(files, list):
+        return list(dict.fromkeys(files))
+    return sorted({*files}, key=lambda file: (file.pool, file.name))
+
+
 DomainListener = Callable[[str], None]
 
 
@@ -340,7 +347,8 @@ class Hypervisor(Protocol):
     ) -> tuple[str, ...]:
         """Delete volumes, except those still in use on this node; return why those stay.
 
-        Uses by the domain of ``vm_id`` itself do not count. Raises HypervisorError.
+        Uses by the domain of ``vm_id`` itself do not count. A list is deleted in its order. Raises
+        HypervisorError.
         """
         ...
 

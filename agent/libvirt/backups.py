@@ -23,10 +23,11 @@ from msgspec import Struct
 from agent.hypervisor.backups import BackupSource, OpenDisks
 from agent.hypervisor.definitions import layers_of
 from agent.hypervisor.disk_names import disk_target
-from agent.hypervisor.disk_plan import WantedDisk
+from agent.hypervisor.disk_plan import WantedDisk, chain_of_disk
 from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
 from agent.hypervisor.image_pool import KEPT_FREE_BYTES
 from agent.libvirt import checkpoints, storage
+from agent.libvirt.capture_jobs import backup_job
 from agent.libvirt.checkpoints import LiveDisk
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import Work
@@ -46,7 +47,6 @@ from shared.errors import (
 )
 from shared.spec_parts import IoLimits
 from shared.units import GIB
-from shared.vm_properties import disk_of_file
 
 T = TypeVar("T")
 
@@ -59,15 +59,11 @@ CLOSE_LIMIT_S = 10.0
 _CLOSE_PERIOD_S = 0.02
 
 _HELPER_PREFIX = f"{HELPER_PREFIX}backup-"
+CAPTURE_HELPER_PREFIX = f"{HELPER_PREFIX}capture-"
 _SCRATCH_PREFIX = "novacron-scratch-"
 _SOCKET_NAME = "novacron-backup.sock"
 # By this name QEMU tells the reader of a disk what has changed.
 _BITMAP = "dirty"
-_NO_BACKUP = (
-    libvirt.VIR_ERR_NO_DOMAIN_BACKUP,
-    libvirt.VIR_ERR_NO_DOMAIN,
-    libvirt.VIR_ERR_OPERATION_INVALID,  # the domain does not run
-)
 
 _NOT_MARKED = (
     "its changes are not marked: the disk is new, or was changed while the VM was off, or QEMU was "
@@ -120,24 +116,26 @@ class LibvirtBackups:
         await self._delete(scratch.values())
         self._scratch[source.name] = tuple(scratch.values())
         paths = {disk: await self._path(file) for disk, file in scratch.items()}
-        domain = source.name if source.generation else await self._start_helper(source)
+        domain = source.name
+        if not source.generation:
+            domain = await self.start_helper(_HELPER_PREFIX, source.name, source.disks)
 
-        async def on_domain(work: Callable[[libvirt.virDomain], T]) -> T:
+        async def on_it(work: Callable[[libvirt.virDomain], T]) -> T:
             return await self._act(
-                functools.partial(_on_domain, name=domain, generation=source.generation, work=work)
+                functools.partial(on_domain, name=domain, generation=source.generation, work=work)
             )
 
-        prepared = await on_domain(functools.partial(_prepare, source=source))
+        prepared = await on_it(functools.partial(_prepare, source=source))
         await self._make_scratch(scratch, prepared.sizes_bytes)
-        directory = await on_domain(self._directory)
+        directory = await on_it(self._directory)
         socket = str(directory / _SOCKET_NAME)
         begin = functools.partial(
             _begin,
             backup=_backup_xml(prepared, socket, paths, source.base),
-            checkpoint=_new_checkpoint(prepared, source.checkpoint),
+            checkpoint=new_checkpoint(prepared.disks.values(), source.checkpoint),
         )
-        quiesced = await self._frozen(source, lambda: on_domain(begin))
-        await on_domain(checkpoints.forget_records)
+        quiesced = await self._frozen(source, lambda: on_it(begin))
+        await on_it(checkpoints.forget_records)
         return OpenDisks(
             sockets=dict.fromkeys(paths, socket), full=prepared.full, quiesced=quiesced
         )
@@ -193,24 +191,23 @@ class LibvirtBackups:
             lambda connection: any(_is_open(domain) for domain in _domains(connection, name))
         )
 
-    async def _start_helper(self, source: BackupSource) -> str:
-        paths = [
-            await self._path(PoolFile(pool=disk.pool, name=disk.files[-1])) for disk in source.disks
-        ]
+    async def start_helper(self, prefix: str, name: str, wanted: tuple[WantedDisk, ...]) -> str:
+        """Start the helper that opens a stopped domain's disks, and return its name."""
+        paths = [await self._path(PoolFile(pool=disk.pool, name=disk.files[-1])) for disk in wanted]
 
         def start(connection: libvirt.virConnect) -> None:
-            known = find_domain(connection, source.name)
+            known = find_domain(connection, name)
             if known is not None and known.isActive():
                 raise HypervisorError("the VM has started meanwhile")
-            end_helper(connection, source.name)
+            end_helper(connection, name)
             formats = {} if known is None else _formats(known)
-            disks = _helper_disks(source.disks, paths, formats)
-            xml = helper_xml(_HELPER_PREFIX + source.name, disks)
+            disks = _helper_disks(wanted, paths, formats)
+            xml = helper_xml(prefix + name, disks)
             connection.createXML(xml, libvirt.VIR_DOMAIN_START_PAUSED)
 
-        async with self.starts(source.name):
+        async with self.starts(name):
             await self._act(start)
-        return _HELPER_PREFIX + source.name
+        return prefix + name
 
     async def _frozen(self, source: BackupSource, begin: Callable[[], Awaitable[None]]) -> bool:
         """Call ``begin`` while the guest's file systems are frozen, if its agent answers.
@@ -252,12 +249,15 @@ class LibvirtBackups:
     async def _path(self, file: PoolFile) -> str:
         return str(await self._pools.target(file.pool) / file.name)
 
+    async def free_bytes(self, pool: str) -> int:
+        directory = await self._pools.target(pool)
+        return await self._pools.call(
+            pool, functools.partial(_free_bytes, pool=pool, directory=directory)
+        )
+
     async def _check_room(self, pools: Iterable[str]) -> None:
         for pool in sorted(pools):
-            directory = await self._pools.target(pool)
-            free_bytes = await self._pools.call(
-                pool, functools.partial(_free_bytes, pool=pool, directory=directory)
-            )
+            free_bytes = await self.free_bytes(pool)
             if free_bytes < KEPT_FREE_BYTES:
                 raise HypervisorError(
                     f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and a backup needs room "
@@ -289,20 +289,27 @@ class LibvirtBackups:
             )
 
 
-def end_helper(connection: libvirt.virConnect, name: str) -> None:
-    """End the helper that has a stopped domain's disks open, if there is one."""
-    helper = find_domain(connection, _HELPER_PREFIX + name)
+def end_helper(connection: libvirt.virConnect, name: str, only: str = "") -> None:
+    """End the helper that has a stopped domain's disks open, if there is one; ``only`` the one
+    with this prefix.
+    """
+    for prefix in (only,) if only else (_HELPER_PREFIX, CAPTURE_HELPER_PREFIX):
+        _end_helper(connection, prefix + name)
+
+
+def _end_helper(connection: libvirt.virConnect, name: str) -> None:
+    helper = find_domain(connection, name)
     if helper is None:
         return
     try:
         # Only a QEMU that ends by itself leaves whole checkpoints.
         helper.destroyFlags(libvirt.VIR_DOMAIN_DESTROY_GRACEFUL)
     except libvirt.libvirtError:
-        if find_domain(connection, _HELPER_PREFIX + name) is not None:
+        if find_domain(connection, name) is not None:
             helper.destroy()
 
 
-def _on_domain(
+def on_domain(
     connection: libvirt.virConnect,
     name: str,
     generation: int,
@@ -327,31 +334,44 @@ def _prepare(domain: libvirt.virDomain, source: BackupSource) -> _Prepared:
     """Find a backup's disks, and record its base for those whose changes are marked."""
     if _is_open(domain):  # libvirt has begun it after the agent had given up waiting
         domain.abortJob()
-    live = checkpoints.read_disks(domain)
-    if any(source.checkpoint in disk.checkpoints for disk in live):
+    disks = find_disks(domain, source.disks)
+    if any(source.checkpoint in disk.checkpoints for disk in disks.values()):
         # The vault may have read all by now. A new checkpoint of this name would hide from the next
         # backup what the guest has written since.
         raise HypervisorError("this backup has begun before")
-    # Another tool may have put a file over the recorded one.
-    by_identity = {disk_of_file(name): disk for disk in live for name in (*disk.below, disk.file)}
-    disks = {}
-    for wanted in source.disks:
-        found = by_identity.get(disk_of_file(wanted.files[-1]))
-        if found is None:
-            raise HypervisorError(f"the guest does not have its disk {wanted.name!r}")
-        if domain.blockJobInfo(found.target, 0):
-            raise PoolAtWork(f"files of disk {wanted.name!r} are being merged or copied")
-        disks[wanted.name] = found
-    checkpoints.delete_all_but(domain, live, {source.base, *source.keep})
+    checkpoints.delete_all_but(domain, checkpoints.read_disks(domain), {source.base, *source.keep})
     sizes_bytes = {name: int(domain.blockInfo(disk.target)[0]) for name, disk in disks.items()}
     if not source.base:
         return _Prepared(disks=disks, sizes_bytes=sizes_bytes, marked=frozenset(), full={})
-    full = {name: reason for name, disk in disks.items() if (reason := _fault(disk, source.base))}
-    candidates = tuple(disk.target for name, disk in disks.items() if name not in full)
-    whole = checkpoints.record(domain, source.base, candidates) if candidates else ()
-    marked = frozenset(name for name, disk in disks.items() if disk.target in whole)
-    full |= {name: _BROKEN for name in disks if name not in marked and name not in full}
+    full = record_base(domain, disks, source.base)
+    marked = frozenset(disks.keys() - full.keys())
     return _Prepared(disks=disks, sizes_bytes=sizes_bytes, marked=marked, full=full)
+
+
+def find_disks(domain: libvirt.virDomain, wanted: Iterable[WantedDisk]) -> dict[str, LiveDisk]:
+    """Return a domain's disks by their names in the spec. Raises PoolAtWork."""
+    live = {(*disk.below, disk.file): disk for disk in checkpoints.read_disks(domain)}
+    disks = {}
+    for each in wanted:
+        found = live.get(chain_of_disk(each, live))
+        if found is None:
+            raise HypervisorError(f"the guest does not have its disk {each.name!r}")
+        if domain.blockJobInfo(found.target, 0):
+            raise PoolAtWork(f"files of disk {each.name!r} are being merged or copied")
+        disks[each.name] = found
+    return disks
+
+
+def record_base(
+    domain: libvirt.virDomain, disks: Mapping[str, LiveDisk], base: str
+) -> dict[str, str]:
+    """Record a checkpoint for the disks whose changes since then are marked; return why those of
+    the others are not.
+    """
+    full = {name: reason for name, disk in disks.items() if (reason := _fault(disk, base))}
+    candidates = {disk.target: name for name, disk in disks.items() if name not in full}
+    whole = checkpoints.record(domain, base, tuple(candidates)) if candidates else ()
+    return full | {name: _BROKEN for target, name in candidates.items() if target not in whole}
 
 
 def _fault(disk: LiveDisk, base: str) -> str:
@@ -387,9 +407,9 @@ def _backup_xml(
     return str(etree.tostring(root, encoding="unicode"))
 
 
-def _new_checkpoint(prepared: _Prepared, name: str) -> str | None:
+def new_checkpoint(disks: Iterable[LiveDisk], name: str) -> str | None:
     """Return the XML of the new checkpoint; None if no disk has room for one."""
-    targets = [disk.target for disk in prepared.disks.values() if disk.has_room]
+    targets = [disk.target for disk in disks if disk.has_room]
     return checkpoints.checkpoint_xml(name, targets) if targets else None
 
 
@@ -426,7 +446,7 @@ def _close(connection: libvirt.virConnect, name: str, keep: Collection[str] | No
             checkpoints.forget_records(domain)
         else:
             checkpoints.delete_all_but(domain, checkpoints.read_disks(domain), keep)
-    end_helper(connection, name)
+    end_helper(connection, name, _HELPER_PREFIX)
 
 
 def _domains(connection: libvirt.virConnect, name: str) -> Iterator[libvirt.virDomain]:
@@ -440,12 +460,7 @@ def _domains(connection: libvirt.virConnect, name: str) -> Iterator[libvirt.virD
 
 def _is_open(domain: libvirt.virDomain) -> bool:
     """Return whether a backup of NovaCron's is open; other tools' are theirs."""
-    try:
-        root = parse_xml(domain.backupGetXMLDesc(0))
-    except libvirt.libvirtError as error:
-        if error.get_error_code() not in _NO_BACKUP:
-            raise
-        return False
+    root = backup_job(domain)
     server = None if root is None else root.find("./server")
     return server is not None and Path(server.get("socket", "")).name == _SOCKET_NAME
 

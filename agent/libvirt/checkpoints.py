@@ -20,6 +20,7 @@ from lxml import etree
 from msgspec import Struct
 
 from agent.hypervisor.definitions import layers_of
+from agent.hypervisor.standbys import CHECKPOINT_PREFIX
 from agent.libvirt.domain_xml import parse_xml
 from agent.libvirt.hung import xml_of
 from shared.backups import checkpoint_name
@@ -29,6 +30,8 @@ log = logging.getLogger(__name__)
 
 # Those of other tools are left alone.
 _PREFIX = checkpoint_name("")
+BACKUPS = _PREFIX
+KINDS = (CHECKPOINT_PREFIX, BACKUPS)
 _QUERY = '{"execute": "query-block"}'
 _DEVICES = "/machine/peripheral/"
 _REMOVABLE = ("cdrom", "floppy")
@@ -46,6 +49,9 @@ class LiveDisk(Struct, frozen=True, kw_only=True):
     ``has_room``: its format can hold checkpoints. ``checkpoints`` has, by name, whether each of
     them is still whole. ``is_covered``: its lowest file is a raw image of its size, as when it
     reads from a vault, so that no place of it is without data or zeros.
+
+    ``taken_bytes`` is the room that all its files take, and ``changed_bytes`` has, by checkpoint,
+    how much is marked in the topmost one.
     """
 
     target: str
@@ -54,6 +60,9 @@ class LiveDisk(Struct, frozen=True, kw_only=True):
     has_room: bool = False
     checkpoints: Mapping[str, bool] = {}
     is_covered: bool = False
+    size_bytes: int = 0
+    taken_bytes: int = 0
+    changed_bytes: Mapping[str, int] = {}
 
 
 def read_disks(domain: libvirt.virDomain) -> tuple[LiveDisk, ...]:
@@ -67,7 +76,9 @@ def read_disks(domain: libvirt.virDomain) -> tuple[LiveDisk, ...]:
         if disk.get("device") in _REMOVABLE or not layers:
             continue
         file = inserted.get(_attribute(disk, "alias", "name"), {})
-        details = file.get("image", {}).get("format-specific", {})
+        image = file.get("image", {})
+        details = image.get("format-specific", {})
+        bitmaps = {each["name"]: each for each in file.get("dirty-bitmaps", ()) if "name" in each}
         found.append(
             LiveDisk(
                 target=_attribute(disk, "target", "dev"),
@@ -75,11 +86,13 @@ def read_disks(domain: libvirt.virDomain) -> tuple[LiveDisk, ...]:
                 below=tuple(PurePath(layer.path).name for layer in layers[:-1]),
                 has_room=details.get("type") == "qcow2" and details["data"]["compat"] != _OLD,
                 checkpoints={
-                    each["name"]: each["recording"] and not each.get("inconsistent", False)
-                    for each in file.get("dirty-bitmaps", ())
-                    if "name" in each
+                    name: each["recording"] and not each.get("inconsistent", False)
+                    for name, each in bitmaps.items()
                 },
-                is_covered=_is_covered(file.get("image", {})),
+                is_covered=_is_covered(image),
+                size_bytes=image.get("virtual-size", 0),
+                taken_bytes=_taken_bytes(image),
+                changed_bytes={name: each["count"] for name, each in bitmaps.items()},
             )
         )
     return tuple(found)
@@ -116,16 +129,17 @@ def has_records(domain: libvirt.virDomain) -> bool:
 
 
 def delete_all_but(
-    domain: libvirt.virDomain, disks: Iterable[LiveDisk], keep: Collection[str]
+    domain: libvirt.virDomain, disks: Iterable[LiveDisk], keep: Collection[str], kind: str = BACKUPS
 ) -> None:
-    """Delete NovaCron's other checkpoints. One that libvirt cannot delete costs some space and
-    nothing else, and is tried again with the next backup.
+    """Delete the other checkpoints of backups, or of the ``kind`` with another prefix.
+
+    One that libvirt cannot delete costs some space and nothing else, and is tried again next time.
     """
     forget_records(domain)
     targets: dict[str, list[str]] = {}
     for disk in disks:
         for name in disk.checkpoints:
-            if name.startswith(_PREFIX) and name not in keep:
+            if _kind_of(name) == kind and name not in keep:
                 targets.setdefault(name, []).append(disk.target)
     _delete(domain, targets)
 
@@ -183,6 +197,15 @@ def _read_files(domain: libvirt.virDomain) -> dict[str, dict[str, Any]]:
         for device in answer["return"]
         if "inserted" in device
     }
+
+
+def _kind_of(name: str) -> str | None:
+    return next((kind for kind in KINDS if name.startswith(kind)), None)
+
+
+def _taken_bytes(image: Mapping[str, Any]) -> int:
+    below = image.get("backing-image")
+    return int(image.get("actual-size", 0)) + (0 if below is None else _taken_bytes(below))
 
 
 def _is_covered(top: Mapping[str, Any]) -> bool:

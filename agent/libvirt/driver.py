@@ -30,6 +30,7 @@ from agent.hypervisor.port import (
     MigrationParameters,
     Transfer,
     UefiVariables,
+    deletion_order,
 )
 from agent.libvirt import checkpoints, foreign, migration, networks, storage
 from agent.libvirt import domains as libvirt_domains
@@ -56,6 +57,7 @@ from agent.libvirt.releases import LibvirtReleases
 from agent.libvirt.restores import LibvirtRestores
 from agent.libvirt.samples import SampleReader
 from agent.libvirt.settings import LibvirtSettings
+from agent.libvirt.standbys import LibvirtStandbys
 from agent.libvirt.uefi_variables import LibvirtUefiVariables
 from shared.attachments import PoolFile
 from shared.clock import Clock
@@ -129,6 +131,9 @@ class LibvirtDriver:
         self.guest_agents = LibvirtGuestAgents(self._link, clock)
         self.disks = LibvirtDisks(self._link, self._pools, settings.image_pool, self.guest_agents)
         self.backups = LibvirtBackups(self._link, self._pools, settings, self.guest_agents)
+        self.standbys = LibvirtStandbys(
+            self._link, self._pools, settings, self.backups, self._file_users
+        )
         self.restores = LibvirtRestores(self._link, self._pools)
         self._releases = LibvirtReleases(
             self._link, self._pools, settings, self._devices, self._lay_out
@@ -280,7 +285,7 @@ class LibvirtDriver:
     ) -> tuple[str, ...]:
         kept = []
         # In a fixed order, one file at a time, each checked right before its deletion.
-        left = sorted(files, key=lambda file: (file.pool, file.name))
+        left = deletion_order(files)
         while left:
             keep_reasons = await self._file_users.find(
                 left, vm_id, all_pools=caution is Caution.ALL_POOLS

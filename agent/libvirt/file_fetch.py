@@ -26,7 +26,7 @@ from agent.libvirt.connection_pool import close_quietly, is_alive, open_connecti
 from agent.libvirt.images import file_of_copy
 from agent.libvirt.local_copies import copy_by_helper
 from agent.libvirt.pools import LibvirtPools
-from agent.libvirt.qcow2_header import HEAD_BYTES, backing_name, with_backing
+from agent.libvirt.qcow2_header import HEAD_BYTES, backing_name, with_backing, with_first_backing
 from agent.libvirt.streams import OpenVolume, copy, digest, read, upload
 from shared.attachments import PoolFile
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork
@@ -263,6 +263,8 @@ def _with_local_path(head: bytes, file: FileCopy, below: str | None) -> bytes:
 
     A disk created from an image may hold a full copy instead.
     """
+    if file.adds_backing and below is not None:
+        return with_first_backing(head, below)
     known = backing_name(head)
     if known is None and file.original_below is None:
         return head

@@ -14,6 +14,7 @@ from typing import Any
 import libvirt
 
 from agent.hypervisor.port import HypervisorFacts, MigrationEnd, MigrationParameters, Transfer
+from agent.libvirt.capture_jobs import is_captured
 from agent.libvirt.domain_xml import parse_xml
 from agent.libvirt.domains import check_generation, find_domain, metadata_of
 from agent.libvirt.facts import ARCHITECTURE
@@ -95,7 +96,7 @@ def check_source(
     blockers = []
     if not domain.isActive():
         blockers.append(_blocker("not_running", "its domain is not running"))
-    elif _operation(domain) is not None:
+    elif _operation(domain) is not None and not is_captured(domain):  # the agent ends that one
         blockers.append(_blocker("job_active", "libvirt runs a job on its domain"))
     if not has_run and _is_untouched_since_arrival(domain, arrived=has_run is False):
         blockers.append(

@@ -22,6 +22,12 @@ _HEADER = struct.Struct(">4sIQII")
 _TABLE = struct.Struct(">IQ")
 _TABLE_AT = 36
 _ENTRY_BYTES = 8
+# The header of version 3 has its own length here, and extensions follow it: each has a type, a
+# length, and data that is padded to 8 bytes. Type 0 ends them.
+_LENGTH = struct.Struct(">I")
+_LENGTH_AT = 100
+_EXTENSION = struct.Struct(">II")
+_BACKING_FORMAT = _EXTENSION.pack(0xE2792ACA, len("qcow2")) + b"qcow2\0\0\0"
 
 
 def backing_name(head: bytes) -> str | None:
@@ -63,3 +69,25 @@ def with_backing(head: bytes, path: str) -> bytes:
     header = _HEADER.pack(magic, version, begin, len(name), cluster_bits)
     padded = name.ljust(length, b"\0")
     return header + head[len(header) : begin] + padded + head[begin + len(padded) :]
+
+
+def with_first_backing(head: bytes, path: str) -> bytes:
+    """Return the first bytes of a file without a backing file, with the qcow2 file ``path`` as one.
+
+    The header names the format too: neither libvirt nor QEMU guesses it.
+    """
+    known = backing_name(head)
+    magic, version, _, _, cluster_bits = _HEADER.unpack_from(head)
+    if known is not None or version < 3:
+        raise HypervisorError(f"it has the backing file {known!r}, or a header of version 2")
+    (end,) = _LENGTH.unpack_from(head, _LENGTH_AT)
+    while True:
+        if end + _EXTENSION.size > len(head):
+            raise HypervisorError("the extensions of its header have no end")
+        kind, length = _EXTENSION.unpack_from(head, end)
+        if not kind:
+            break
+        end += _EXTENSION.size + length + -length % 8
+    added = _BACKING_FORMAT + _EXTENSION.pack(0, 0)
+    header = _HEADER.pack(magic, version, end + len(added), 0, cluster_bits)
+    return with_backing(header + head[len(header) : end] + added + head[end + len(added) :], path)

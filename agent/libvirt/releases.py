@@ -18,7 +18,7 @@ from agent.hypervisor.network_names import NAT_NAME
 from agent.hypervisor.port import DomainDefinition
 from agent.libvirt import storage
 from agent.libvirt.backups import end_helper
-from agent.libvirt.checkpoints import delete_all_but, read_disks
+from agent.libvirt.checkpoints import KINDS, delete_all_but, read_disks
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.devices import NodeDevices
 from agent.libvirt.domain_layouts import LayOut
@@ -168,8 +168,9 @@ def _let_go(
 
 
 def _delete_checkpoints(domain: libvirt.virDomain) -> None:
-    """Delete the marks of backups, which cost a guest some time for each write."""
+    """Delete the marks of backups and standbys, which cost a guest some time for each write."""
     try:
-        delete_all_but(domain, read_disks(domain), ())
+        for kind in KINDS:
+            delete_all_but(domain, read_disks(domain), (), kind)
     except (libvirt.libvirtError, HypervisorError) as error:
         log.info("%s: marks of its backups stay on its disks: %s", domain.name(), error)

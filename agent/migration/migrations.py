@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from agent.definition import definition_of, delete_seed
 from agent.fence import Fence, OutgoingMigration
 from agent.files.offers import FileOffers
+from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.image_pool import image_of_file
 from agent.hypervisor.port import Hypervisor, MigrationEnd, MigrationParameters
 from agent.inventory import NodeFacts
@@ -67,6 +68,7 @@ class Migrations:
         fence: Fence,
         relays: Relays,
         node: NodeFacts,
+        disks: GuestDisks,
         changes: DiskChanges,
         files: FileFetches,
         images: ImageDisks,
@@ -76,6 +78,7 @@ class Migrations:
         self._hypervisor = hypervisor
         self._fence = fence
         self._relays = relays
+        self._disks = disks
         self._changes = changes
         self._files = files
         self._destination = MigrationDestination(hypervisor, fence, relays, node, files, images)
@@ -351,7 +354,7 @@ class Migrations:
             await self._hypervisor.undefine(name, domain.generation, keep_log=True)
         else:
             await delete_seed(self._hypervisor, desired, order.source_generation)
-        await delete_copies(self._hypervisor, desired, order)
+        await delete_copies(self._hypervisor, desired, order, self._disks)
         if order.purge:
             await self._hypervisor.delete_console_log(name)
         if order.operation:

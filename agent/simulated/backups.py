@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from agent.hypervisor.backups import BackupSource, OpenDisks
-from agent.hypervisor.disk_plan import WantedDisk
+from agent.hypervisor.disk_plan import WantedDisk, chain_of_disk
+from agent.hypervisor.standbys import CHECKPOINT_PREFIX
 from agent.simulated.fabric import OpenDisk
 from agent.simulated.guest import active, check_generation
 from agent.simulated.images import Call
 from agent.simulated.node import OpenBackup, SimulatedNodeState
 from shared.attachments import PoolFile
 from shared.errors import DomainNotFound, HypervisorError
-from shared.vm_properties import disk_of_file
 
-_NOT_MARKED = "its changes are not marked: the disk is new, or QEMU was killed"
+NOT_MARKED = "its changes are not marked: the disk is new, or QEMU was killed"
 
 
 class SimulatedBackups:
@@ -51,7 +51,11 @@ class SimulatedBackups:
         state, storage = self._state, self._state.storage
         if source.name in state.backups:
             raise HypervisorError("another backup is under way")
-        files = {disk.name: self._file_of(source, disk) for disk in source.disks}
+        if source.generation and source.name in state.domains:
+            state.domains[source.name].check_not_captured()
+        elif not source.generation:
+            state.end_capture(source.name)
+        files = {d.name: file_of(state, source.name, source.generation, d) for d in source.disks}
         contents = [storage.content(file.pool, file.name) for file in files.values()]
         if any(source.checkpoint in each.checkpoints for each in contents):
             raise HypervisorError("this backup has begun before")
@@ -62,7 +66,7 @@ class SimulatedBackups:
             checkpoints = storage.content(file.pool, file.name).checkpoints
             changed = checkpoints.get(source.base)
             if source.base and changed is None:
-                full[disk] = _NOT_MARKED
+                full[disk] = NOT_MARKED
             marked = None if changed is None else frozenset(changed)
             socket = sockets[disk] = f"{state.address}/{source.name}/{disk}"
             opened[socket] = OpenDisk(storage.read(file), marked)
@@ -72,28 +76,6 @@ class SimulatedBackups:
         guest = state.domains.get(source.name)
         quiesced = bool(source.generation) and guest is not None and guest.agent_answers
         return OpenDisks(sockets=sockets, full=full, quiesced=quiesced)
-
-    def _file_of(self, source: BackupSource, disk: WantedDisk) -> PoolFile:
-        """Return the file that the guest writes to, or would write to."""
-        state, file = self._state, PoolFile(pool=disk.pool, name=disk.files[-1])
-        if source.generation:
-            domain = state.domains.get(source.name)
-            if domain is None:
-                raise DomainNotFound(f"this node has no domain {source.name!r}")
-            check_generation(domain, source.generation)
-            there = {
-                disk_of_file(name): each
-                for each in active(domain).disks.values()
-                for name in state.storage.chain(each)
-            }
-            if disk_of_file(file.name) not in there:
-                raise HypervisorError(f"the guest does not have its disk {disk.name!r}")
-            file = there[disk_of_file(file.name)]
-        elif state.run_of(source.name):
-            raise HypervisorError("the VM has started meanwhile")
-        if not state.storage.is_whole(file):
-            raise HypervisorError(f"volume {file.name!r} or its backing file does not exist")
-        return file
 
     def _open_files(self, name: str) -> Collection[PoolFile]:
         """Return the files of a domain's disks that a QEMU has open."""
@@ -106,4 +88,25 @@ class SimulatedBackups:
         for file in files:
             checkpoints = self._state.storage.content(file.pool, file.name).checkpoints
             for name in checkpoints.keys() - set(keep):
-                del checkpoints[name]
+                if not name.startswith(CHECKPOINT_PREFIX):
+                    del checkpoints[name]
+
+
+def file_of(state: SimulatedNodeState, name: str, generation: int, disk: WantedDisk) -> PoolFile:
+    """Return the file that a domain's guest writes to, or would write to."""
+    file = PoolFile(pool=disk.pool, name=disk.files[-1])
+    if generation:
+        domain = state.domains.get(name)
+        if domain is None:
+            raise DomainNotFound(f"this node has no domain {name!r}")
+        check_generation(domain, generation)
+        there = {state.storage.chain(each): each for each in active(domain).disks.values()}
+        chain = chain_of_disk(disk, there)
+        if not chain:
+            raise HypervisorError(f"the guest does not have its disk {disk.name!r}")
+        file = there[chain]
+    elif state.run_of(name):
+        raise HypervisorError("the VM has started meanwhile")
+    if not state.storage.is_whole(file):
+        raise HypervisorError(f"volume {file.name!r} or its backing file does not exist")
+    return file

@@ -22,6 +22,9 @@ from shared.file_orders import FileCopy
 from shared.model import ObservedPower
 from shared.units import GIB, MIB
 
+# libvirt refuses these calls while a backup job has the disks.
+_DISK_JOBS = ("detach_disk", "switch_to_overlays", "resize_disk", "merge_files", "begin_copy")
+
 
 class SimulatedDisks:
     """``domains`` are the node's, by name; ``address`` is the node's in the ``fabric``."""
@@ -52,7 +55,7 @@ class SimulatedDisks:
                     target=target,
                     size_bytes=storage.pool(file.pool)[file.name] * GIB,
                     files=storage.chain(file),
-                    busy=target in domain.copies,
+                    busy=target in domain.copies or domain.is_captured,
                 )
                 for target, file in sorted(domain.disks.items())
             )
@@ -265,6 +268,8 @@ class SimulatedDisks:
             raise HypervisorError(f"a volume {copy.name!r} already exists")
         volumes[copy.name] = originals[original.name]
         self._storage.partial[copy.pool, copy.name] = None
+        if file.adds_backing:
+            below = file.below
         if below is not None:
             self._storage.over[copy.pool, copy.name] = file.below or below
 
@@ -334,6 +339,9 @@ class SimulatedDisks:
         """Change a running domain of exactly that generation."""
 
         def work() -> None:
-            change(self._running(name, generation))
+            domain = self._running(name, generation)
+            if call in _DISK_JOBS:
+                domain.check_not_captured()
+            change(domain)
 
         await self._call(call, name, work)

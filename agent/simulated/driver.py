@@ -21,6 +21,7 @@ from agent.hypervisor.port import (
     MigrationParameters,
     Transfer,
     UefiVariables,
+    deletion_order,
 )
 from agent.simulated import foreign
 from agent.simulated.backups import SimulatedBackups
@@ -31,6 +32,7 @@ from agent.simulated.images import SimulatedImages
 from agent.simulated.migration import SimulatedMigration
 from agent.simulated.node import SimulatedNodeState
 from agent.simulated.restores import SimulatedRestores
+from agent.simulated.standbys import SimulatedStandbys
 from shared.attachments import PoolFile
 from shared.clock import Clock
 from shared.errors import (
@@ -90,6 +92,7 @@ class SimulatedDriver:
             state.domains, state.storage, state.fabric, state.address, self._call
         )
         self.backups = SimulatedBackups(state, self._call)
+        self.standbys = SimulatedStandbys(state, self._call)
         self.restores = SimulatedRestores(state, self._call)
         state.observe(self._notify)
 
@@ -184,8 +187,9 @@ class SimulatedDriver:
         self, files: Collection[PoolFile], caution: Caution, *, vm_id: str = ""
     ) -> tuple[str, ...]:
         kept = foreign.kept(self._state.domains.values(), self._state.storage, files, vm_id)
-        for file in sorted({*files} - kept.keys(), key=lambda file: (file.pool, file.name)):
-            await self.delete_volume(file.pool, file.name)
+        for file in deletion_order(files):
+            if file not in kept:
+                await self.delete_volume(file.pool, file.name)
         return tuple(kept.values())
 
     async def volumes(self, pool: str) -> tuple[str, ...]:
@@ -345,6 +349,7 @@ class SimulatedDriver:
             state, domain = self._state, self._state.domains[name]
             if not domain.is_active() or domain.migration is not None:
                 raise HypervisorError(f"domain {name!r} cannot migrate now")
+            domain.check_not_captured()
             state.figures.pop(name, None)
             relay = state.fabric.relay(outgoing.uri, state.address)
             return SimulatedMigration(state.fabric, state, domain, relay, outgoing)
@@ -448,6 +453,8 @@ class SimulatedDriver:
             return
         self._check_parts(definition)
         state.end_backup(definition.name)
+        if not state.run_of(definition.name):
+            state.end_capture(definition.name)
         existing = state.domains.get(definition.name)
         if existing is not None:
             _check_redefinable(existing)

@@ -36,6 +36,8 @@ class MigrationTimes(Struct, frozen=True, kw_only=True):
     confirm_s: float = 0.8
     # For each backing file that is copied before.
     fetch_s: float = 1.0
+    # For the capture of a VM's disks, and for each merge of its standby's copies.
+    capture_s: float = 0.5
     # libvirt's keepalive between the two nodes: 5 s, six times.
     silence_s: float = 30.0
 

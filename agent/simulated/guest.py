@@ -114,6 +114,8 @@ class SimulatedDomain:
         self.disks: dict[str, PoolFile] = {}  # by device name in the guest
         # Copies of running disks, with the time at which they are complete.
         self.copies: dict[str, tuple[PoolFile, float]] = {}
+        # Until when QEMU writes its disks into files for a standby.
+        self.captured_until: float | None = None
         self.nics: tuple[DefinedNic, ...] = ()
         self.cdroms = [] if spec is None else [each.pinned for each in spec.cdroms]
         self.power = ObservedPower.STOPPED
@@ -167,6 +169,16 @@ class SimulatedDomain:
         return self.power in _RUNNING
 
     @property
+    def is_captured(self) -> bool:
+        until = self.captured_until
+        return until is not None and asyncio.get_running_loop().time() < until
+
+    def check_not_captured(self) -> None:
+        """Raise HypervisorError, as libvirt does for most work on disks during a backup job."""
+        if self.is_captured:
+            raise HypervisorError(f"libvirt runs a backup job on domain {self.name!r}")
+
+    @property
     def executes(self) -> bool:
         """Return whether its guest is on this node, running or paused by a user."""
         return self.is_active() and not self.incoming and self.pause_reason is PauseReason.NONE
@@ -204,6 +216,7 @@ class SimulatedDomain:
         """
         self._halt()
         self.copies.clear()
+        self.captured_until = None
         self.power = power
         self.pause_reason = PauseReason.NONE
         self.resumed_by_libvirt = False

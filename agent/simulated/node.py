@@ -22,6 +22,7 @@ from shared.errors import HypervisorError
 from shared.migration import MigrationFigures
 from shared.model import ObservedPower
 from shared.spec_parts import DEVICE
+from shared.units import GIB
 
 
 class OpenBackup(Struct, frozen=True):
@@ -34,6 +35,14 @@ class OpenBackup(Struct, frozen=True):
     generation: int
     disks: Mapping[str, OpenDisk]
     files: tuple[PoolFile, ...] = ()
+
+
+class OpenCapture(Struct, frozen=True):
+    """A capture, whose files have these ``blocks`` from ``done_at`` on; see ``OpenBackup``."""
+
+    generation: int
+    blocks: Mapping[PoolFile, Mapping[int, int]]
+    done_at: float
 
 
 class SimulatedNodeState:
@@ -67,6 +76,7 @@ class SimulatedNodeState:
         self.figures: dict[str, MigrationFigures] = {}
         self.libvirtd_runs = True
         self.backups: dict[str, OpenBackup] = {}
+        self.captures: dict[str, OpenCapture] = {}
         self._observer: Callable[[str], None] = _ignore
 
     def observe(self, observer: Callable[[str], None]) -> None:
@@ -95,6 +105,7 @@ class SimulatedNodeState:
             domain.power = ObservedPower.STOPPED
         for name in list(self.backups):
             self.end_backup(name)
+        self.captures.clear()
         self.fabric.close_exports(self.address)
         self.storage.lose_power()
         self.libvirtd_runs = True
@@ -198,6 +209,17 @@ class SimulatedNodeState:
             self.fabric.open_disks.pop(socket, None)
             disk.close()
 
+    def end_capture(self, name: str) -> None:
+        self.captures.pop(name, None)
+        if name in self.domains:
+            self.domains[name].captured_until = None
+
+    def free_bytes(self, pool: str) -> int:
+        facts = {each.name: each for each in self.facts.pools}
+        if pool not in facts:
+            raise HypervisorError(f"this node has no storage pool {pool!r}")
+        return int(self.storage.free_gib(facts[pool]) * GIB)
+
     def undefine(self, name: str) -> None:
         """Undefine a domain as another tool does, whether it runs or not."""
         self.domains[name].undefined = True
@@ -209,6 +231,8 @@ class SimulatedNodeState:
             del self.domains[name]
         if name in self.backups and self.backups[name].generation != self.run_of(name):
             self.end_backup(name)  # its QEMU is gone, or a guest needs the disks
+        if name in self.captures and self.captures[name].generation != self.run_of(name):
+            self.end_capture(name)
         if self.libvirtd_runs:
             self._observer(name)
 

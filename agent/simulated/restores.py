@@ -84,13 +84,7 @@ class SimulatedRestores:
         await self._call("end_leftover_copy", file.name, lambda: None)
 
     async def free_bytes(self, pool: str) -> int:
-        def look() -> int:
-            facts = {each.name: each for each in self._state.facts.pools}
-            if pool not in facts:
-                raise HypervisorError(f"this node has no storage pool {pool!r}")
-            return int(self._state.storage.free_gib(facts[pool]) * GIB)
-
-        return await self._call("free_bytes", pool, look)
+        return await self._call("free_bytes", pool, lambda: self._state.free_bytes(pool))
 
     def _make(self, file: PoolFile, size_gib: int) -> None:
         volumes = self._state.storage.pool(file.pool)

@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from agent.definition import orders_of_cds
+from agent.disk_precedence import Precedence
 from agent.drift.comparison import is_file, without_foreign_files
 from agent.drift.differences import REDEFINED
 from agent.drift.guard import Drift, DriftGuard, check
@@ -94,6 +95,7 @@ class DiskChanges:
         copies: ImageCopies,
         fence: Fence,
         following: DiskFollowing,
+        precedence: Precedence,
     ) -> None:
         self._hypervisor = hypervisor
         self._copies = copies
@@ -110,6 +112,8 @@ class DiskChanges:
         self._redefined_until_s: dict[str, float] = {}
         self._fence = fence
         self.following = following
+        self.precedence = precedence
+        self._unmerged: set[str] = set()  # VMs whose last merge was refused
 
     def outcome(self, vm_id: str) -> Outcome:
         return self._outcomes.get(vm_id, Outcome())
@@ -121,6 +125,8 @@ class DiskChanges:
         self._elsewhere.pop(vm_id, None)
         self._merges.pop(vm_id, None)
         self._redefined_until_s.pop(vm_id, None)
+        self._unmerged.discard(vm_id)
+        self.precedence.on_vm_gone(vm_id)
 
     def elsewhere(self, vm_id: str) -> dict[str, PoolFile]:
         """Return the files of other tools, by disk, that a VM's definition has to name.
@@ -364,7 +370,8 @@ class DiskChanges:
         self._outcomes[desired.vm_id] = outcome
         if merged:
             return True  # the record must be updated first
-        if any(disk.busy for disk in attached):
+        is_captured = self.precedence.is_used(desired.vm_id)
+        if any(disk.busy for disk in attached) and not is_captured:
             return False
         merge = next_merge(desired.disks, attached)
         if merge is None:
@@ -375,13 +382,18 @@ class DiskChanges:
             return False  # this merge has just ended, and libvirt has yet to take note of it
         if others:
             return True
+        if is_captured and desired.vm_id in self._unmerged:
+            return False  # else no capture would ever come to its end
+        await self.precedence.interrupt(desired.vm_id, "files of its disks are merged")
         try:
             await self._disks.merge(name, generation, merge)
         except HypervisorUnavailable:
             raise
         except HypervisorError as error:
+            self._unmerged.add(desired.vm_id)
             left = {each.upper for each in merges(desired.disks, attached)}
             raise HypervisorError(not_merged(left, pools, error)) from error
+        self._unmerged.discard(desired.vm_id)
         return False
 
     async def is_merging(self, desired: Desired) -> bool:

@@ -292,6 +292,7 @@ class VmReconciler:
 
     async def _reconcile(self, desired: Desired) -> None:
         await self._fence.accept_revision(desired.term, desired.vm_id, desired.revision)
+        await self._disks.changes.precedence.give_way(desired)
         if desired.migration is not None:
             await self._migrate(desired)
             return

@@ -52,17 +52,17 @@ class LibvirtAccess:
     def __init__(self, process: LibvirtProcess) -> None:
         self._process = process
 
-    def write(self, name: str, target: str, block: int, content: int) -> None:
+    def write(self, name: str, target: str, block: int, content: int, blocks: int = 1) -> None:
         device = _DEVICE.format(ord(target[-1]) - ord("a"))
         offset = block * BLOCK_BYTES
-        command = f'qemu-io -d {device} "write -P {content} {offset} {BLOCK_BYTES}"'
+        command = f'qemu-io -d {device} "write -P {content} {offset} {blocks * BLOCK_BYTES}"'
         self._process.virsh("qemu-monitor-command", "--hmp", name, command)
 
     def read(self, opened: OpenDisks, disk: str) -> dict[int, int]:
         raw = self._process.root / "read"
         url = f"nbd+unix:///{disk}?socket={opened.sockets[disk]}"
         subprocess.run(["qemu-img", "convert", "-f", "raw", "-O", "raw", url, raw], check=True)
-        found = dict(_written_blocks(raw))
+        found = dict(written_blocks(raw))
         raw.unlink()
         return found
 
@@ -94,7 +94,7 @@ def disk_access(world: World) -> DiskAccess:
     return LibvirtAccess(world.process)
 
 
-def _written_blocks(raw: Path) -> Iterator[tuple[int, int]]:
+def written_blocks(raw: Path) -> Iterator[tuple[int, int]]:
     with raw.open("rb") as file:
         size, offset = raw.stat().st_size, 0
         while offset < size:

@@ -127,6 +127,7 @@ async def simulated_agent(
             images=images,
             disks=driver.disks,
             restores=driver.restores,
+            standbys=driver.standbys,
             exports=SimulatedExports(node.fabric, node.address),
             dial=dialler.session,
             rng=rng,

@@ -44,6 +44,7 @@ from tests.sim.ledger import Died
 from tests.sim.libvirtd import Libvirtd
 from tests.sim.previous_processes import make_agent
 from tests.sim.process import Process
+from tests.sim.standby_ports import ProcessStandbys
 
 if TYPE_CHECKING:
     from tests.sim.cluster import SimCluster
@@ -225,6 +226,7 @@ class SimNode:
                 if cluster.settings.backups
                 else None
             ),
+            standbys=ProcessStandbys(LibvirtdCalls(process, self.libvirtd), self.state),
         )
         if self.is_previous:
             return make_agent(cluster, facts, self._replicas, ports)

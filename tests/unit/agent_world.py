@@ -9,8 +9,9 @@ from contextlib import asynccontextmanager
 from datetime import datetime
 from typing import Any, NoReturn
 
-from agent.app import AgentPorts, build_vm_management
+from agent.app import AgentPorts, build_standbys, build_vm_management
 from agent.append_log import MemoryLog
+from agent.files.offers import FileOffers
 from agent.inventory import NodeFacts
 from agent.relay.port import VaultExports
 from agent.simulated.driver import SimulatedDriver, simulated_facts
@@ -47,6 +48,7 @@ READS = frozenset(
         "foreign_domains",
         "definitions",
         "preserve",
+        "end_leftover_captures",
     }
 )
 
@@ -88,8 +90,13 @@ class Hooks:
 class Node:
     """A node with its disk; its agent can be restarted."""
 
-    def __init__(self, fabric: SimulatedFabric | None = None, name: str = "n1") -> None:
-        facts = simulated_facts(pools=("default", "shared"), shared_pools=("shared",))
+    def __init__(
+        self,
+        fabric: SimulatedFabric | None = None,
+        name: str = "n1",
+        pools: tuple[str, ...] = ("default",),
+    ) -> None:
+        facts = simulated_facts(pools=(*pools, "shared"), shared_pools=("shared",))
         self.state = SimulatedNodeState(facts, fabric, name)
         self.name = name
         self.relays = SimulatedRelays(self.state.fabric, name)
@@ -121,13 +128,18 @@ class Node:
             exports=self.exports,
             dial=refuse_session,
             rng=random.Random(1),
+            standbys=self.driver.standbys,
         )
-        vms = build_vm_management(
-            node_facts(boot_id, self.name), ports, self.reports.append, self._record_progress
-        )
+        facts = node_facts(boot_id, self.name)
+        vms = build_vm_management(facts, ports, self.reports.append, self._record_progress)
+        standbys = build_standbys(facts, ports, vms, FileOffers(self.relays, self.name))
+        assert standbys is not None
+        self.standbys = standbys
         self.vms = vms
         self.fence, self.migrations, self.agent = vms.fence, vms.migrations, vms.reconciler
-        self.running = asyncio.gather(self.driver.run(), vms.disks.run(), self.agent.run())
+        self.running = asyncio.gather(
+            standbys.run(), self.driver.run(), vms.disks.run(), self.agent.run()
+        )
 
     def make_driver(self) -> SimulatedDriver:
         return SimulatedDriver(self.state, StillClock(), self.hooks)
@@ -137,6 +149,7 @@ class Node:
             self.running.cancel()
             await asyncio.gather(self.running, return_exceptions=True)
             self.migrations.close()
+            await self.standbys.close()
             await self.vms.disks.changes.following.close()
             await self.driver.close()
 

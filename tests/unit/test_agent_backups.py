@@ -13,8 +13,10 @@ from msgspec.structs import replace
 from agent.backup import send as sending
 from agent.backup.orders import BackupOrders
 from agent.backup.send import DiskSendings
+from agent.disk_precedence import Precedence
 from agent.simulated.driver import SimulatedDriver
 from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
+from agent.workqueue import WorkQueue
 from shared.attachments import DiskState, PoolFile
 from shared.backup_orders import BackupWork, EndSending, SendDisks
 from shared.codec import pack, unpack
@@ -86,6 +88,7 @@ class World:
         self.storage = self.node.state.storage
         self.driver: SimulatedDriver = self.node.make_driver()
         self.has_left = False
+        self.precedence = Precedence(WorkQueue())
         self.sendings = self.new_agent()
 
     def new_agent(self) -> DiskSendings:
@@ -96,6 +99,7 @@ class World:
             relays,
             random.Random(1),
             lambda vm_id: not self.has_left,
+            self.precedence,
         )
 
     async def until(self, stage: Stage, order: Any = ORDER) -> BackupWork:

@@ -47,6 +47,7 @@ class Orders:
             vms.fetcher,
             vms.images,
             lambda *_: is_used,
+            vms.disks.changes.precedence,
         )
 
     async def give(self, order: FileOrder) -> FileWork:

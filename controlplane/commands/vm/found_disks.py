@@ -12,7 +12,7 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.disks import without_disk
 from shared.attachments import DiskFiles
 from shared.model import DiskSpec, Vm
-from shared.vm_properties import disk_of_file, files_of, first_file, follows_backup
+from shared.vm_properties import disk_of_file, files_of, first_file, follows_backup, is_inherited
 from shared.volumes import Volume
 
 # The files of each disk; the guest writes to the last.
@@ -39,7 +39,7 @@ def _with_files(transaction: Transaction, vm: Vm, found: Found) -> Vm:
     made_of = []
     for disk, each in zip(vm.spec.disks, known, strict=True):
         own = disk_of_file(first_file(vm.id, disk))
-        files = tuple(name for name in by_disk.get(own, ()) if disk_of_file(name) == own)
+        files = _own_files(by_disk.get(own, ()))
         made_of.append(replace(each, files=files) if files else each)
     old = {file.name for file in vm.disks.discarded} if follows_backup(vm) else set()
     if any(files[-1] in old for files in by_disk.values()):
@@ -53,6 +53,15 @@ def _with_files(transaction: Transaction, vm: Vm, found: Found) -> Vm:
     return replace(vm, disks=state, disks_before=None)
 
 
+def _own_files(chain: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the files of a backing chain that belong to its disk."""
+    return tuple(
+        name
+        for name in chain
+        if disk_of_file(name) == disk_of_file(chain[-1]) or is_inherited(name, chain[-1])
+    )
+
+
 def _with_volume(transaction: Transaction, vm: Vm, volume: Volume, files: tuple[str, ...]) -> Vm:
     """Attach a volume that the guest uses, and detach it elsewhere: it has one writer."""
     holder = None if volume.vm in (None, vm.id) else transaction.find(Vm, volume.vm or "")
@@ -61,7 +70,7 @@ def _with_volume(transaction: Transaction, vm: Vm, volume: Volume, files: tuple[
     taken = {disk.name for disk in vm.spec.disks}
     name = next(n for n in (volume.disk, volume.name, volume.id) if n and n not in taken)
     disk = DiskSpec(name=name, size_gib=volume.size_gib, pool=volume.pool, volume=volume.id)
-    own = tuple(each for each in files if disk_of_file(each) == volume.id)
+    own = _own_files(files)
     recorded = (*vm.disks.files, DiskFiles(disk=name, files=own))
     transaction.put(
         replace(volume, vm=vm.id, disk=name, deleting=False, updated_at=transaction.now)

@@ -1,0 +1,366 @@
+"""Captures the disks of this node's VMs into files, and offers these to the standby's node.
+
+QEMU writes to this node only, so the guest never notices the other one. All other work on a VM's
+disks comes first: it calls ``interrupt``, and no capture begins while it goes on. Captures are held
+in memory only: the next agent ends them, and deletes their files.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import random
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from agent.disk_precedence import Precedence, obstacle
+from agent.drift.guard import DriftGuard, check
+from agent.fence import Fence
+from agent.files.offers import FileOffers
+from agent.hypervisor.disk_plan import newer_file, wanted_disks
+from agent.hypervisor.disks import GuestDisks
+from agent.hypervisor.image_pool import KEPT_FREE_BYTES
+from agent.hypervisor.port import Hypervisor
+from agent.hypervisor.standbys import CAPTURE_PREFIX, CaptureSource, DiskNeed, StandbyDisks
+from agent.standby.works import ANSWER_WITHIN_S, failure
+from agent.storage.disk_obstacles import merged_by_others
+from shared.attachments import PoolFile
+from shared.errors import (
+    DiskElsewhere,
+    HypervisorError,
+    HypervisorUnavailable,
+    NovacronError,
+    PoolAtWork,
+    Unavailable,
+)
+from shared.protocol import Desired
+from shared.retry import Backoff
+from shared.standby_orders import CapturedDisk, CaptureDisks, EndCapture, StandbyWork
+from shared.tracing import bind
+from shared.units import GIB
+from shared.vault import Stage
+
+T = TypeVar("T")
+
+log = logging.getLogger(__name__)
+
+# The VM's newest desired state, the end of a short merge, or libvirt comes within this time.
+BEGIN_LIMIT_S = 10.0
+BEGIN_PERIOD_S = 0.2
+# Most captures take a fraction of a second. A fast disk fills far less than the space that is kept
+# free in the longest period.
+FIRST_PERIOD_S = 0.02
+LONGEST_PERIOD_S = 0.25
+# Longer than a change of leader takes. The leader repeats its order while the files travel.
+UNASKED_LIMIT_S = 600.0
+CLEANUP_BACKOFF = Backoff(first_s=0.5, cap_s=10.0)
+
+
+class _Capture:
+    """One capture, until its files are deleted.
+
+    ``work`` writes the files and then waits for their end; ``task`` cleans up after it.
+    """
+
+    work: asyncio.Task[None]
+    task: asyncio.Task[None]
+
+    def __init__(self, order: CaptureDisks) -> None:
+        self.order = order
+        self.state = StandbyWork(stage=Stage.WAITING)
+        self.answered = asyncio.Event()
+        self.files: tuple[CapturedDisk, ...] = ()
+        self.asked_s = asyncio.get_running_loop().time()
+
+    def answer(self, state: StandbyWork) -> None:
+        self.state = state
+        self.answered.set()
+
+    def end(self, why: str) -> None:
+        if not self.work.done() and not self.work.cancelling():
+            self.answer(failure(Unavailable(f"the capture of its disks was ended: {why}")))
+            self.work.cancel()
+
+
+class Captures:
+    """``desired()`` returns the desired states of this node's VMs by id."""
+
+    def __init__(
+        self,
+        node_name: str,
+        hypervisor: Hypervisor,
+        port: StandbyDisks,
+        disks: GuestDisks,
+        fence: Fence,
+        offers: FileOffers,
+        precedence: Precedence,
+        desired: Callable[[], Mapping[str, Desired]],
+        rng: random.Random,
+    ) -> None:
+        # In a shared pool, other nodes have theirs.
+        self._prefix = f"{CAPTURE_PREFIX}{node_name}@"
+        self._hypervisor = hypervisor
+        self._port = port
+        self._disks = disks
+        self._guard = DriftGuard(disks, fence)
+        self._offers = offers
+        self._precedence = precedence
+        self._desired = desired
+        self._rng = rng
+        self._captures: dict[str, _Capture] = {}
+        self._is_closed = False
+        self.is_ready = False
+        precedence.on_vm_gone = self._end_for_good
+
+    async def run(self) -> None:
+        """End what an earlier agent has left, and delete its files; until then no work begins."""
+        with self._precedence.ending_leftovers():
+            await self._insist("captures of an earlier agent", self._port.end_leftovers)
+        self.is_ready = True
+        await asyncio.gather(*(self._sweep(pool) for pool in self._port.pools))
+
+    async def close(self) -> None:
+        """Stop working; what is open stays open until the next agent's ``run``."""
+        self._is_closed = True
+        tasks = [task for each in self._captures.values() for task in (each.task, each.work)]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def capture(self, order: CaptureDisks) -> StandbyWork:
+        """Begin a capture, or return its state."""
+        known = self._captures.get(order.vm)
+        if known is not None and known.order.copy != order.copy:
+            known.end("the leader has given it up")
+            if not known.task.done():
+                return StandbyWork(stage=Stage.WAITING)
+        if known is None or known.order.copy != order.copy:
+            known = self._captures[order.vm] = _Capture(order)
+            known.work = asyncio.create_task(self._work(known))
+            known.task = asyncio.create_task(self._clean_up(known))
+        known.asked_s = asyncio.get_running_loop().time()
+        if known.state.stage is Stage.DONE:
+            await self._offers.offer(order.copy, order.peer)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(ANSWER_WITHIN_S):
+                await known.answered.wait()
+        return known.state
+
+    async def end(self, order: EndCapture) -> StandbyWork:
+        """End a VM's capture, and delete the checkpoints that no copy goes on from.
+
+        They stay for the next capture to delete while other work has the disks.
+        """
+        known = self._captures.get(order.vm)
+        if known is not None:
+            known.end("the leader has ended it")
+            await asyncio.wait({known.task})
+            self._forget(known)
+        await self._precedence.until_reconciled(order.vm)
+        desired = self._desired().get(order.vm)
+        if not (
+            order.vm in self._captures or obstacle(desired) or self._precedence.rival(order.vm)
+        ):
+            with self._precedence.using(order.vm, lambda why: None):
+                await self._finish(self._port.keep_checkpoints(order.domain_name, order.keep))
+        return StandbyWork(stage=Stage.DONE)
+
+    def _end_for_good(self, vm_id: str) -> None:
+        known = self._captures.get(vm_id)
+        if known is not None:
+            known.end("the VM is no longer on this node")
+            known.task.add_done_callback(lambda _: self._forget(known))
+
+    def _forget(self, capture: _Capture) -> None:
+        if self._captures.get(capture.order.vm) is capture:
+            del self._captures[capture.order.vm]
+
+    async def _work(self, capture: _Capture) -> None:
+        order, loop = capture.order, asyncio.get_running_loop()
+        bind(vm=order.vm)
+        try:
+            await self._write(capture)
+            offer = await self._offers.offer(order.copy, order.peer)
+        except NovacronError as error:
+            log.warning("%s: its disks cannot be captured: %s", order.vm, error)
+            capture.answer(failure(error))
+            return
+        capture.answer(
+            replace(capture.state, stage=Stage.DONE, captured=capture.files, offer=offer)
+        )
+        while (left_s := capture.asked_s + UNASKED_LIMIT_S - loop.time()) > 0:  # noqa: ASYNC110
+            await asyncio.sleep(left_s)
+        capture.answer(failure(Unavailable("no leader has asked for its captured disks any more")))
+
+    async def _write(self, capture: _Capture) -> None:
+        """Return once the files are complete; wait a little for other work on the disks."""
+        order, loop = capture.order, asyncio.get_running_loop()
+        until_s = loop.time() + BEGIN_LIMIT_S
+        while True:
+            desired = self._desired().get(order.vm)
+            why = obstacle(desired, order) or self._precedence.rival(order.vm)
+            if desired is not None and not why:
+                try:
+                    await self._write_now(capture, desired)
+                    return
+                except PoolAtWork as busy:
+                    if capture.files:
+                        raise
+                    why = str(busy)
+            if loop.time() > until_s:
+                raise Unavailable(f"its disks cannot be captured now: {why}")
+            await asyncio.sleep(BEGIN_PERIOD_S)
+
+    async def _write_now(self, capture: _Capture, desired: Desired) -> None:
+        order = capture.order
+        source = CaptureSource(
+            name=order.domain_name,
+            generation=order.generation,
+            disks=wanted_disks(order.vm, desired.spec, desired.disks),
+            copy=order.copy,
+            base=order.base,
+            based=order.based if order.base else (),
+        )
+        with self._precedence.using(order.vm, capture.end, order):
+            await self._check_newest(desired, source)
+            try:
+                needs = await self._finish(self._port.prepare_capture(source))
+                capture.files = await self._choose_files(order.vm, source, needs)
+                await self._finish(self._port.begin_capture(source, capture.files))
+                await self._watch(capture, source)
+            finally:
+                if not self._is_closed:
+                    end = partial(self._port.end_capture, source.name)
+                    await self._finish(self._insist(f"the capture of {order.vm}", end))
+
+    async def _finish(self, call: Awaitable[T]) -> T:
+        """Await a call to its end, even if the capture is ended meanwhile: libvirt finishes what it
+        has begun, and only then can that be undone.
+        """
+        running = asyncio.ensure_future(call)
+        try:
+            return await asyncio.shield(running)
+        except asyncio.CancelledError:
+            if self._is_closed:
+                running.cancel()
+            await asyncio.gather(running, return_exceptions=True)
+            raise
+
+    async def _check_newest(self, desired: Desired, source: CaptureSource) -> None:
+        """Raise DiskElsewhere if the newest data is in other files than the recorded ones."""
+        drift = await self._guard.compare(desired)
+        check(desired, drift.foreign_files or (), runs=drift.runs)
+        if drift.files:
+            raise DiskElsewhere(merged_by_others(drift.files))
+        if source.generation:
+            return
+        unconfirmed = await self._guard.unconfirmed_disks(desired)
+        pools = {disk.pool: await self._disks.content(disk.pool) for disk in unconfirmed}
+        if newer := newer_file(unconfirmed, pools, desired.disks.discarded):
+            raise DiskElsewhere(f"volume {newer.name!r} may have newer data, and is in no record")
+
+    async def _choose_files(
+        self, vm_id: str, source: CaptureSource, needs: Mapping[str, DiskNeed]
+    ) -> tuple[CapturedDisk, ...]:
+        """Give each disk a file in a pool with room: in its own if that is local, else in another
+        local one, and only then in its shared one.
+        """
+        local = [pool for pool, is_shared in self._port.pools.items() if not is_shared]
+        promised: Counter[str] = Counter()
+        files = []
+        for disk in source.disks:
+            need = needs[disk.name]
+            pools = [disk.pool, *local] if disk.pool in local else [*local, disk.pool]
+            pool = await self._find_room(disk.name, need, list(dict.fromkeys(pools)), promised)
+            promised[pool] += need.needed_bytes
+            file = PoolFile(pool=pool, name=f"{self._prefix}{vm_id}.{disk.name}.{source.copy}")
+            files.append(CapturedDisk(disk=disk.name, file=file, why_whole=need.why_whole))
+        return tuple(files)
+
+    async def _find_room(
+        self, disk: str, need: DiskNeed, pools: list[str], promised: Mapping[str, int]
+    ) -> str:
+        found = []
+        for pool in pools:
+            try:
+                free_bytes = await self._port.free_bytes(pool) - promised[pool]
+            except HypervisorError as error:
+                found.append(f"{pool!r} cannot be used: {error}")
+                continue
+            if free_bytes - KEPT_FREE_BYTES >= need.needed_bytes:
+                return pool
+            found.append(f"{pool!r} has {free_bytes / GIB:.1f} GiB")
+        raise HypervisorError(
+            f"no pool of the VM's node has {(need.needed_bytes + KEPT_FREE_BYTES) / GIB:.1f} GiB "
+            f"free: disk {disk!r} takes {need.needed_bytes / GIB:.1f} there on its way to the "
+            f"standby, and {KEPT_FREE_BYTES / GIB:g} must stay free for guests ({'; '.join(found)})"
+        )
+
+    async def _watch(self, capture: _Capture, source: CaptureSource) -> None:
+        """Return once QEMU has written all. Raises HypervisorError before it fills a pool."""
+        period_s = FIRST_PERIOD_S
+        while True:
+            progress = await self._port.capture_progress(source)
+            capture.state = StandbyWork(
+                stage=Stage.WORKING,
+                bytes_done=progress.done_bytes,
+                bytes_total=progress.total_bytes,
+            )
+            if progress.is_complete:
+                return
+            for pool in sorted({each.file.pool for each in capture.files}):
+                if await self._port.free_bytes(pool) < KEPT_FREE_BYTES:
+                    raise HypervisorError(
+                        f"pool {pool!r} of the VM's node ran short of room while its disks were "
+                        f"written there on their way to the standby: {KEPT_FREE_BYTES / GIB:g} GiB "
+                        "must stay free for guests"
+                    )
+            await asyncio.sleep(period_s)
+            period_s = min(LONGEST_PERIOD_S, 1.5 * period_s)
+
+    async def _clean_up(self, capture: _Capture) -> None:
+        """Withdraw the offer and delete the files, once the capture has failed or is ended."""
+        await asyncio.wait({capture.work})
+        if not capture.files:
+            return
+
+        async def delete() -> None:
+            await self._offers.withdraw(capture.order.copy)
+            for each in capture.files:
+                await self._hypervisor.delete_volume(each.file.pool, each.file.name)
+
+        await self._insist(f"the captured files of {capture.order.vm}", delete)
+
+    async def _sweep(self, pool: str) -> None:
+        """Delete the captured files that an earlier agent has left in a pool."""
+
+        async def delete() -> None:
+            try:
+                names = await self._hypervisor.volumes(pool)
+            except HypervisorUnavailable:
+                raise
+            except HypervisorError as error:
+                log.info("pool %s is not searched for captured files: %s", pool, error)
+                return
+            for name in names:
+                used = (each.file.name for known in self._captures.values() for each in known.files)
+                if name.startswith(self._prefix) and name not in used:
+                    await self._hypervisor.delete_volume(pool, name)
+
+        await self._insist(f"captured files in pool {pool}", delete)
+
+    async def _insist(self, what: str, clean_up: Callable[[], Awaitable[None]]) -> None:
+        """Repeat a cleanup until it succeeds."""
+        for number, delay_s in enumerate(CLEANUP_BACKOFF.delays(self._rng)):
+            try:
+                await clean_up()
+                return
+            except NovacronError as error:
+                if not number:
+                    log.warning("%s cannot be cleaned up yet: %s", what, error)
+            await asyncio.sleep(delay_s)

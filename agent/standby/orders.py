@@ -1,0 +1,66 @@
+"""Answers the leader's orders of ``shared/standby_orders.py``, each within a second."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from agent.standby.captures import Captures
+from agent.standby.salvage import Salvages
+from agent.standby.series import SeriesKeeper
+from agent.standby.works import Works
+from shared.codec import pack, unpack
+from shared.protocol import Query
+from shared.standby_orders import (
+    CaptureDisks,
+    ConfirmCopy,
+    EndCapture,
+    KeepCopies,
+    ReceiveCopy,
+    SalvageDisk,
+    StandbyOrder,
+    StandbyWork,
+)
+from shared.vault import Stage
+
+
+class StandbyOrders:
+    def __init__(self, captures: Captures, series: SeriesKeeper, salvages: Salvages) -> None:
+        self._captures = captures
+        self._series = series
+        self._salvages = salvages
+        self._works = Works()
+
+    async def run(self) -> None:
+        """Clean up after an earlier agent; orders wait for that."""
+        await self._captures.run()
+
+    async def close(self) -> None:
+        await self._captures.close()
+        await self._series.close()
+        await self._works.close()
+
+    async def answer(self, query: Query) -> bytes:
+        """Answer a query of the kind ``STANDBY``. Raises NovacronError."""
+        return pack(await self.carry_out(unpack(query.payload, cast(Any, StandbyOrder))))
+
+    async def carry_out(self, order: StandbyOrder) -> StandbyWork:
+        """Begin the work of an order, or return its state."""
+        if not self._captures.is_ready:
+            return StandbyWork(stage=Stage.WAITING)
+        match order:
+            case CaptureDisks():
+                return await self._captures.capture(order)
+            case EndCapture():
+                return await self._works.answer(
+                    order.vm, order, lambda _: self._captures.end(order)
+                )
+            case ReceiveCopy():
+                return await self._series.receive(order)
+            case KeepCopies():
+                return await self._series.keep(order)
+            case ConfirmCopy():
+                return await self._series.confirm(order)
+            case SalvageDisk():
+                return await self._works.answer(
+                    order.file.name, order, lambda _: self._salvages.salvage(order)
+                )

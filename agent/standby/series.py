@@ -1,0 +1,222 @@
+"""Receives, keeps and confirms the copies of other nodes' VMs; one work for a series at a time.
+
+Only the leader's record says which copies are complete. ``series_files.py`` says why the files fit
+every record that has ever named them.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
+
+from msgspec.structs import replace
+
+from agent.fence import Fence
+from agent.files.fetcher import FileFetch, FileFetcher
+from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk
+from agent.hypervisor.disks import GuestDisks
+from agent.hypervisor.port import Caution, Hypervisor
+from agent.hypervisor.standbys import StandbyDisks
+from agent.standby.series_files import (
+    bottom_file,
+    chain_of_copy,
+    copy_of_file,
+    files_of_series,
+    next_merges,
+    unneeded_files,
+)
+from agent.standby.works import Work, Works, failure
+from shared.attachments import DiskFiles, PoolFile
+from shared.errors import DiskMissing, StaleRevision, StateConflict, Unavailable
+from shared.file_orders import FetchFiles, FileCopy
+from shared.protocol import Desired
+from shared.standby_orders import (
+    CapturedDisk,
+    ConfirmCopy,
+    KeepCopies,
+    ReceiveCopy,
+    StandbyWork,
+)
+from shared.standbys import StandbyDisk, copy_file
+from shared.units import GIB
+from shared.vault import Stage
+from shared.vm_properties import all_files
+
+log = logging.getLogger(__name__)
+
+
+class SeriesKeeper:
+    """``desired()`` returns the desired states of this node's VMs by id."""
+
+    def __init__(
+        self,
+        hypervisor: Hypervisor,
+        port: StandbyDisks,
+        disks: GuestDisks,
+        fetcher: FileFetcher,
+        fence: Fence,
+        desired: Callable[[], Mapping[str, Desired]],
+    ) -> None:
+        self._hypervisor = hypervisor
+        self._port = port
+        self._disks = disks
+        self._fetcher = fetcher
+        self._fence = fence
+        self._desired = desired
+        self._works = Works()
+        # The epoch and revision of each series' last confirmation. Orders end with their session,
+        # so that none from before reaches the next agent.
+        self._confirmed: dict[str, tuple[int, int]] = {}
+
+    async def close(self) -> None:
+        await self._works.close()
+
+    async def receive(self, order: ReceiveCopy) -> StandbyWork:
+        known = self._works.get(order.series)
+        if known is not None and isinstance(known.order, ReceiveCopy):
+            if known.order.copy == order.copy:
+                order = known.order  # its offer may have changed
+        elif known is not None and not known.task.done():
+            return StandbyWork(stage=Stage.WAITING)
+        receive = partial(self._receive, order)
+        return await self._works.answer(order.series, order, receive, once=True)
+
+    async def keep(self, order: KeepCopies) -> StandbyWork:
+        if (self._fence.term.epoch, order.revision) <= self._confirmed.get(order.series, (-1, 0)):
+            return failure(StaleRevision("its VM is to start from one of these copies by now"))
+        self._confirmed.pop(order.series, None)
+        return await self._works.answer(order.series, order, lambda _: self._keep(order))
+
+    async def confirm(self, order: ConfirmCopy) -> StandbyWork:
+        known = self._confirmed.get(order.series, (-1, 0))
+        self._confirmed[order.series] = max(known, (self._fence.term.epoch, order.revision))
+        return await self._works.answer(order.series, order, lambda _: self._confirm(order))
+
+    async def _receive(self, order: ReceiveCopy, work: Work) -> StandbyWork:
+        captured = {each.disk: each for each in order.captured}
+        if captured.keys() != {disk.name for disk in order.disks}:
+            raise StateConflict("the captured disks are not those of the copy")
+        files = tuple(_file_copy(order, disk, captured[disk.name]) for disk in order.disks)
+        pools = await self._contents({disk.pool for disk in order.disks})
+        for disk, file in zip(order.disks, files, strict=True):
+            if file.copy.name in pools[disk.pool].sizes_bytes:
+                # The leader alone knows whether it has recorded them.
+                raise Unavailable("an earlier agent of the standby's node has begun this copy")
+            if file.below is not None and not chain_of_copy(file.below, pools[disk.pool]):
+                raise DiskMissing(
+                    f"the standby's node lacks the copy of disk {disk.name!r} that this one goes "
+                    "on from"
+                )
+
+        def note_progress(done: int, total: int) -> None:
+            work.state = replace(work.state, bytes_done=done, bytes_total=total)
+
+        async def clear() -> None:
+            for file in files:
+                await self._hypervisor.delete_volume(file.copy.pool, file.copy.name)
+
+        fetch = FetchFiles(
+            work=order.copy,
+            vm=order.vm,
+            peer=order.peer,
+            offer=order.offer,
+            files=files,
+            mib_per_s=order.mib_per_s,
+        )
+        await self._fetcher.run(FileFetch(fetch, clear, note_progress))
+        await self._cover_bottoms(order, [d for d in order.disks if captured[d.name].why_whole])
+        return replace(work.state, stage=Stage.DONE)
+
+    async def _cover_bottoms(self, order: ReceiveCopy, disks: Collection[StandbyDisk]) -> None:
+        """Give the disks that came whole the copy's own, empty file."""
+        pools = await self._contents({disk.pool for disk in disks})
+        for disk in disks:
+            bottom = bottom_file(order.series, disk.name, order.copy)
+            size_gib = -(-pools[disk.pool].sizes_bytes.get(bottom, 0) // GIB)
+            await self._disks.create_overlay(
+                WantedDisk(
+                    name=disk.name,
+                    pool=disk.pool,
+                    size_gib=max(disk.size_gib, size_gib),
+                    files=(bottom, copy_file(order.series, disk.name, order.copy)),
+                )
+            )
+        if disks:
+            await self._fetcher.flush()
+
+    async def _keep(self, order: KeepCopies) -> StandbyWork:
+        pools = await self._contents(order.pools)
+        here = {copy_of_file(file.name) for file in _files(order.series, pools)}
+        if order.keep and order.keep[-1] not in here:
+            raise DiskMissing("the standby's node lacks the newest copy that is recorded")
+        desired = self._desired().get(order.vm)
+        recorded = set() if desired is None else all_files(order.vm, desired.spec, desired.disks)
+        if recorded.isdisjoint(_files(order.series, pools)):  # else the VM has started from them
+            while await self._delete_unneeded(order, pools) and await self._merge(order):
+                pools = await self._contents(order.pools)
+        return StandbyWork(stage=Stage.DONE)
+
+    async def _delete_unneeded(self, order: KeepCopies, pools: Mapping[str, PoolVolumes]) -> bool:
+        """Delete the files that no kept copy reads; return whether all of them are gone."""
+        files = [
+            PoolFile(pool=pool, name=name)
+            for pool, content in pools.items()
+            for name in unneeded_files(order.series, order.keep, content)
+        ]
+        if not files:
+            return True
+        if order.keep:
+            await self._fetcher.flush()  # what a merge has laid over another file stays there
+        return not await self._hypervisor.delete_unused(files, Caution.POSSIBLE)
+
+    async def _merge(self, order: KeepCopies) -> bool:
+        """Merge one file of each disk; return whether there was any to merge."""
+        pools = await self._contents(order.pools)
+        merges = [
+            (pool, merge)
+            for pool, content in pools.items()
+            for merge in next_merges(order.series, order.keep, content)
+        ]
+        if merges and (uses := await self._port.other_uses(_files(order.series, pools))):
+            log.warning("%s: the copies of its standby are not merged: %s", order.vm, uses[0])
+            return False
+        for pool, merge in merges:
+            await self._port.merge(pool, merge.lower, merge.upper, merge.over)
+        return bool(merges)
+
+    async def _confirm(self, order: ConfirmCopy) -> StandbyWork:
+        pools = await self._contents({*order.pools, *(disk.pool for disk in order.disks)})
+        chains, needed = [], set[PoolFile]()
+        for disk in order.disks:
+            chain = chain_of_copy(copy_file(order.series, disk.name, order.copy), pools[disk.pool])
+            if not chain:
+                raise DiskMissing(f"the standby's node lacks this copy of disk {disk.name!r}")
+            chains.append(DiskFiles(disk=disk.name, files=chain))
+            needed.update(PoolFile(pool=disk.pool, name=name) for name in chain)
+        others = tuple(file for file in _files(order.series, pools) if file not in needed)
+        await self._fetcher.flush()  # a merge that was ended may have changed a chain
+        return StandbyWork(stage=Stage.DONE, chains=tuple(chains), other_files=others)
+
+    async def _contents(self, pools: Collection[str]) -> dict[str, PoolVolumes]:
+        return {pool: await self._disks.content(pool) for pool in sorted(pools)}
+
+
+def _files(series_id: str, pools: Mapping[str, PoolVolumes]) -> list[PoolFile]:
+    return [
+        PoolFile(pool=pool, name=name)
+        for pool, content in pools.items()
+        for name in files_of_series(series_id, content)
+    ]
+
+
+def _file_copy(order: ReceiveCopy, disk: StandbyDisk, captured: CapturedDisk) -> FileCopy:
+    if captured.why_whole:
+        bottom = PoolFile(pool=disk.pool, name=bottom_file(order.series, disk.name, order.copy))
+        return FileCopy(original=captured.file, copy=bottom)
+    return FileCopy(
+        original=captured.file,
+        copy=PoolFile(pool=disk.pool, name=copy_file(order.series, disk.name, order.copy)),
+        below=copy_file(order.series, disk.name, order.base),
+        adds_backing=True,
+    )

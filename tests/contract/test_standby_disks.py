@@ -1,0 +1,205 @@
+"""The contract of captures for standbys and of merges of copies: on libvirt, and simulated."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+
+import pytest
+from msgspec.structs import replace
+
+from agent.hypervisor.disk_plan import WantedDisk
+from agent.hypervisor.standbys import CAPTURE_PREFIX, NO_BASE, CaptureSource
+from shared.attachments import PoolFile
+from shared.errors import GenerationMismatch, HypervisorError
+from shared.file_orders import FileCopy
+from shared.model import ObservedPower
+from shared.standby_orders import CapturedDisk
+from shared.units import GIB, MIB
+from tests.contract.hypervisor_worlds import LibvirtWorld, SimulatedWorld
+from tests.contract.open_disks import LibvirtAccess, written_blocks
+from tests.contract.test_guest_backups import DISK, SPEC, Node, libvirtd, node
+from tests.contract.test_guest_disks import DATA, ROOT
+from tests.contract.test_hypervisor import NAME, definition, power_of, run_guest, until_power
+
+__all__ = ["libvirtd", "node"]
+
+
+def file(name: str) -> PoolFile:
+    return PoolFile(pool="default", name=name)
+
+
+def source(copy: int, base: int = 0, generation: int = 1) -> CaptureSource:
+    return CaptureSource(
+        name=NAME,
+        generation=generation,
+        disks=(DISK,),
+        copy=f"copy-{copy}",
+        base=f"copy-{base}" if base else "",
+        based=("root", "data") if base else (),
+    )
+
+
+async def begin(node: Node, what: CaptureSource) -> tuple[CapturedDisk, ...]:
+    needs = await node.driver.standbys.prepare_capture(what)
+    files = tuple(
+        CapturedDisk(
+            disk=disk, file=file(f"{CAPTURE_PREFIX}{disk}.{what.copy}"), why_whole=need.why_whole
+        )
+        for disk, need in needs.items()
+    )
+    await node.driver.standbys.begin_capture(what, files)
+    return files
+
+
+async def complete(node: Node, what: CaptureSource) -> None:
+    async with asyncio.timeout(30):
+        while not (await node.driver.standbys.capture_progress(what)).is_complete:  # noqa: ASYNC110
+            await asyncio.sleep(0.02)
+    await node.driver.standbys.end_capture(NAME)
+
+
+async def capture(node: Node, what: CaptureSource) -> tuple[CapturedDisk, ...]:
+    files = await begin(node, what)
+    await complete(node, what)
+    return files
+
+
+async def lay(node: Node, captured: CapturedDisk, name: str, below: str | None = None) -> None:
+    """Copy a captured file as the standby's node does."""
+    copy = FileCopy(original=captured.file, copy=file(name), below=below, adds_backing=bool(below))
+    await node.driver.disks.fetch(None, (copy,), lambda done, total: None)
+
+
+async def shows(node: Node, name: str) -> dict[int, int]:
+    if isinstance(node.world, SimulatedWorld):
+        assert node.world.state.storage.is_whole(file(name))
+        return node.world.state.storage.read(file(name))
+    assert isinstance(node.world, LibvirtWorld)
+    directory = (await node.driver.disks.definitions(NAME, (DISK,))).directories["default"]
+    raw = node.world.process.root / "read"
+    for command in (("check", "-q"), ("convert", "-O", "raw")):
+        arguments = (f"{directory}/{name}", raw)[: len(command) - 1]
+        await asyncio.to_thread(subprocess.run, ("qemu-img", *command, *arguments), check=True)
+    return dict(written_blocks(raw))
+
+
+@pytest.fixture(autouse=True)
+def quick_simulation(node: Node) -> None:
+    if isinstance(node.world, SimulatedWorld):
+        fabric = node.world.state.fabric
+        fabric.times = replace(fabric.times, fetch_s=0.0, capture_s=0.02)
+
+
+@pytest.mark.both_debians
+async def test_captures_lie_over_each_other_and_are_merged(node: Node) -> None:
+    driver = node.driver
+    node.write(1, 1)
+    node.write(2, 1)
+    (first,) = await begin(node, source(1))
+    node.write(2, 2)
+    assert (await driver.check_source(NAME, 1)).blockers == (), "a migration ends it"
+    await complete(node, source(1))
+    assert first.why_whole == NO_BASE
+    await lay(node, first, "a")
+
+    await driver.disks.resize(NAME, 1, "vda", 2)
+    node.write(1, 0)
+    node.write(20_000, 3)
+    (second,) = await capture(node, source(2, 1))
+    await lay(node, second, "b", "a")
+    node.write(4, 4)
+    await driver.stop(NAME, 1)
+    (third,) = await capture(node, source(3, 2, generation=0))
+    await lay(node, third, "c", "b")
+
+    async def seen(name: str) -> dict[int, int]:
+        return {block: content for block, content in (await shows(node, name)).items() if content}
+
+    assert (second.why_whole, third.why_whole) == ("", "")
+    assert await seen(third.file.name) == {4: 4}
+    assert await seen("a") == {1: 1, 2: 1}
+    assert await seen("c") == {2: 2, 4: 4, 20_000: 3}
+    content = await driver.disks.content("default")
+    assert content.below == {"b": "a", "c": "b"}
+    if isinstance(node.world, LibvirtWorld):
+        assert content.taken_bytes["a"] < MIB, "a whole copy is thin"
+    assert await driver.standbys.other_uses([file("a"), file("b")]) != ()
+    assert await driver.standbys.other_uses([file("a"), file("b"), file("c")]) == ()
+
+    await driver.standbys.merge("default", "a", "b", "c")
+
+    assert await seen("b") == {2: 2, 20_000: 3}
+    await driver.delete_volume("default", "b")
+    content = await driver.disks.content("default")
+    assert (content.below, content.sizes_bytes["a"]) == ({"c": "a"}, 2 * GIB)
+    await driver.disks.create_overlay(
+        WantedDisk(name="root", pool="default", size_gib=3, files=("c", "d"))
+    )
+    assert await seen("d") == {2: 2, 4: 4, 20_000: 3}
+
+
+async def test_backups_and_standbys_keep_each_others_marks_but_not_broken_ones(node: Node) -> None:
+    driver, both = node.driver, (DISK, DATA)
+    await capture(node, source(1))
+    await node.begin(1)
+    await node.end(1)
+    node.write(1, 1)
+    await driver.ensure_volume("default", DATA.files[0], 2)
+    await driver.disks.attach(NAME, 1, DATA)
+
+    root, data = await capture(node, replace(source(2, 1), disks=both))
+    await driver.standbys.keep_checkpoints(NAME, ("copy-2",))
+
+    assert not root.why_whole
+    assert "not marked" in data.why_whole
+    assert node.disks.marked(await node.begin(2, 1), "root") == {1}
+    await node.end(2)
+    with pytest.raises(HypervisorError, match="begun before"):
+        await driver.standbys.prepare_capture(source(2, 1))
+    assert (await driver.standbys.prepare_capture(source(3, 1)))["root"].why_whole
+    with pytest.raises(GenerationMismatch):
+        await driver.standbys.prepare_capture(source(3, generation=2))
+
+    await capture(node, source(3))
+    node.world.crash_guest(NAME)
+    await until_power(driver, ObservedPower.CRASHED)
+    assert (await capture(node, source(4, 3, generation=0)))[0].why_whole
+    await run_guest(driver, definition(2, disks=SPEC))
+    assert not (await capture(node, source(5, 4, generation=2)))[0].why_whole
+
+
+async def test_capture_that_was_ended_is_not_complete_and_loses_no_marks(node: Node) -> None:
+    driver = node.driver
+    await capture(node, source(1))
+    node.write(1, 1)
+    if isinstance(node.world, SimulatedWorld):
+        node.world.state.fabric.times = replace(node.world.state.fabric.times, capture_s=0.5)
+    else:
+        assert isinstance(node.world, LibvirtWorld)
+        LibvirtAccess(node.world.process).write(NAME, "vda", 2, 1, blocks=8000)
+    await begin(node, source(2, 1))
+    if isinstance(node.world, LibvirtWorld):
+        node.world.process.virsh("blockjob", NAME, "vda", "--bandwidth", "1")
+
+    await driver.standbys.end_leftovers()
+
+    with pytest.raises(HypervisorError, match="not written all"):
+        await driver.standbys.capture_progress(source(2, 1))
+    assert not (await driver.disks.attached(NAME, 1))[0].busy
+    assert not (await driver.standbys.prepare_capture(source(3, 1)))["root"].why_whole
+
+
+async def test_start_ends_the_capture_of_a_stopped_vm(node: Node) -> None:
+    driver = node.driver
+    await driver.stop(NAME, 1)
+    await begin(node, source(1, generation=0))
+    assert [each.name for each in await driver.domains()] == [NAME]
+
+    await run_guest(driver, definition(2, disks=SPEC))
+
+    with pytest.raises(HypervisorError):
+        await driver.standbys.capture_progress(source(1, generation=0))
+    await driver.standbys.end_capture(NAME)
+    assert await power_of(driver) is ObservedPower.RUNNING
+    assert ROOT in await driver.volumes("default")
