@@ -10,7 +10,8 @@ _UNITS = ((86_400, "d"), (3600, "h"), (60, "m"), (1, "s"))
 
 def span(seconds: float) -> str:
     """Return a length of time in its two largest units, such as ``4m 10s``."""
-    rest, parts = math.ceil(seconds), []
+    rest = math.ceil(seconds)
+    parts: list[str] = []
     for length, unit in _UNITS:
         count, rest = divmod(rest, length)
         if count or parts:

@@ -333,6 +333,16 @@ RULES: tuple[AlertRule, ...] = (
         severity=Severity.WARNING,
         summary="VMs without a good backup for longer than plan {plan} allows: {value}",
     ),
+    AlertRule(
+        name="standby_overdue",
+        figure="novacron_vms_with_overdue_standby",
+        by=("tenant", "standby"),
+        above=0,
+        # The standby's interval says how old a copy may be.
+        for_s=MINUTE_S,
+        severity=Severity.WARNING,
+        summary="VMs of tenant {tenant} without a recent copy by standby {standby}: {value}",
+    ),
 )
 RULE_BY_NAME = {rule.name: rule for rule in RULES}
 

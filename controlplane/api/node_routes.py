@@ -10,6 +10,7 @@ from controlplane.api.route import Call, Route, delete, get, post
 from controlplane.services.cluster import usage
 from controlplane.services.node import drains, fencing, lost_nodes, nodes
 from controlplane.services.schemas.requests import RemoveNodeQuery
+from controlplane.services.standby import node_off
 from controlplane.services.vm import adoption
 
 _NODE = "/nodes/{node}"
@@ -61,11 +62,13 @@ ROUTES: tuple[Route, ...] = (
         f"{_ACTIONS}/fence",
         fencing.fence_node,
         "Switch a silent node off and on again, so that its VMs start on other nodes",
+        plan=node_off.plan_fence,
     ),
     post(
         f"{_ACTIONS}/confirm-off",
         nodes.confirm_off,
         "Confirm that a silent node is off, so that its VMs start on other nodes",
+        plan=node_off.plan_confirm_off,
     ),
     post(
         f"{_ACTIONS}/declare-gone",

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from controlplane.api.route import Route, get, patch
-from controlplane.services.standby import copies, standbys
+from controlplane.api.route import Route, get, patch, post
+from controlplane.services.standby import copies, standbys, starts
 
 ROUTES: tuple[Route, ...] = (
     patch(
@@ -21,5 +21,11 @@ ROUTES: tuple[Route, ...] = (
         "/vms/{vm}/standby",
         copies.get_vm_copies,
         "Get a VM's standby, and the copies that other nodes keep of it",
+    ),
+    post(
+        "/vms/{vm}/actions/start-from-standby",
+        starts.start_from_standby,
+        "Start a VM whose node is proven off from a copy on another node",
+        plan=starts.plan_start_from_standby,
     ),
 )

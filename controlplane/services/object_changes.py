@@ -160,8 +160,9 @@ class ObjectChanges:
     def _volumes(self) -> Iterator[str]:
         for before, now in self._changes(Vm):
             if before is None or now is None or _place(before) != _place(now):
-                vms = (each for each in (before, now) if each is not None)
+                vms = [each for each in (before, now) if each is not None]
                 yield from (disk.volume for vm in vms for disk in vm.spec.disks if disk.volume)
+                yield from (each.volume for vm in vms for each in vm.status.salvaged)
 
     def _networks(self) -> Iterator[str]:
         if any(_shown_by_networks(*change) for change in self._changes(Node)):

@@ -19,6 +19,7 @@ from controlplane.state import ClusterState
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.overdue_backups import BackupWatch
 from controlplane.telemetry.progress import ProgressBoard
+from controlplane.telemetry.standby_coverage import StandbyWatch
 from controlplane.telemetry.stuck_vms import VmHealth, VmWatch, is_silent
 from controlplane.telemetry.windows import Windows
 from shared.clock import Clock
@@ -90,6 +91,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("plan",),
         "VMs that have had no good backup for longer than their plan allows.",
     ),
+    "novacron_vms_with_overdue_standby": (
+        ("tenant", "standby"),
+        "VMs whose newest copy is older than four intervals of their standby.",
+    ),
     "novacron_node_power_unreachable": (
         OF_NODE,
         "1 if some replica cannot ask the node's power devices, or if one belongs to another "
@@ -156,6 +161,7 @@ class HealthFigures:
         self._sources = sources
         self._vms = VmWatch(state, sources.progress)
         self._backups = BackupWatch(state)
+        self._standbys = StandbyWatch(state)
         self._answers: deque[tuple[int, int]] = deque([(0, 0)], ANSWER_LOOKS + 1)
         self.tables: Mapping[str, FigureTable] = {}
 
@@ -170,6 +176,7 @@ class HealthFigures:
         }
         rows["novacron_certificate_end_timestamp_seconds"] = await self._certificates()
         rows["novacron_vms_without_backup"] = dict(await self._backups.look(now))
+        rows["novacron_vms_with_overdue_standby"] = dict(await self._standbys.look(now))
         rows |= {name: {(): value} for name, value in self._of_cell()}
         # To free the memory of the last look takes some time of its own.
         await asyncio.sleep(0)

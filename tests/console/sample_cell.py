@@ -45,6 +45,7 @@ from shared.templates import Template
 from tests.running_vms import running_vm
 from tests.unit.api_world import CELL, SYSTEM, World
 from tests.unit.archived import TARGET, VAULT, archive
+from tests.unit.kept_copies import add_standby, keep_copies
 
 ADA = Author("ada")
 ROLES = ("web", "db", "queue", "build", "mail")
@@ -67,6 +68,8 @@ def fill(world: World, *, vms: int, nodes: int) -> None:
     if vms >= len(ROLES):
         _vary(world, node_ids)
     _back_up(world)
+    if vms >= 4 * len(ROLES) and nodes >= 2:
+        _stand_by(world)
     for object_id in (*node_ids, *list(world.state.vms)[:200]):
         _measure(world, object_id)
 
@@ -179,6 +182,13 @@ def _back_up(world: World) -> None:
         for target, backup in zip(plan.targets, there, strict=True):
             copy = replace(series, id=series_id(vm.id, target), target=target, backups=(backup,))
             world.state.put(copy, world.state.revision)
+
+
+def _stand_by(world: World) -> None:
+    """Add a standby of the databases; one has no recent copy."""
+    add_standby(world, "databases", labels={"role": "db"})
+    keep_copies(world, "db-2", "n1", 2100, 1800, problem="pool default of n1 has no room")
+    keep_copies(world, "db-4", "n2", 420, 120)
 
 
 def _warn(world: World, node_id: str, rule: str, value: float) -> None:

@@ -26,6 +26,7 @@ PAGES = (
     "/nodes",
     "/nodes/n1",
     "/backups",
+    "/standbys",
     "/activity",
     "/library",
     "/cluster",

@@ -157,6 +157,7 @@ RULES: dict[str, Needs] = {
     "DELETE /standbys/{standby}": CHANGE,
     "GET /standby-summary": READ,
     "GET /vms/{vm}/standby": READ,
+    "POST /vms/{vm}/actions/start-from-standby": CHANGE,
     "GET /tenants": READ,
     "POST /tenants": RULE_CELL,
     "GET /tenants/{tenant}": READ,

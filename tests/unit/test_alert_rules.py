@@ -34,7 +34,14 @@ from tests.unit.alert_series import (
 
 RUNBOOKS = ROOT / "docs" / "runbooks"
 # The labels that name the objects of rules.
-NAMES = {"node": "n1", "pool": "default", "name": "n1", "plan": "nightly"}
+NAMES = {
+    "node": "n1",
+    "pool": "default",
+    "name": "n1",
+    "plan": "nightly",
+    "tenant": "red",
+    "standby": "db",
+}
 # Rules whose fault shows after a while: in an hour of history, or in the moment of a change.
 OWN_TESTS = {"pool_fills", "foreign_writes"}
 

@@ -24,7 +24,7 @@ def test_fencing_asks_first_and_waits_for_the_devices(cli: Cli, api: FakeApi) ->
 
     assert cli.run("node", "fence", "n1") == 2
     assert "Switch n1 off, with all VMs that still run there?" in cli.stderr
-    assert not api.requests
+    assert [each.query for each in api.requests] == [{"dry_run": ["true"]}]
 
     assert cli.run("node", "fence", "n1", "--yes") == 0
     assert cli.stdout == "n1 was switched off\n"

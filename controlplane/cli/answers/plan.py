@@ -47,6 +47,7 @@ class PlannedVm(Struct, frozen=True):
     reasons: tuple[ReasonView, ...] = ()
     placement: PlacementView | None = None
     made_as: PlannedSpec | None = None
+    missing_s: float | None = None
     notes: tuple[str, ...] = ()
 
 

@@ -82,6 +82,13 @@ class TemplateView(Struct, frozen=True):
     spec: dict[str, Any] = {}
 
 
+class SalvageView(Struct, frozen=True):
+    vm: str = ""
+    vm_name: str | None = None
+    disk: str = ""
+    waits: bool = False
+
+
 class VolumeView(Struct, frozen=True):
     id: str = ""
     name: str = ""
@@ -96,6 +103,7 @@ class VolumeView(Struct, frozen=True):
     disk: str = ""
     protected: bool = False
     deleting: bool = False
+    salvage: SalvageView | None = None
 
 
 class NodeAnswer(Struct, frozen=True):

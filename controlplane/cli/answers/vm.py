@@ -150,6 +150,17 @@ class FailedStarts(Struct, frozen=True):
     detail: str = ""
 
 
+class StandbyStart(Struct, frozen=True):
+    at: datetime | None = None
+    missing_from: datetime | None = None
+    missing_until: datetime | None = None
+
+
+class SalvagedOn(Struct, frozen=True):
+    volume: str = ""
+    node: str = ""
+
+
 class VmStatusView(Struct, frozen=True):
     phase: str = ""
     node: str | None = None
@@ -168,6 +179,8 @@ class VmStatusView(Struct, frozen=True):
     virtualization: str = ""
     cpu: str = ""
     failed_on: tuple[FailedStarts, ...] = ()
+    standby_start: StandbyStart | None = None
+    salvaged: tuple[SalvagedOn, ...] = ()
 
 
 class VmView(Struct, frozen=True):

@@ -121,10 +121,12 @@ def show_command(
     describe: Callable[[View, datetime], list[tuple[str, str]]],
     *,
     names_pages: bool = False,
+    more: Callable[[Invocation, View], list[tuple[str, str]]] | None = None,
 ) -> click.Command:
     """Return the ``show`` command for a ``noun`` of the API, such as ``node``.
 
-    ``names_pages``: its texts name pages of the manual, which get their addresses.
+    ``names_pages``: its texts name pages of the manual, which get their addresses. ``more``
+    returns further fields, for which it may ask the API.
     """
 
     @click.command("show", help=f"Show one {noun}.")
@@ -140,6 +142,8 @@ def show_command(
 
         def fields(seen: View) -> list[tuple[str, str]]:
             found = describe(seen, terminal.now())
+            if more is not None:
+                found += more(invocation, seen)
             if not names_pages:
                 return found
             address = invocation.client.address

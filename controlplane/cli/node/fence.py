@@ -18,6 +18,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format
 from controlplane.cli.core.wait import Waiting, run_operations
+from controlplane.cli.standby.copies import tell_losses
 
 
 @click.command()
@@ -39,8 +40,11 @@ def fence(
 
     The cluster does that by itself for a lost node, except when many nodes are silent at once, or
     when the machine seems to be alive. This command overrides both. It works only for silent nodes
-    with power devices, and never for a machine that the control plane needs.
+    with power devices, and never for a machine that the control plane needs. It first says
+    which VMs would start from the copies of standbys, and how much each would lose.
     """
+    for node in nodes:
+        tell_losses(invocation, node, "fence")
     names = ", ".join(nodes)
     confirm(invocation, f"Switch {names} off, with all VMs that still run there?", yes=yes)
     output = invocation.output(form)

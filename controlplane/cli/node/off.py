@@ -14,6 +14,7 @@ from controlplane.cli.core.invocation import (
     yes_option,
 )
 from controlplane.cli.core.output import Format
+from controlplane.cli.standby.copies import tell_losses
 
 
 def _command(name: str, summary: str, detail: str) -> click.Command:
@@ -34,6 +35,7 @@ def _confirm_off(invocation: Invocation, node: str, form: str | None, *, yes: bo
         "and both write to the same disks.",
         err=True,
     )
+    tell_losses(invocation, node, "confirm-off")
     confirm(invocation, f"Have you made sure that {node} is switched off?", yes=yes)
     output = invocation.output(form)
     answer = invocation.client.post(path_of("nodes", node, "actions", "confirm-off"))
@@ -51,7 +53,8 @@ COMMANDS = (
         "machine or its management controller first: a node that is only cut off from the network "
         "still runs its VMs, and each would run twice, on the same disks.",
         "Where no power device switches the node, only a person can know that it is off. VMs whose "
-        "disks are only on the node wait for its return.",
+        "disks are only on the node wait for its return, unless they have a standby: the command "
+        "first says which of them would lose how much.",
     ),
     _command(
         "declare-gone",

@@ -7,7 +7,7 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.resource import VolumeView
+from controlplane.cli.answers.resource import SalvageView, VolumeView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.invocation import (
@@ -116,6 +116,7 @@ def _fields(seen: VolumeView) -> list[tuple[str, str]]:
         ("Size", _size(seen)),
         ("VM", _holder(seen)),
         ("Node", seen.node or out.NOTHING),
+        *([("Salvaged", _origin(seen.salvage))] if seen.salvage else []),
         ("Protected", _yes(seen.protected)),
         ("Created", out.stamp(seen.created_at)),
     ]
@@ -128,9 +129,17 @@ def _size(seen: VolumeView) -> str:
 def _holder(seen: VolumeView) -> str:
     if seen.deleting:
         return "is being deleted"
+    if seen.vm is None and seen.salvage is not None:
+        return "salvaged, its node is away" if seen.salvage.waits else "salvaged"
     if seen.vm is None:
         return out.NOTHING
     return f"{seen.vm_name or seen.vm}, as {seen.disk}"
+
+
+def _origin(salvage: SalvageView) -> str:
+    away = "; its node has not returned yet" if salvage.waits else ""
+    vm = salvage.vm_name or "a deleted VM"
+    return f"disk {salvage.disk} of {vm}, until that started from its standby{away}"
 
 
 def _yes(truth: bool) -> str:

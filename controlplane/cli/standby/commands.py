@@ -11,6 +11,7 @@ import click
 from controlplane.cli.answers.standby import StandbySummary, StandbyView, StandbyVmView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
+from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import (
     Invocation,
@@ -19,6 +20,7 @@ from controlplane.cli.core.invocation import (
     once_each,
     output_option,
     pass_invocation,
+    wait_options,
     watch_options,
 )
 from controlplane.cli.core.listing import show_created, show_one
@@ -26,6 +28,7 @@ from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.core.watching import show
 from controlplane.cli.standby.copies import state_words
+from controlplane.cli.vm.actions import change
 from controlplane.cli.vm.options import Document, option_hint
 from shared.standby_words import span
 
@@ -39,6 +42,7 @@ _OPTION_OF_POINTER = {
     "/node": "--to",
     "/pool": "--pool",
     "/mib_per_s": "--mib-per-s",
+    "/copy": "--copy",
 }
 
 
@@ -116,7 +120,10 @@ def create_standby(invocation: Invocation, /, name: str, form: str | None, **opt
 @output_option
 @pass_invocation
 def set_standby(invocation: Invocation, /, name: str, form: str | None, **options: Any) -> None:
-    """Change a standby. What is not given stays; labels are replaced."""
+    """Change a standby. What is not given stays.
+
+    Labels are replaced: VMs that no standby covers any more lose their copies.
+    """
     for part, option in (("node", "--to"), ("pool", "--pool")):
         if options[f"any_{part}"] and options[part] is not None:
             raise click.UsageError(f"--any-{part} and {option} exclude each other")
@@ -151,6 +158,43 @@ def show_standby(
     show(invocation.terminal, draw, watch=watch, interval_s=interval)
 
 
+@standby.command("start")
+@click.argument("vm", metavar="VM")
+@click.option(
+    "--copy",
+    metavar="TIME",
+    help="The copy's time as `vm explain` prints it, or its ID.  [default: the newest]",
+)
+@dry_run_option
+@output_option
+@wait_options
+@pass_invocation
+def start_vm(
+    invocation: Invocation,
+    vm: str,
+    copy: str | None,
+    dry_run: bool,
+    form: str | None,
+    no_wait: bool,
+    timeout: float | None,
+) -> None:
+    """Start a VM whose node is proven off from a copy.
+
+    It lacks what it has written since that copy, and its snapshots; --dry-run says which minutes.
+    If its node returns, the old disks are there as protected volumes.
+    """
+
+    def submit(_: str) -> Response:
+        path = path_of("vms", vm, "actions", "start-from-standby")
+        body = {} if copy is None else {"copy": copy}
+        return _sent(lambda: invocation.client.post(path, body, DRY_RUN if dry_run else ()))
+
+    if dry_run:
+        show_dry_runs(invocation, form, (vm,), submit)
+    else:
+        change(invocation, (vm,), form, submit, "started from its standby", no_wait, timeout)
+
+
 def _body(options: Document) -> Document:
     """Return the fields of a request for the options that are given."""
     fields = options | {"labels": dict(options["labels"]) or None}
@@ -182,7 +226,9 @@ def _after_loss(seen: StandbyView) -> str:
 
 
 def _selector(seen: StandbyView) -> str:
-    return out.labels(seen.labels) if seen.vm is None else f"VM {seen.vm_name or seen.vm}"
+    if seen.vm is None:
+        return out.labels(seen.labels)
+    return f"VM {seen.vm_name}" if seen.vm_name else "a deleted VM"
 
 
 def _table(standbys: Sequence[StandbyView], _: datetime) -> Table:

@@ -20,6 +20,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format
 from controlplane.cli.core.wait import Waiting, run_operations
+from controlplane.cli.standby.copies import copies_of
 from controlplane.cli.vm.batch import submit_groups, submit_together
 from controlplane.cli.vm.options import Document
 
@@ -166,7 +167,7 @@ def remove(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Delete VMs and their disks."""
+    """Delete VMs and their disks, and the copies that standbys keep of them."""
 
     def submit(vm: str) -> Response:
         return invocation.client.delete(path_of("vms", vm), DRY_RUN if dry_run else ())
@@ -174,7 +175,10 @@ def remove(
     if dry_run:
         show_dry_runs(invocation, form, distinct(vms), submit)
         return
-    confirm(invocation, f"Delete {', '.join(vms)} and all disks?", yes=yes)
+    asks = not yes and invocation.terminal.stdin_is_tty
+    has_copies = asks and any(copies_of(invocation, vm).copies for vm in vms)
+    also = ", with the copies that standbys keep of them" if has_copies else ""
+    confirm(invocation, f"Delete {', '.join(vms)} and all disks{also}?", yes=yes)
     order = {"action": "delete"}
     change(invocation, vms, form, submit, "deleted", no_wait, timeout, order=order)
 

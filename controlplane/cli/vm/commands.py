@@ -23,6 +23,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import label_query, query_of, show_command, watch_list
 from controlplane.cli.core.output import Table
 from controlplane.cli.core.protection import add_protection
+from controlplane.cli.standby.copies import copies_of, standby_fields
 from controlplane.cli.vm.actions import ACTIONS, remove
 from controlplane.cli.vm.adoption import manage_vms, release_vms
 from controlplane.cli.vm.change import set_fields
@@ -181,6 +182,10 @@ def _fault(seen: VmView) -> str:
     return out.NOTHING if fault is None else f"{fault.title}: {fault.detail}"
 
 
-vm.add_command(show_command("VM", VmView, _vm_fields))
+def _standby_fields(invocation: Invocation, seen: VmView) -> list[tuple[str, str]]:
+    return standby_fields(seen, copies_of(invocation, seen.id), invocation.terminal.now())
+
+
+vm.add_command(show_command("VM", VmView, _vm_fields, more=_standby_fields))
 vm.add_command(events_command("VM"))
 vm.add_command(top_command("VM"))

@@ -9,6 +9,7 @@ from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import NOTHING, Format, Output, Table
+from controlplane.cli.standby.copies import copies_of, explain_copies
 from controlplane.cli.vm.state import describe_failed, node_of
 from shared.vm_properties import HELD_BACK
 
@@ -58,6 +59,8 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
             if held_back
             else f"It would be placed on {node} now."
         )
+    if seen.status.node_silent_since or seen.status.node_off_since:
+        explain_copies(output, seen, copies_of(invocation, seen.id))
 
 
 def at_odds(plan: PlacementView, vm: VmView) -> list[str]:

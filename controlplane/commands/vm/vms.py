@@ -20,6 +20,7 @@ from controlplane.commands.operations import (
     record_done,
     vm_gone_from_node,
 )
+from controlplane.commands.standby.standbys import delete_standby_of
 from controlplane.commands.standby_series import retire
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -249,6 +250,7 @@ class DeleteVm(Struct, frozen=True, kw_only=True, tag="delete_vm"):
         transaction.audit("vm.delete", vm.id, self.by, vm.tenant)
         transaction.event("vm.delete_requested", vm.id, self.by, tenant=vm.tenant)
         _delete_copies(transaction, vm, operation_id)
+        delete_standby_of(transaction, vm, self.by)
         deleting = replace(vm, deleting=True)
         if vm.status.node is None:
             vm_gone_from_node(transaction, deleting, self.by)

@@ -22,6 +22,7 @@ from controlplane.services.checks.nodes import (
 )
 from controlplane.services.checks.operations import check_operation
 from controlplane.services.checks.placement_rules import check_placement_rules
+from controlplane.services.checks.standbys import check_standbys
 from controlplane.services.checks.vms import check_vm
 from controlplane.services.cluster.cluster import show_cluster
 from controlplane.services.cluster.settings import SettingsView, get_settings
@@ -61,6 +62,9 @@ async def list_findings(context: Context, principal: Principal) -> FindingList:
         issues = await _cell(context, principal) if sees_cell else []
         if sees_operations:
             issues += await _operations(context, principal)
+        issues += await check_standbys(
+            context.state, scope, context.clock.now(), sees_nodes=sees_cell
+        )
         now, vms = context.clock.now(), vms_and_nodes(context.state, scope)
         # In a storm, each of thousands of VMs has a problem.
         found = await context.offload(

@@ -23,6 +23,7 @@ _NOUNS = {
     "node": "node",
     "replica": "replica",
     "image": "image",
+    "volume": "volume",
     "placement-rule": "placement rule",
     "alert-route": "alert route",
     "vault": "vault",

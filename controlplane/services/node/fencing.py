@@ -24,13 +24,16 @@ async def fence_node(context: Context, principal: Principal, reference: str) -> 
     UpgradeUnfinished, and what committing raises.
     """
     node = find_node(context, reference).record
-    request = RequestFence(
+    return await start_operation(context, fence_request(node, principal))
+
+
+def fence_request(node: Node, principal: Principal) -> RequestFence:
+    return RequestFence(
         node_id=node.id,
         steps=FENCING.names,
         no_return=FENCING.no_return,
         by=principal.author,
     )
-    return await start_operation(context, request)
 
 
 def hold_on(state: ClusterState, node: Node) -> Hold | None:

@@ -27,6 +27,7 @@ from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import check_new_vm
 from shared.model import Node, Power, Vm
 from shared.qemu_faults import MENDED_RELEASES, loses_writes
+from shared.standby_rules import kept_copies
 from shared.states import VmAction
 
 # The action for a VM that is migrated live.
@@ -83,7 +84,10 @@ async def plan_delete(context: Context, principal: Principal, reference: str) ->
     vm = find_vm(context, principal, reference).record
     revision = cluster_revision(context.state)
     await dry_run(context, DeleteVm(vm_id=vm.id, by=principal.author))
-    return plan_view("vm.delete", (planned_vm(context, vm, VmAction.DELETE, None),), revision)
+    planned_one = planned_vm(context, vm, VmAction.DELETE, None)
+    if kept_copies(context.state.standby_series_of(vm.id)):
+        planned_one = replace(planned_one, notes=("the copies of its standby are deleted with it",))
+    return plan_view("vm.delete", (planned_one,), revision)
 
 
 def planned_vm(context: Context, vm: Vm, action: str, placement: PlacementView | None) -> PlannedVm:

@@ -72,6 +72,10 @@ class FindingCode(enum.StrEnum):
     VM_CHANGED_OUTSIDE = "vm_changed_outside"
     VM_FAULT = "vm_fault"
     VM_NODE_SILENT = "vm_node_silent"
+    STANDBY_WITHOUT_NODE = "standby_without_node"
+    STANDBY_OVERDUE = "standby_overdue"
+    STANDBY_FAILING = "standby_failing"
+    VOLUME_SALVAGED = "volume_salvaged"
     OPERATION_FAILED = "operation_failed"
     # These are of checks that found nothing.
     LEADER = "leader"

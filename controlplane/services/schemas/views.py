@@ -40,6 +40,7 @@ from shared.model import (
 )
 from shared.names import Labels
 from shared.placement_policies import PlacementPolicy
+from shared.standby_starts import SalvagedOn, StandbyStart
 from shared.states import OPERATION_ENDS, vm_phase
 from shared.vm_properties import addresses_of, attempt_generation
 
@@ -61,7 +62,8 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
     it, so the other fields are its last report. ``node_off_since``: the node is proven off since
     then. ``node_loss`` says what that means for the VM, and which command helps. ``virtualization``
     and ``cpu`` are those with which the guest was started; empty if unknown. ``failed_on`` are the
-    nodes that have failed to start it since it ran last.
+    nodes that have failed to start it since it ran last. ``standby_start`` is its last start from a
+    copy, and ``salvaged`` are the volumes with the disks that it has left behind by such starts.
     """
 
     phase: VmPhase
@@ -81,6 +83,8 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
     virtualization: str
     cpu: str
     failed_on: tuple[FailedStarts, ...]
+    standby_start: StandbyStart | None
+    salvaged: tuple[SalvagedOn, ...]
 
 
 class VmView(Struct, frozen=True, kw_only=True):
@@ -257,6 +261,7 @@ class PlannedVm(Struct, frozen=True, kw_only=True):
 
     ``node`` is the VM's present node, ``target`` the planned one. ``vm`` is null for a VM that does
     not exist yet, and ``made_as`` for all others. ``notes`` say what else the write changes.
+    ``missing_s`` is how much of the guest's work a start from a copy would lose.
     """
 
     vm: str | None
@@ -269,6 +274,7 @@ class PlannedVm(Struct, frozen=True, kw_only=True):
     reasons: tuple[ReasonView, ...]
     placement: PlacementView | None
     made_as: PlannedSpec | None = None
+    missing_s: float | None = None
     notes: tuple[str, ...] = ()
 
 
@@ -482,6 +488,8 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
             virtualization=status.virtualization,
             cpu=status.cpu,
             failed_on=status.failed_on,
+            standby_start=status.standby_start,
+            salvaged=status.salvaged,
         ),
     )
 

@@ -200,7 +200,7 @@ def _vm_view(
 ) -> StandbyVmView:
     vm, standby, present = covered.vm, covered.standby, covered.present
     copies = kept_copies(covered.series)
-    newest = copies[-1].copy if copies else None
+    newest = _copy_view(state, vm, copies[-1], now) if copies else None
     return StandbyVmView(
         vm=vm.id,
         vm_name=vm.name,
@@ -214,7 +214,7 @@ def _vm_view(
         node_name=None if present is None else _node_name(state, present.node),
         copies=len(copies),
         newest_at=None if newest is None else newest.at,
-        missing_s=newest and missing_time(newest, vm, covered.node, now).total_seconds(),
+        missing_s=None if newest is None else newest.missing_s,
     )
 
 

@@ -26,6 +26,7 @@ from shared.errors import StateConflict, ValidationFailed
 from shared.model import Node, Vm
 from shared.names import Name, Reference
 from shared.spec_parts import DiskGib
+from shared.standby_starts import Salvage
 from shared.volumes import Volume
 
 
@@ -49,6 +50,17 @@ class AttachOrder(Struct, frozen=True, kw_only=True):
     disk: Name | None = None
 
 
+class SalvageView(Struct, frozen=True, kw_only=True):
+    """A volume was the disk ``disk`` of a VM until that started from a standby. ``waits``: its
+    node has not returned yet. ``vm_name`` is null once the VM is deleted.
+    """
+
+    vm: str
+    vm_name: str | None
+    disk: str
+    waits: bool
+
+
 class VolumeView(Struct, frozen=True, kw_only=True):
     """``vm`` is the VM that has the volume attached, as its disk ``disk``; ``node`` has the files
     of a detached volume.
@@ -67,6 +79,7 @@ class VolumeView(Struct, frozen=True, kw_only=True):
     disk: str
     protected: bool
     deleting: bool
+    salvage: SalvageView | None
 
 
 class VolumeList(Struct, frozen=True, kw_only=True):
@@ -166,7 +179,14 @@ def _view(context: Context, versioned: Versioned[Volume]) -> VolumeView:
         volume,
         node=volume.node if vm is None else vm.record.status.node,
         vm_name=None if vm is None else vm.record.name,
+        salvage=None if volume.salvage is None else _salvage_view(state, volume.salvage),
     )
+
+
+def _salvage_view(state: ClusterState, salvage: Salvage) -> SalvageView:
+    vm = state.find(Vm, salvage.vm)
+    name = None if vm is None else vm.name
+    return SalvageView(vm=salvage.vm, vm_name=name, disk=salvage.disk, waits=bool(salvage.tops))
 
 
 VOLUMES = ResourceKind(

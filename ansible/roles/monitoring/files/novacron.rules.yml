@@ -44,6 +44,8 @@ groups:
         expr: max(last_over_time(novacron_backup_timestamp_seconds[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_without_backup
         expr: max by (plan) (last_over_time(novacron_vms_without_backup[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:vms_with_overdue_standby
+        expr: max by (tenant, standby) (last_over_time(novacron_vms_with_overdue_standby[3m]) and on (instance) novacron:trusted_replica)
       - alert: NovaCronNoLeader
         expr: (max(novacron_is_leader) or vector(0)) < 1
         for: 1m
@@ -224,3 +226,11 @@ groups:
         annotations:
           summary: "VMs without a good backup for longer than plan {{ $labels.plan }} allows: {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/vms-not-backed-up.md
+      - alert: NovaCronStandbyOverdue
+        expr: novacron:vms_with_overdue_standby > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "VMs of tenant {{ $labels.tenant }} without a recent copy by standby {{ $labels.standby }}: {{ $value | printf `%.0f` }}"
+          runbook_url: docs/runbooks/standby-overdue.md

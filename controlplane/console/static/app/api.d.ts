@@ -34,7 +34,7 @@ export interface Answers {
   "POST /nodes/{}/actions/uncordon": NodeView;
   "POST /nodes/{}/actions/taint": NodeView;
   "POST /nodes/{}/actions/untaint": NodeView;
-  "POST /nodes/{}/actions/fence": OperationView;
+  "POST /nodes/{}/actions/fence": OperationView | PlanView;
   "POST /nodes/{}/actions/confirm-off": NodeView;
   "POST /nodes/{}/actions/declare-gone": NodeView;
   "GET /nodes/{}/foreign-domains": ForeignDomainList;
@@ -153,6 +153,7 @@ export interface Answers {
   "POST /backups/{}/actions/verify": OperationView;
   "GET /standby-summary": StandbySummary;
   "GET /vms/{}/standby": VmCopiesView;
+  "POST /vms/{}/actions/start-from-standby": OperationView | PlanView;
   "GET /capacity": CapacityView;
   "POST /capacity/fit": FitView;
   "POST /join-tokens": NewJoinTokenView;
@@ -243,6 +244,7 @@ export interface Bodies {
   "POST /vms/{}/actions/backup": NewBackupInput;
   "POST /backups/{}/actions/restore": RestoreOrderInput;
   "POST /backups/{}/actions/verify": VerifyOrderInput;
+  "POST /vms/{}/actions/start-from-standby": StandbyStartOrderInput;
   "POST /capacity/fit": FitOrderInput;
   "POST /join-tokens": NewJoinTokenInput;
   "POST /admissions/{}/actions/revoke": RevokeOrderInput;
@@ -2501,7 +2503,8 @@ export interface PlannedSpec {
 /**
  * The effect of a planned write on one VM; `reasons` lists what prevents it. `node` is the VM's
  * present node, `target` the planned one. `vm` is null for a VM that does not exist yet, and
- * `made_as` for all others. `notes` say what else the write changes.
+ * `made_as` for all others. `notes` say what else the write changes. `missing_s` is how much of
+ * the guest's work a start from a copy would lose.
  */
 export interface PlannedVm {
   vm: string | null;
@@ -2514,6 +2517,7 @@ export interface PlannedVm {
   reasons: ReasonView[];
   placement: PlacementView | null;
   made_as: PlannedSpec | null;
+  missing_s: number | null;
   notes: string[];
 }
 
@@ -2809,6 +2813,26 @@ export interface RoomView {
   vcpus: AmountView;
   memory_mib: AmountView;
   pools: PoolRoom[];
+}
+
+/**
+ * A volume was the disk `disk` of a VM until that started from a standby. `waits`: its node has
+ * not returned yet. `vm_name` is null once the VM is deleted.
+ */
+export interface SalvageView {
+  vm: string;
+  vm_name: string | null;
+  disk: string;
+  waits: boolean;
+}
+
+/**
+ * A volume that was one of the VM's disks until its node was lost, and that node. The VM does
+ * not move there while the volume exists: its files have the same names.
+ */
+export interface SalvagedOn {
+  volume: string;
+  node: string;
 }
 
 /** A volume that was the VM's disk `disk`; `waits`: its node has not returned yet. */
@@ -3136,6 +3160,21 @@ export interface StandbyPatchInput {
   any_pool?: boolean;
   mib_per_s?: number | null;
   on_node_loss?: "restart" | "wait" | null;
+}
+
+/**
+ * A VM's last start from a standby, at `at`. What its guest wrote between `missing_from` and
+ * `missing_until`, when its node was proven off, is missing. The two are equal if nothing is.
+ */
+export interface StandbyStart {
+  at: string;
+  missing_from: string;
+  missing_until: string;
+}
+
+/** `copy`: its id, or its time such as `2026-03-01T12:00:00Z`; by default the newest. */
+export interface StandbyStartOrderInput {
+  copy?: string | null;
 }
 
 /** The worst comes first, here as in the answer. */
@@ -3622,6 +3661,8 @@ export interface VmSpec {
  * node is proven off since then. `node_loss` says what that means for the VM, and which command
  * helps. `virtualization` and `cpu` are those with which the guest was started; empty if
  * unknown. `failed_on` are the nodes that have failed to start it since it ran last.
+ * `standby_start` is its last start from a copy, and `salvaged` are the volumes with the disks
+ * that it has left behind by such starts.
  */
 export interface VmStatusView {
   phase: VmPhase;
@@ -3641,6 +3682,8 @@ export interface VmStatusView {
   virtualization: string;
   cpu: string;
   failed_on: FailedStarts[];
+  standby_start: StandbyStart | null;
+  salvaged: SalvagedOn[];
 }
 
 /** A VM. `flavor` is the name of its flavor, `domain_name` that of its libvirt domain. */
@@ -3689,6 +3732,7 @@ export interface VolumeView {
   disk: string;
   protected: boolean;
   deleting: boolean;
+  salvage: SalvageView | null;
 }
 
 export interface WaitingVmView {

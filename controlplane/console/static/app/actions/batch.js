@@ -32,7 +32,7 @@ export const VERBS = [
     id: "delete",
     label: "Delete…",
     danger: true,
-    text: "Their disks are deleted, too. Volumes stay. This cannot be undone.",
+    text: "Their disks are deleted, too, with any copies of standbys. Volumes stay. This cannot be undone.",
   },
 ];
 

@@ -7,6 +7,7 @@ import { loaded } from "../core/modules.js";
 import { go, nodePath } from "../core/router.js";
 import { forbidden } from "../core/session.js";
 import { ask, openDialog } from "../parts/overlay.js";
+import { StandbyLosses } from "./node_standbys.js";
 
 /** @import { NodeRow } from "../api" */
 /** @typedef {NodeRow & {off_at: string}} OffNode */
@@ -61,6 +62,7 @@ export function confirmOff(node) {
         " Silence does not prove that it is off: look at the machine or its management " +
           "controller, or pull its plug.",
       ),
+      h(StandbyLosses, { node, action: "confirm-off" }),
     ],
     typed: node.name,
     verb: "It is off",
@@ -76,9 +78,15 @@ export function fence(node) {
   const key = newKey();
   ask({
     title: `Switch ${node.name} off?`,
-    text:
-      `Its power devices cut it off, with all VMs that still run there. These then start on other ` +
-      `nodes, and ${node.name} is switched on again.`,
+    text: [
+      h(
+        "p",
+        null,
+        "Its power devices cut it off, with all VMs that still run there. These then start on " +
+          `other nodes, and ${node.name} is switched on again.`,
+      ),
+      h(StandbyLosses, { node, action: "fence" }),
+    ],
     typed: node.name,
     verb: "Switch it off",
     run: () => act(node, "fence", key),

@@ -56,7 +56,7 @@ export function deleteVm(vm) {
   const key = newKey();
   ask({
     title: `Delete ${vm.name}?`,
-    text: "Its disks are deleted, too. Volumes stay. This cannot be undone.",
+    text: "Its disks are deleted, too, with any copies of a standby. Volumes stay. This cannot be undone.",
     verb: "Delete",
     run: () => send("DELETE", `/vms/${vm.id}`, undefined, { key }),
   });

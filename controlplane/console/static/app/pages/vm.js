@@ -15,6 +15,7 @@ import { NetworkTab } from "./vm/network.js";
 import { Notes } from "./vm/notes.js";
 import { PlacementTab } from "./vm/placement.js";
 import { SnapshotsTab } from "./vm/snapshots.js";
+import { StandbyNotes, StandbyTab } from "./vm/standby.js";
 import { SummaryTab } from "./vm/summary.js";
 
 /** @import { Children } from "../../vendor/ui.js" */
@@ -28,6 +29,7 @@ const TABS = [
   ["network", "Network", NetworkTab],
   ["snapshots", "Snapshots", SnapshotsTab],
   ["backups", "Backups", BackupsTab],
+  ["standby", "Standby", StandbyTab],
   ["activity", "Activity", ActivityTab],
   ["placement", "Placement", PlacementTab],
 ];
@@ -89,6 +91,7 @@ function Vm({ row }) {
     { class: `vm-page ${open}` },
     h(Head, { row }),
     h(Notes, { row, vm }),
+    vm && open !== "standby" && h(StandbyNotes, { row, vm }),
     h(Tabs, {
       label: `Parts of ${row.name}`,
       open,

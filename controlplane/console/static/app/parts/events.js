@@ -60,6 +60,9 @@ const VMS = {
   lost_with_node: (data) => `ended with ${nodeName(data.node_name, data.node)}, which is off`,
   node_lost: (data) =>
     `goes from ${nodeName(data.node_name, data.node)}, which is off, to ${nodeName(data.new_node_name, data.new_node)}`,
+  standby_placed: (data) => `gets its copies on ${nodeName(data.node_name, data.node)}`,
+  started_from_standby: (data) =>
+    `starts from its copy on ${nodeName(data.new_node_name, data.new_node)}${because(data.detail)}`,
   changed: (data) => `was changed: ${[data.changed].flat().join(", ")}`,
   adopted: (data) => `was adopted${on(data.node)}`,
   released: (data) =>
@@ -126,6 +129,7 @@ const OTHERS = {
   "alert.fired": (data) => `fired: ${data.summary}`,
   "alert.resolved": (data) => `is over: ${data.summary}`,
   "silence.ended": () => "is over",
+  "volume.salvaged": () => "is back with its node, and can be attached",
   "image.ready": () => "is ready",
   "image.failed": (data) => `was not read${because(data.detail ?? data.why)}`,
 };
@@ -193,6 +197,7 @@ const PATHS = {
   vm: (name) => `/vms/${segment(name)}`,
   node: (name) => `/nodes/${segment(name)}`,
   cluster: () => "/cluster",
+  standby: () => "/standbys",
   ...Object.fromEntries(
     ["image", "volume", "network", "flavor", "template", "ssh-key"].map((kind) => [
       kind,

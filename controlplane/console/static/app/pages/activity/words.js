@@ -17,6 +17,7 @@ const VERBS = {
   "vm.detach_volume": "Detach a volume from",
   "vm.backup": "Back up",
   "vm.delete_backups": "Delete backups of",
+  "vm.standby_start": "Start from a copy:",
   "vm.insert_cd": "Insert a CD into",
   "vm.eject_cd": "Eject a CD from",
   "backup.verify": "Check the backup",

@@ -101,6 +101,13 @@ function makeTemplate() {
   });
 }
 
+/** Return where a salvaged volume comes from; empty for others. @param {VolumeView} volume */
+function originOf({ salvage }) {
+  if (!salvage) return "";
+  const origin = `salvaged from ${salvage.vm_name ?? "a deleted VM"}`;
+  return salvage.waits ? `${origin}; its node is away` : origin;
+}
+
 /** @type {Kind<VolumeView>} */
 export const VOLUME = {
   id: "volume",
@@ -132,7 +139,7 @@ export const VOLUME = {
       cell: (row) =>
         row.vm_name
           ? h("a", { href: `/vms/${segment(row.vm_name)}?tab=disks` }, row.vm_name)
-          : h("span", { class: "quiet" }, "nothing"),
+          : h("span", { class: "quiet", title: originOf(row) }, originOf(row) || "nothing"),
     },
     CREATED,
   ],
@@ -147,7 +154,12 @@ export const VOLUME = {
               send("POST", `/volumes/${row.id}/actions/detach`, {}),
             ),
         }
-      : { label: "Attach to a VM…", not: forbidden("volumes:write"), run: () => attach(row) },
+      : {
+          label: "Attach to a VM…",
+          not:
+            forbidden("volumes:write") || (row.salvage?.waits ? "its node has not returned" : ""),
+          run: () => attach(row),
+        },
     protection("volume", row),
   ],
   make: () =>

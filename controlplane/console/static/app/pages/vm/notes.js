@@ -31,6 +31,7 @@ const WORK = {
   "vm.delete": "It is being deleted",
   "vm.migrate": "It moves to another node",
   "vm.snapshot": "A snapshot is being taken",
+  "vm.standby_start": "It starts from a copy",
 };
 
 /** @param {{row: VmRow, vm: VmView | undefined}} props `vm` is undefined until it is read */

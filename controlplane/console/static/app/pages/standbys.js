@@ -1,0 +1,126 @@
+/** Standbys: which VMs other nodes keep copies of, and how recent these are, the worst first. */
+
+import { h } from "../../vendor/ui.js";
+import { newKey, segment, send } from "../core/api.js";
+import { slowNow } from "../core/clock.js";
+import { counted, duration, sentence } from "../core/format.js";
+import { useRead } from "../core/read.js";
+import { forbidden } from "../core/session.js";
+import { table } from "../core/store.js";
+import { events } from "../core/stream.js";
+import { Labels } from "../parts/badge.js";
+import { Button } from "../parts/button.js";
+import { listing } from "../parts/listing.js";
+import { ask, openMenu } from "../parts/overlay.js";
+import { Card, Empty, PageHead } from "../parts/page.js";
+import { answerOf } from "./backups/answer.js";
+import { When } from "./backups/now.js";
+import { addStandby, changeStandby } from "./standbys/form.js";
+import { afterLoss, CopyState } from "./standbys/words.js";
+
+/** @import { StandbyView } from "../api" */
+
+export default function Standbys() {
+  const standbys = table("standby");
+  const add = h(
+    Button,
+    {
+      look: "primary",
+      icon: "plus",
+      not: forbidden("standbys:write"),
+      onClick: () => addStandby(),
+    },
+    "Add standby",
+  );
+  return h(
+    "div",
+    null,
+    h(PageHead, { title: "Standbys", actions: add, command: "novacron standby ls" }),
+    h(
+      Card,
+      null,
+      listing({
+        answer: answerOf(standbys),
+        label: "Standbys",
+        head: ["Standby", "VMs", "Copies", "To", "When a node is lost", ""],
+        empty: h(
+          Empty,
+          null,
+          "With a standby, another node keeps copies of a VM's disks that are minutes old. The VM " +
+            "can start from them when its node is lost.",
+        ),
+        row: rowOf,
+      }),
+    ),
+    standbys.all().length > 0 && h(CoveredVms, {}),
+  );
+}
+
+/** @param {StandbyView} standby */
+function rowOf(standby) {
+  const limit = standby.mib_per_s ? `, at most ${standby.mib_per_s} MiB/s` : "";
+  return [
+    standby.name,
+    standby.vm
+      ? (standby.vm_name ?? "a deleted VM")
+      : [`${standby.vms} `, h(Labels, { labels: standby.labels })],
+    `every ${duration(standby.every_s)}, keeps ${standby.keep}${limit}`,
+    [standby.node_name ?? "any node", standby.pool && `, pool ${standby.pool}`],
+    afterLoss(standby.on_node_loss),
+    h(
+      "span",
+      { class: "buttons" },
+      h(Button, {
+        look: "quiet",
+        icon: "more",
+        opens: true,
+        label: `Actions for ${standby.name}`,
+        onClick: (event) => openMenu(event, itemsFor(standby), standby.name),
+      }),
+    ),
+  ];
+}
+
+/** @param {StandbyView} standby @returns {import("../parts/overlay.js").Item[]} */
+function itemsFor(standby) {
+  const not = forbidden("standbys:write");
+  const remove = () => {
+    const key = newKey();
+    ask({
+      title: `Delete the standby ${standby.name}?`,
+      text: "The copies of its VMs are deleted, too, unless another standby covers them.",
+      verb: "Delete",
+      run: () => send("DELETE", `/standbys/${segment(standby.id)}`, undefined, { key }),
+    });
+  };
+  return [
+    { label: "Change…", not, run: () => changeStandby(standby) },
+    { label: "Delete…", icon: "cross", danger: true, not, run: remove },
+  ];
+}
+
+function CoveredVms() {
+  // A new copy is no event.
+  const answer = useRead("/standby-summary", [events.value[0]?.id, slowNow.value]);
+  const items = answer.data?.items.map((each) => ({ ...each, id: each.vm }));
+  const more = (answer.data?.vms ?? 0) - (items?.length ?? 0);
+  return h(
+    Card,
+    { title: "Their VMs, the worst first" },
+    listing({
+      answer: { ...answer, data: items && { items } },
+      label: "VMs with a standby",
+      head: ["VM", "State", "Newest copy", "Copies", "Standby", "Why"],
+      empty: h(Empty, null, "No VM matches a standby."),
+      row: (each) => [
+        h("a", { href: `/vms/${segment(each.vm_name)}?tab=standby` }, each.vm_name),
+        h(CopyState, { state: each.state }),
+        h(When, { at: each.newest_at }),
+        each.node_name ? `${each.copies} on ${each.node_name}` : `${each.copies}`,
+        each.standby_name,
+        sentence(each.detail),
+      ],
+    }),
+    more > 0 && h("p", { class: "quiet" }, `and ${counted(more, "more VM")}, none of them worse`),
+  );
+}

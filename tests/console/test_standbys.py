@@ -1,0 +1,73 @@
+"""Tests standbys in the console: their page, the copies of a VM, and the loss of its node."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from playwright.sync_api import expect
+
+from shared.standby_starts import StandbyJournal
+from tests.console.conftest import Open
+from tests.console.served_world import ServedWorld
+from tests.unit.kept_copies import salvage, silence
+
+
+def test_standby_is_made_changed_and_deleted(
+    cell: ServedWorld, open_page: Open, expected: list[str]
+) -> None:
+    expected.append("422 for POST")
+    page = open_page(cell, "/standbys")
+    vms = page.get_by_role("region", name="VMs with a standby").get_by_role("row")
+    expect(vms.nth(1)).to_contain_text("db-2Overdue")
+
+    page.get_by_role("button", name="Add standby").click()
+    form = page.get_by_role("dialog")
+    form.get_by_label("Name").fill("mail")
+    form.get_by_label("VMs with the labels").fill("role=mail")
+    form.get_by_label("Node for the copies").select_option("n2")
+    form.get_by_label("Copies to keep").fill("0")
+    form.get_by_role("button", name="Add", exact=True).click()
+    expect(form.locator(".wrong")).to_contain_text("Copies to keep")
+    form.get_by_label("Copies to keep").fill("2")
+    form.get_by_role("button", name="Add", exact=True).click()
+    row = page.get_by_role("region", name="Standbys").get_by_role("row", name="mail")
+    expect(row).to_contain_text("every 5 min, keeps 2n2Wait for a person")
+    expect(vms.filter(has_text="mail-1")).to_contain_text("First copy")
+
+    page.get_by_role("button", name="Actions for mail").click()
+    page.get_by_role("menuitem", name="Change…").click()
+    form.get_by_label("Node for the copies").select_option("")
+    form.get_by_label("When a VM's node is proven off").select_option("restart")
+    form.get_by_role("button", name="Change").click()
+    expect(row).to_contain_text("any nodeRestart from the newest copy")
+    page.get_by_role("button", name="Actions for mail").click()
+    page.get_by_role("menuitem", name="Delete…").click()
+    form.get_by_role("button", name="Delete").click()
+    expect(row).to_have_count(0)
+
+
+def test_vm_starts_from_a_chosen_copy_after_its_node_is_confirmed_off(
+    cell: ServedWorld, open_page: Open
+) -> None:
+    cell.call(silence, cell.world, "n1")
+    page = open_page(cell, "/nodes/n1")
+    page.get_by_role("button", name="Confirm that n1 is off").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog.get_by_role("row", name="db-4")).to_contain_text("waits for a person2 min")
+    dialog.get_by_label("Type n1 to go on").fill("n1")
+    dialog.get_by_role("button", name="It is off").click()
+    expect(dialog).to_have_count(0)
+
+    page.goto(f"{cell.url}/vms/db-4")
+    page.get_by_role("link", name="See its copies").click()
+    page.get_by_role("button", name="Start from the copy of").last.click()
+    expect(dialog).to_contain_text("What it wrote in the 7 min after")
+    dialog.get_by_role("button", name="Start from the copy").click()
+    expect(page.get_by_text("It starts from a copy")).to_be_visible()
+    sagas = [each.record.saga for each in cell.world.state.operations.values()]
+    assert [each.copy for each in sagas if isinstance(each, StandbyJournal)] == ["copy-420"]
+
+    cell.call(partial(salvage, cell.world, "db-4", "n1", waits=True))
+    expect(page.get_by_text("(4 min) is missing")).to_be_visible()
+    page.get_by_role("link", name="db-4-root-old").click()
+    expect(page.get_by_text("salvaged from db-4; its node is away")).to_be_visible()
