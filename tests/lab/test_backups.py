@@ -6,6 +6,7 @@ the backup.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 from collections.abc import Iterator
@@ -18,6 +19,7 @@ from controlplane.cli.core.client import path_of
 from shared.backups import BackupMode
 from shared.units import MIB
 from tests.lab.backup_cell import BackupCell, BackupSeen, backup_cell, succeeded
+from tests.lab.clone_cell import Original
 from tests.lab.novacron import Novacron
 from tests.lab.obeying_guest import DISK, USED_MIB, checksum_of
 from tests.lab.strikes import qemu_pid
@@ -115,6 +117,29 @@ def test_single_disk_of_a_backup_is_restored_as_a_volume(history: History, tmp_p
     assert checksum_of(file, tmp_path) == history.sums["later"]
     # Only what the disk had takes space.
     assert file.stat().st_blocks * 512 < 2 * USED_MIB * MIB
+
+
+def test_clone_of_a_writing_guest_has_both_disks_of_one_moment_and_is_as_thin(
+    cell: BackupCell, tmp_path: Path
+) -> None:
+    (tmp_path / "image").write_bytes(bytes(MIB) + os.urandom(4 * MIB))
+    original = Original(cell.lab, tmp_path / "image")
+    with contextlib.closing(original.api):
+        before = original.blocks.written()
+
+        cloned = succeeded(cell.api.wait(original.clone("copy", original.away)))
+
+        assert before <= original.count_of("copy") < original.blocks.wait_for_more()
+        read = "dd if=/dev/vda bs=1M skip=1 count=4 2>/dev/null | md5sum"
+        assert original.guest("copy").run(read) == original.guest().run(read)
+        original.blocks.stop(original.guest())
+        original.blocks.check(original.guest())
+        original.wait_until_merged()
+        taken = [
+            sum(file.stat().st_blocks for file in original.files(vm_id))
+            for vm_id in (cloned.target, original.id)
+        ]
+        assert 0 < taken[0] <= taken[1]
 
 
 @pytest.mark.long

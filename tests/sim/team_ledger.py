@@ -105,7 +105,8 @@ def amounts_of(record: Record) -> Iterator[tuple[str, int]]:
             states.append((record.disks_before.disks, record.disks_before.state))
         sizes = (sum(d.size_gib for d in disks if d.volume is None) for disks, _ in states)
         yield "disk_gib", max(sizes)
-        yield "snapshots", max(len(state.snapshots) for _, state in states)
+        kept = ([each for each in state.snapshots if not each.temporary] for _, state in states)
+        yield "snapshots", max(map(len, kept))
         yield "addresses", len([port for port in record.ports if port.address is not None])
     elif isinstance(record, Volume):
         yield "volumes", 1

@@ -68,6 +68,12 @@ export async function migrate(vm) {
   openDialog((close) => h(MigrateDialog, { vm, close }));
 }
 
+/** @param {VmRow} vm */
+async function cloneVm(vm) {
+  const { CloneDialog } = await loaded(() => import("./clone.js"));
+  openDialog((close) => h(CloneDialog, { vm, close }));
+}
+
 export async function createVm() {
   const { CreateDialog } = await loaded(() => import("./create.js"));
   openDialog((close) => h(CreateDialog, { close }));
@@ -126,6 +132,13 @@ export function vmActions(vm) {
         (vm.migration ? "it moves already" : "") ||
         (isRunning || phase === "Stopped" ? "" : "only a running or a stopped VM can move"),
       run: () => migrate(vm),
+    },
+    {
+      id: "clone",
+      label: "Clone…",
+      icon: "copy",
+      not: notWrite || (vm.adoption ? "it was adopted: restore a backup of it as a new VM" : ""),
+      run: () => cloneVm(vm),
     },
     {
       id: "like",

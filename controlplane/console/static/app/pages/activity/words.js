@@ -7,6 +7,7 @@ import { pathOf } from "../../parts/events.js";
 /** What an operation does, where its kind does not say it. @type {Record<string, string>} */
 const VERBS = {
   "vm.migrate": "Move",
+  "vm.clone": "Make the clone",
   "vm.shutdown": "Shut down",
   "vm.reboot": "Restart",
   "vm.snapshot": "Take a snapshot of",

@@ -30,6 +30,7 @@ const WORK = {
   "vm.resume": "It is to go on",
   "vm.delete": "It is being deleted",
   "vm.migrate": "It moves to another node",
+  "vm.clone": "It is being made as a clone",
   "vm.snapshot": "A snapshot is being taken",
   "vm.standby_start": "It starts from a copy",
 };

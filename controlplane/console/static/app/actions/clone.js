@@ -1,0 +1,138 @@
+/** Clones a VM, and says before where the clone would be and what stays the same inside. */
+
+import { h, useRef, useState } from "../../vendor/ui.js";
+import { ApiProblem, newKey, send } from "../core/api.js";
+import { sentence } from "../core/format.js";
+import { useRead } from "../core/read.js";
+import { Button } from "../parts/button.js";
+import { CheckField, errorAt, otherFaults, SelectField, TextField } from "../parts/fields.js";
+import { Dialog } from "../parts/overlay.js";
+import { Band, ProblemBand } from "../parts/page.js";
+import { Candidates, usePlan } from "./plan.js";
+
+/** @import { CandidateView, PlacementView, VmRow } from "../api" */
+
+const FORM = "clone";
+const FIELDS = ["/name", "/snapshot", "/pool"];
+
+/**
+ * A null `node` leaves the choice to the cluster.
+ * @typedef {{name: string, snapshot: string, pool: string, start: boolean,
+ *   node: CandidateView | null}} Choice
+ */
+
+/** @param {{vm: VmRow, close: () => void}} props */
+export function CloneDialog({ vm, close }) {
+  const name = `${vm.name.slice(0, 57)}-clone`;
+  const [choice, setChoice] = useState(
+    /** @type {Choice} */ ({ name, snapshot: "", pool: "", start: true, node: null }),
+  );
+  const [refused, setRefused] = useState(/** @type {ApiProblem | null} */ (null));
+  const key = useRef(newKey());
+  const path = `/vms/${vm.id}/actions/clone`;
+  const order = orderOf(choice);
+  const answer = usePlan(path, order);
+  const problem = refused ?? answer.problem;
+  const planned = answer.problem ? null : answer.plan?.vms[0];
+  // The plan for one node has only that node's answer.
+  const all = useRef(/** @type {PlacementView | null} */ (null));
+  if (planned && !choice.node && !answer.isOld) all.current = planned.placement;
+  const best = all.current?.node;
+
+  const clone = async () => {
+    try {
+      answer.end();
+      await send("POST", path, order, { key: key.current });
+      close();
+    } catch (error) {
+      if (!(error instanceof ApiProblem)) throw error;
+      setRefused(error);
+      key.current = newKey();
+    }
+  };
+  /** @param {Partial<Choice>} change */
+  const change = (change) => {
+    setRefused(null);
+    setChoice({ ...choice, ...change });
+  };
+  return h(
+    Dialog,
+    {
+      title: `Clone ${vm.name}`,
+      onClose: close,
+      wide: true,
+      actions: [
+        h("code", { class: "dialog-command quiet" }, commandOf(vm, choice)),
+        h(Button, { onClick: close }, "Cancel"),
+        h(Button, { look: "primary", type: "submit", form: FORM, onClick: clone }, "Clone"),
+      ],
+    },
+    h(ProblemBand, { problem: otherFaults(problem, FIELDS) }),
+    h(Fields, { vm, choice, change, problem }),
+    planned?.reasons.map((each) => h(Band, { key: each.message, look: "bad" }, each.message)),
+    planned?.notes.map((each) => h(Band, { key: each, look: "info" }, sentence(each))),
+    all.current &&
+      h(Candidates, {
+        placement: all.current,
+        picked: choice.node?.node ?? best,
+        onPick: (each) => change({ node: each.node === best ? null : each }),
+      }),
+  );
+}
+
+/**
+ * @param {{vm: VmRow, choice: Choice, change: (change: Partial<Choice>) => void,
+ *   problem: ApiProblem | null}} props
+ */
+function Fields({ vm, choice, change, problem }) {
+  const snapshots = useRead(`/vms/${vm.id}/snapshots`).data?.items ?? [];
+  return h(
+    "form",
+    { id: FORM, onSubmit: (/** @type {Event} */ event) => event.preventDefault() },
+    h(TextField, {
+      label: "Name of the clone",
+      value: choice.name,
+      error: errorAt(problem, "/name"),
+      onChange: (name) => change({ name }),
+    }),
+    snapshots.length > 0 &&
+      h(SelectField, {
+        label: "Disks",
+        value: choice.snapshot,
+        error: errorAt(problem, "/snapshot"),
+        options: [
+          { value: "", label: "as they are now" },
+          ...snapshots.map(({ name }) => ({ value: name, label: `as in the snapshot ${name}` })),
+        ],
+        onChange: (snapshot) => change({ snapshot }),
+      }),
+    h(TextField, {
+      label: "Storage pool",
+      hint: `Empty for the pools of ${vm.name}.`,
+      value: choice.pool,
+      error: errorAt(problem, "/pool"),
+      onChange: (pool) => change({ pool }),
+    }),
+    h(CheckField, {
+      label: "Start the clone",
+      checked: choice.start,
+      onChange: (start) => change({ start }),
+    }),
+  );
+}
+
+/** @param {Choice} choice */
+function orderOf({ name, snapshot, pool, start, node }) {
+  return { name, snapshot: snapshot || null, pool: pool || null, start, destination: node?.node };
+}
+
+/** @param {VmRow} vm @param {Choice} choice */
+function commandOf(vm, { name, snapshot, pool, start, node }) {
+  const options = [
+    snapshot && `--snapshot ${snapshot}`,
+    node && `--to ${node.node_name}`,
+    pool && `--pool ${pool}`,
+    !start && "--stopped",
+  ];
+  return ["novacron vm clone", vm.name, name, ...options].filter(Boolean).join(" ");
+}

@@ -1,0 +1,53 @@
+"""Measures what a guest that writes keeps of its speed while it is cloned."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import tempfile
+import time
+from pathlib import Path
+
+from controlplane.cli.vm.state import node_of
+from shared.model import DiskSpec
+from shared.spec_parts import DiskSource
+from shared.units import GIB, MIB
+from tests.bench.result import BenchResult, figure
+from tests.bench.steady_writer import kept_share, start_writing, written
+from tests.lab.backup_cell import succeeded
+from tests.lab.cluster import Lab, LabPlan
+from tests.lab.obeying_guest import ObeyingGuest, obeying_vm
+
+NAME = "original"
+DATA_BYTES = 2 * GIB
+PIECE_BYTES = 64 * MIB
+SHARE_MIN = 0.9
+CLONE_LIMIT_S = 600.0
+
+
+def run() -> list[BenchResult]:
+    """Clone a running VM with 2 GiB of data, within its node and to another one."""
+    results = []
+    with Lab(LabPlan(nodes=2, guest_agent=True)) as lab, contextlib.closing(lab.api()) as api:
+        with tempfile.NamedTemporaryFile() as content:
+            for _ in range(DATA_BYTES // PIECE_BYTES):
+                content.write(os.urandom(PIECE_BYTES))
+            content.flush()
+            api.add_image(NAME, Path(content.name))
+        disk = DiskSpec(name="root", size_gib=4, source=DiskSource(image=NAME, copy=True))
+        made = succeeded(api.wait(api.create_vm(obeying_vm(NAME, disk))))
+        guest = ObeyingGuest(lab.node(node_of(api.vm(NAME))), made.target)
+        guest.wait_for_agent()
+        os.sync()  # the flush of the first copy would include that of the image
+        start_writing(guest)
+        for node in lab.nodes:
+            where = "within a node" if node is guest.node else "to another node"
+            order = {"name": "copy", "destination": node.name, "start": False}
+            began, began_s = written(guest), time.monotonic()
+            succeeded(api.wait(api.act(NAME, "clone", order), CLONE_LIMIT_S))
+            results += (
+                figure(f"clone of 2 GiB {where}", time.monotonic() - began_s, "s"),
+                kept_share(f"writes during a clone {where}", began, written(guest), SHARE_MIN),
+            )
+            succeeded(api.wait(api.delete_vm("copy")))
+    return results
