@@ -25,8 +25,7 @@ from tests.sim.invariants import (
     teams,
 )
 from tests.sim.losses import LossSettings
-from tests.sim.planted import agents, control_plane, fencing, free_vms, migrations, tenants
-from tests.sim.planted.clones import begun_copies_are_whole
+from tests.sim.planted import agents, cloning, control_plane, fencing, free_vms, migrations, tenants
 from tests.sim.power import DeviceFault
 from tests.sim.simulation import SimulationSettings, simulate
 from tests.sim.teams import TeamSettings
@@ -172,7 +171,7 @@ PLANTED: tuple[PlantedBug, ...] = (
         first=2,
         among=BACKUPS,
     ),
-    PlantedBug(begun_copies_are_whole, clones.clone_is_its_original, among=CLONES),
+    PlantedBug(cloning.begun_copies_are_whole, clones.clone_is_its_original, among=CLONES),
     PlantedBug(free_vms.old_node_is_not_awaited, guests.single_runner, among=RESTARTS),
     PlantedBug(free_vms.refused_starts_are_ends, guests.single_runner, among=RESTARTS),
 )
