@@ -108,6 +108,10 @@ class StandbyDisks(Protocol):
         """
         ...
 
+    async def end_merge(self, lower: PoolFile) -> None:
+        """End a merge into a file that has outlived its call, since libvirtd has died."""
+        ...
+
 
 def checkpoint_of(copy_id: str) -> str:
     """Return the name of the checkpoint that the capture for a copy begins."""

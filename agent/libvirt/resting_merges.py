@@ -40,7 +40,7 @@ async def merge(
 ) -> None:
     """Do as ``agent.hypervisor.standbys.StandbyDisks.merge`` says."""
     directory, cancelled = await pools.target(pool), asyncio.Event()
-    name = _HELPER_PREFIX + short_name(PoolFile(pool=pool, name=lower))
+    name = helper_name(PoolFile(pool=pool, name=lower))
     commit = partial(
         _commit, name=name, lower=directory / lower, upper=directory / upper, cancelled=cancelled
     )
@@ -58,6 +58,10 @@ async def merge(
         with contextlib.suppress(HypervisorError):
             await working
         raise
+
+
+def helper_name(lower: PoolFile) -> str:
+    return _HELPER_PREFIX + short_name(lower)
 
 
 def end_leftovers(connection: libvirt.virConnect) -> None:

@@ -29,6 +29,7 @@ from agent.libvirt.capture_jobs import is_captured
 from agent.libvirt.checkpoints import LiveDisk
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import Work
+from agent.libvirt.disk_domains import end_leftover
 from agent.libvirt.domains import find_domain, metadata_of
 from agent.libvirt.file_claims import Use
 from agent.libvirt.file_users import FileUsers
@@ -129,6 +130,9 @@ class LibvirtStandbys:
 
     async def merge(self, pool: str, lower: str, upper: str, over: str) -> None:
         await resting_merges.merge(self._link, self._pools, pool, lower, upper, over)
+
+    async def end_merge(self, lower: PoolFile) -> None:
+        await self._link.act(partial(end_leftover, name=resting_merges.helper_name(lower)))
 
     async def _act(self, work: Work[T]) -> T:
         return await self._link.call(self._connections, work, CALL_TIMEOUT_S)

@@ -113,6 +113,9 @@ class SimulatedStandbys:
         await asyncio.sleep(self._state.fabric.times.capture_s)
         await self._call("end_standby_merge", upper, end)
 
+    async def end_merge(self, lower: PoolFile) -> None:
+        await self._call("end_leftover_merge", lower.name, lambda: None)
+
     def _prepare(self, source: CaptureSource) -> dict[str, DiskNeed]:
         storage, files = self._state.storage, self._files(source)
         contents = {disk: storage.content(file.pool, file.name) for disk, file in files.items()}

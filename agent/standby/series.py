@@ -6,6 +6,7 @@ every record that has ever named them.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
@@ -16,6 +17,7 @@ from agent.fence import Fence
 from agent.files.fetcher import FileFetch, FileFetcher
 from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk
 from agent.hypervisor.disks import GuestDisks
+from agent.hypervisor.image_pool import KEPT_FREE_BYTES
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.standbys import StandbyDisks
 from agent.standby.series_files import (
@@ -23,12 +25,13 @@ from agent.standby.series_files import (
     chain_of_copy,
     copy_of_file,
     files_of_series,
+    is_bottom,
     next_merges,
     unneeded_files,
 )
 from agent.standby.works import Work, Works, failure
 from shared.attachments import DiskFiles, PoolFile
-from shared.errors import DiskMissing, StaleRevision, StateConflict, Unavailable
+from shared.errors import DiskMissing, HypervisorError, StaleRevision, StateConflict, Unavailable
 from shared.file_orders import FetchFiles, FileCopy
 from shared.protocol import Desired
 from shared.standby_orders import (
@@ -39,11 +42,16 @@ from shared.standby_orders import (
     StandbyWork,
 )
 from shared.standbys import StandbyDisk, copy_file
+from shared.tasks import until_one_ends
 from shared.units import GIB
 from shared.vault import Stage
 from shared.vm_properties import all_files
 
 log = logging.getLogger(__name__)
+
+# A merge takes room for a while and frees it in the end, so it may take more than a fetch.
+MERGE_FREE_BYTES = KEPT_FREE_BYTES // 2
+ROOM_PERIOD_S = 0.4
 
 
 class SeriesKeeper:
@@ -146,7 +154,7 @@ class SeriesKeeper:
             await self._fetcher.flush()
 
     async def _keep(self, order: KeepCopies) -> StandbyWork:
-        pools = await self._contents(order.pools)
+        pools = await self._at_rest(order.series, order.pools)
         here = {copy_of_file(file.name) for file in _files(order.series, pools)}
         if order.keep and order.keep[-1] not in here:
             raise DiskMissing("the standby's node lacks the newest copy that is recorded")
@@ -182,11 +190,24 @@ class SeriesKeeper:
             log.warning("%s: the copies of its standby are not merged: %s", order.vm, uses[0])
             return False
         for pool, merge in merges:
-            await self._port.merge(pool, merge.lower, merge.upper, merge.over)
+            merging = self._port.merge(pool, merge.lower, merge.upper, merge.over)
+            await until_one_ends(merging, self._watch_room(pool))
         return bool(merges)
 
+    async def _watch_room(self, pool: str) -> None:
+        """Raise HypervisorError before a merge fills its pool."""
+        while True:
+            await asyncio.sleep(ROOM_PERIOD_S)
+            if (free_bytes := await self._port.free_bytes(pool)) < MERGE_FREE_BYTES:
+                raise HypervisorError(
+                    f"pool {pool!r} of the standby's node has {free_bytes / GIB:.1f} GiB free, too "
+                    "little to merge old copies: make room there"
+                )
+
     async def _confirm(self, order: ConfirmCopy) -> StandbyWork:
-        pools = await self._contents({*order.pools, *(disk.pool for disk in order.disks)})
+        pools = await self._at_rest(
+            order.series, {*order.pools, *(disk.pool for disk in order.disks)}
+        )
         chains, needed = [], set[PoolFile]()
         for disk in order.disks:
             chain = chain_of_copy(copy_file(order.series, disk.name, order.copy), pools[disk.pool])
@@ -195,8 +216,19 @@ class SeriesKeeper:
             chains.append(DiskFiles(disk=disk.name, files=chain))
             needed.update(PoolFile(pool=disk.pool, name=name) for name in chain)
         others = tuple(file for file in _files(order.series, pools) if file not in needed)
-        await self._fetcher.flush()  # a merge that was ended may have changed a chain
+        if others:
+            await (
+                self._fetcher.flush()
+            )  # a merge may have taken one of them out of a chain just now
         return StandbyWork(stage=Stage.DONE, chains=tuple(chains), other_files=others)
+
+    async def _at_rest(self, series_id: str, names: Collection[str]) -> dict[str, PoolVolumes]:
+        """Return the volumes of pools, in which no merge has a file of the series open any more."""
+        pools = await self._contents(names)
+        for file in _files(series_id, pools):
+            if is_bottom(file.name):
+                await self._port.end_merge(file)
+        return pools
 
     async def _contents(self, pools: Collection[str]) -> dict[str, PoolVolumes]:
         return {pool: await self._disks.content(pool) for pool in sorted(pools)}

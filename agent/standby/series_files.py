@@ -43,7 +43,7 @@ def copy_of_file(name: str) -> str:
 def chain_of_copy(name: str, pool: PoolVolumes) -> tuple[str, ...]:
     """Return the files of one disk of a copy, by its own one; empty if any is missing."""
     chain = chain_of(name, pool)
-    return chain if chain and _is_bottom(chain[0]) else ()
+    return chain if chain and is_bottom(chain[0]) else ()
 
 
 def unneeded_files(series_id: str, keep: Collection[str], pool: PoolVolumes) -> list[str]:
@@ -58,7 +58,7 @@ def next_merges(series_id: str, keep: Collection[str], pool: PoolVolumes) -> lis
     files = files_of_series(series_id, pool)
     over = {name: [each for each in pool.below if pool.below[each] == name] for name in files}
     found = []
-    for lower in filter(_is_bottom, files):
+    for lower in filter(is_bottom, files):
         if len(over[lower]) != 1 or (upper := over[lower][0]) not in over:
             continue
         if copy_of_file(upper) not in keep and len(over[upper]) == 1 and over[upper][0] in over:
@@ -66,5 +66,5 @@ def next_merges(series_id: str, keep: Collection[str], pool: PoolVolumes) -> lis
     return found
 
 
-def _is_bottom(name: str) -> bool:
+def is_bottom(name: str) -> bool:
     return name.endswith(f"{_BOTTOM}.qcow2")

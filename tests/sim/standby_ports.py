@@ -44,3 +44,6 @@ class ProcessStandbys:
 
     async def merge(self, pool: str, lower: str, upper: str, over: str) -> None:
         await self._calls.by_process(lambda driver: driver.standbys.merge(pool, lower, upper, over))
+
+    async def end_merge(self, lower: PoolFile) -> None:
+        await self._calls.act(lambda driver: driver.standbys.end_merge(lower))

@@ -145,6 +145,19 @@ async def test_a_vault_gets_the_disks_as_they_are_and_the_next_time_the_changes(
     assert world.vault.taken == [("aa", {1: 7}, None), ("aa", {1: 7, 2: 8}, frozenset({2}))]
 
 
+async def test_backup_ends_a_capture_and_keeps_others_from_beginning(world: World) -> None:
+    ended = asyncio.Event()
+    with world.precedence.using(NAME, lambda why: ended.set()):
+        await world.until(Stage.WAITING)
+        await ended.wait()
+        assert not world.fabric.open_disks
+
+    await world.until(Stage.DONE)
+    assert world.precedence.rival(NAME) == "the VM is backed up"
+    await world.until(Stage.DONE, END)
+    assert not world.precedence.rival(NAME)
+
+
 async def test_an_order_of_a_work_that_was_replaced_ends_nothing(world: World) -> None:
     await world.until(Stage.DONE)
     following = replace(ORDER, work="backup-2", checkpoint="novacron-backup-2")

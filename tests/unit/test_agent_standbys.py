@@ -3,176 +3,47 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from agent.disk_precedence import INTERRUPT_LIMIT_S
+from agent.hypervisor.disk_plan import WantedDisk, chain_of_disk
 from agent.hypervisor.standbys import checkpoint_of
-from agent.simulated.fabric import MigrationTimes, SimulatedFabric
 from agent.standby.captures import UNASKED_LIMIT_S
-from shared.attachments import DiskFiles, DiskState, PoolFile
+from shared.attachments import DiskFiles, DiskState
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.migration import MigrationStage
 from shared.model import DiskSpec, ObservedPower
-from shared.protocol import Intent, MigrationOrder, MigrationRole
+from shared.protocol import Intent
 from shared.standby_orders import (
-    CaptureDisks,
-    ConfirmCopy,
-    EndCapture,
-    KeepCopies,
-    ReceiveCopy,
     SalvageDisk,
-    StandbyOrder,
-    StandbyWork,
 )
-from shared.standbys import StandbyDisk, copy_file
 from shared.vault import Stage
 from tests.unit.agent_world import VM, Node
 from tests.unit.core_world import desired, spec
+from tests.unit.standby_pair import (
+    LEAVING,
+    ROOT,
+    ROOT_1,
+    ROOT_2,
+    SPEC,
+    STOPPED,
+    Pair,
+    capture,
+    confirm,
+    content_of,
+    detail,
+    file,
+    finish,
+    keep,
+    own,
+    receive,
+    running,
+)
 
 pytestmark = pytest.mark.virtual_clock
-
-SERIES = "standby-series-1"
-SPEC = spec(disks=(DiskSpec(name="root", size_gib=1),))
-DISKS = (StandbyDisk(name="root", pool="default", size_gib=1),)
-ROOT, ROOT_1, ROOT_2 = "vm-1-root.qcow2", "vm-1-root+1.qcow2", "vm-1-root+2.qcow2"
-STOPPED: dict[str, Any] = {"intent": Intent.STOP, "permitted": False}
-LEAVING = MigrationOrder(
-    operation="",
-    role=MigrationRole.SOURCE,
-    stage=MigrationStage.FINALIZE,
-    generation=2,
-    source_generation=2,
-    boot_id="boot-1",
-    peer="n1",
-)
-CAPTURE_S = 60.0
-
-
-def file(name: str) -> PoolFile:
-    return PoolFile(pool="default", name=name)
-
-
-def own(copy: int) -> str:
-    return copy_file(SERIES, "root", f"copy-{copy}")
-
-
-def capture(copy: int, base: int = 0, **changes: Any) -> CaptureDisks:
-    order = CaptureDisks(
-        vm=VM,
-        copy=f"copy-{copy}",
-        domain_name=VM,
-        generation=1,
-        spec=SPEC,
-        disks=DiskState(),
-        peer="n2",
-        base=f"copy-{base}" if base else "",
-        based=("root",),
-    )
-    return replace(order, **changes)
-
-
-def keep(*copies: int, revision: int = 1) -> KeepCopies:
-    ids = tuple(f"copy-{each}" for each in copies)
-    return KeepCopies(vm=VM, series=SERIES, revision=revision, pools=("default",), keep=ids)
-
-
-def confirm(copy: int) -> ConfirmCopy:
-    return ConfirmCopy(
-        vm=VM, series=SERIES, revision=5, copy=f"copy-{copy}", disks=DISKS, pools=("default",)
-    )
-
-
-def receive(order: CaptureDisks, captured: StandbyWork) -> ReceiveCopy:
-    assert captured.offer is not None, captured
-    return ReceiveCopy(
-        vm=VM,
-        series=SERIES,
-        copy=order.copy,
-        base=order.base,
-        disks=DISKS,
-        captured=captured.captured,
-        peer="n1",
-        offer=captured.offer,
-    )
-
-
-async def finish(node: Node, order: StandbyOrder) -> StandbyWork:
-    """Repeat an order as the leader does; each answer comes within a second."""
-    for _ in range(200):
-        async with asyncio.timeout(1.0):
-            work = await node.standbys.carry_out(order)
-        if work.stage in (Stage.DONE, Stage.FAILED):
-            return work
-        await asyncio.sleep(0.5)
-    raise AssertionError(f"{order} does not end")
-
-
-def detail(work: StandbyWork) -> str:
-    assert work.problem is not None, work
-    return f"{work.problem.code}: {work.problem.detail}"
-
-
-class Pair:
-    """A VM runs on ``source``; ``standby`` keeps its copies."""
-
-    def __init__(self) -> None:
-        self.fabric = SimulatedFabric()
-        self.source, self.standby = Node(self.fabric, "n1"), Node(self.fabric, "n2")
-
-    def write(self, block: int, content: int) -> None:
-        state = self.source.state
-        state.storage.write(state.domains[VM].disks["vda"], block, content)
-
-    def shows(self, name: str) -> dict[int, int]:
-        assert self.standby.state.storage.is_whole(file(name))
-        return self.standby.state.storage.read(file(name))
-
-    async def transfer(self, copy: int, base: int = 0, **changes: Any) -> StandbyWork:
-        order = capture(copy, base, **changes)
-        captured = await finish(self.source, order)
-        assert (await finish(self.standby, receive(order, captured))).stage is Stage.DONE
-        await finish(self.source, EndCapture(vm=VM, domain_name=VM, keep=(order.copy,)))
-        return captured
-
-    async def copies(self, count: int) -> None:
-        """Make copies; the guest writes the blocks 0 and N before copy N."""
-        for number in range(1, count + 1):
-            self.write(0, number)
-            self.write(number, number)
-            await self.transfer(number, number - 1)
-
-    async def begin_long_capture(self, **changes: Any) -> CaptureDisks:
-        self.fabric.times = MigrationTimes(capture_s=CAPTURE_S)
-        order = capture(1, **changes)
-        await self.source.standbys.carry_out(order)
-        assert VM in self.source.state.captures
-        return order
-
-    def check_nothing_is_left(self, *files: str) -> None:
-        assert not self.source.state.captures
-        assert self.source.state.storage.volumes("default") == files
-
-
-def content_of(copy: int) -> dict[int, int]:
-    return {0: copy} | {number: number for number in range(1, copy + 1)}
-
-
-@asynccontextmanager
-async def running() -> AsyncIterator[Pair]:
-    made = Pair()
-    await made.source.start_agent()
-    await made.standby.start_agent()
-    await made.source.wants(spec=SPEC)
-    try:
-        yield made
-    finally:
-        await made.source.stop_agent()
-        await made.standby.stop_agent()
 
 
 async def test_later_copies_hold_only_the_changes_and_leave_earlier_ones() -> None:
@@ -466,6 +337,16 @@ async def test_every_copy_that_is_confirmed_after_a_killed_merge_is_exact(after_
         assert (pair.shows(own(4)), len(pair.standby.state.pools["default"])) == (content_of(4), 2)
 
 
+async def test_merge_ends_before_it_fills_its_pool() -> None:
+    async with running() as pair:
+        await pair.copies(2)
+        state = pair.standby.state
+        state.pools["default"]["other"] = int(state.facts.pools[0].capacity_gib) - 3
+
+        assert "too little to merge" in detail(await finish(pair.standby, keep(2)))
+        assert pair.shows(own(2)) == content_of(2)
+
+
 async def test_keep_deletes_nothing_for_a_record_that_is_older_than_the_files() -> None:
     async with running() as pair:
         await pair.copies(3)
@@ -549,7 +430,7 @@ SALVAGE = SalvageDisk(
     vm=VM,
     domain_name=VM,
     disk="root",
-    file=file("volume-1.qcow2"),
+    file=file(f"volume-{26 * '1'}.qcow2"),
     size_gib=1,
     tops=(ROOT_2, ROOT),
 )
@@ -588,3 +469,12 @@ async def test_salvaged_files_outlive_a_later_stay_of_their_vm() -> None:
 
         assert node.state.storage.volumes("default") == (ROOT, SALVAGE.file.name)
         assert pair.shows(SALVAGE.file.name) == {7: 7}
+
+
+def test_disk_is_not_taken_for_a_volume_that_was_salvaged_from_it() -> None:
+    wanted = WantedDisk(name="root", pool="default", size_gib=1, files=(own(1), ROOT_2))
+    salvaged, merged_by_others = (ROOT, SALVAGE.file.name), (own(1), ROOT_1)
+
+    assert chain_of_disk(wanted, [wanted.files, salvaged]) == wanted.files
+    assert chain_of_disk(wanted, [salvaged, merged_by_others]) == merged_by_others
+    assert chain_of_disk(wanted, [salvaged]) == ()

@@ -88,6 +88,15 @@ async def test_fetch_within_a_node_keeps_its_speed_limit() -> None:
         assert it.one.state.storage.is_whole(file.copy)
 
 
+async def test_no_capture_begins_while_files_of_its_vm_are_offered() -> None:
+    async with pair() as it:
+        one, precedence = Orders(it.one), it.one.vms.disks.changes.precedence
+        await offered(it, one)
+        assert precedence.rival(VM) == "files of its disks are copied"
+        await one.give(WithdrawFiles(work=WORK, vm=VM))
+        assert not precedence.rival(VM)
+
+
 async def test_ended_fetch_leaves_no_file_and_refuses_a_late_order() -> None:
     async with pair() as it:
         two, order = Orders(it.two), await offered(it)
