@@ -42,6 +42,7 @@ from agent.standby.salvage import Salvages
 from agent.standby.series import SeriesKeeper
 from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_following import DiskFollowing
+from agent.storage.disk_moves import DiskMoves
 from agent.storage.disks import Disks
 from agent.storage.image_cache import ImageCopies
 from agent.storage.image_fetch import ImagePorts
@@ -142,7 +143,10 @@ def build_vm_management(
         queue.add,
         report_progress,
     )
-    disks = Disks(ports.hypervisor, ports.images.pool, copies, changes, node.name, queue.add)
+    moves = DiskMoves(
+        ports.hypervisor, ports.disks, ports.restores, fetcher.copy_here, changes, fence, queue.add
+    )
+    disks = Disks(ports.hypervisor, ports.images.pool, copies, changes, moves, node.name, queue.add)
     health = NodeHealth(ports.hypervisor)
     reconciler = VmReconciler(
         ports.hypervisor, fence, node, report, migrations, disks, queue, ports.rng, health
@@ -220,6 +224,7 @@ class Agent:
             handlers[SendDisks] = self._sendings.send
             handlers[EndSending] = self._sendings.end
         others[QueryKind.BACKUP] = BackupOrders(handlers).answer
+        others[QueryKind.DISK_MOVE] = self._vms.disks.moves.answer
         self._build_file_work(node, ports, others)
         self.session = Session(
             replicas,
@@ -296,6 +301,7 @@ class Agent:
             if self._standbys is not None:
                 await self._standbys.close()
             await self._vms.disks.changes.following.close()
+            await self._vms.disks.moves.close()
             if self._sendings is not None:
                 await self._sendings.close()
             if self._consoles is not None:

@@ -128,7 +128,7 @@ def obstacle(desired: Desired | None, order: CaptureDisks | None = None) -> str:
         return "the VM is not on this node, or leaves it"
     if desired.migration is not None:
         return "the VM migrates"
-    if desired.disks_change or desired.disks.lazy:
+    if desired.disks_change or desired.disks.lazy or desired.disks.move is not None:
         return "its disks are being changed"
     if order is None:
         return ""

@@ -19,6 +19,7 @@ from agent.append_log import AppendLog
 from agent.hypervisor.definitions import ForeignFile
 from agent.state_dir import writing_state
 from shared.codec import pack, unpack
+from shared.disk_moves import DiskMove, MovedFile
 from shared.errors import StaleRevision, StaleTerm
 from shared.executor import Offload
 from shared.model import Term
@@ -29,6 +30,8 @@ log = logging.getLogger(__name__)
 # A rewrite when the file holds each fact about four times keeps it short and rewrites rare.
 REWRITE_FACTOR = 4
 REWRITE_RECORDS_MIN = 256
+# A restored record may name files from before several moves of a disk with all its snapshots.
+MOVED_FILES_MAX = 128
 
 
 class TermSeen(Struct, frozen=True, tag="term"):
@@ -58,6 +61,8 @@ class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     release. ``foreign_files`` are disks that were in files of other tools when last compared.
     ``ran_change`` is the last change of its disks with which the guest ran here. ``complete_files``
     have replaced files that lacked data of a backup (see ``agent/storage/disk_following.py``).
+    ``begun_moves`` of disks may have copies here to which no guest has written. ``made_moves`` has
+    the last one of each disk that the guest went on in, with the files of earlier ones.
     """
 
     vm_id: str
@@ -71,6 +76,8 @@ class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     foreign_files: tuple[ForeignFile, ...] = field(name="covers", default=())
     ran_change: int = -1
     complete_files: tuple[str, ...] = ()
+    begun_moves: tuple[DiskMove, ...] = ()
+    made_moves: tuple[DiskMove, ...] = ()
 
 
 class VmForgotten(Struct, frozen=True, tag="forgotten"):
@@ -172,9 +179,26 @@ class Fence:
                 return facts
             own = disk_of_file(name)
             others = (each for each in facts.complete_files if disk_of_file(each) != own)
-            return replace(facts, complete_files=(*others, name))
+            return _with_made_move(replace(facts, complete_files=(*others, name)), name)
 
         await self._change(vm_id, completed)
+
+    async def begin_move(self, vm_id: str, move: DiskMove) -> None:
+        """Persist the move of a disk, before the first of its copies is made."""
+
+        def begun(facts: VmFacts) -> VmFacts:
+            moves = (*_without_move(facts.begun_moves, move.operation), move)
+            return replace(facts, begun_moves=moves)
+
+        await self._change(vm_id, begun)
+
+    async def end_move(self, vm_id: str, operation: str) -> None:
+        """Persist that the copies of an abandoned move are deleted."""
+
+        def ended(facts: VmFacts) -> VmFacts:
+            return replace(facts, begun_moves=_without_move(facts.begun_moves, operation))
+
+        await self._change(vm_id, ended)
 
     def outgoing_migrations(self) -> dict[str, OutgoingMigration]:
         """Return the migrations that were begun here and are not known to be over, by VM."""
@@ -272,3 +296,25 @@ class Fence:
             self._vms[record.vm_id] = replace(record, epoch=self.term.epoch)
         else:
             self._vms[record.vm_id] = record
+
+
+def _without_move(moves: tuple[DiskMove, ...], operation: str) -> tuple[DiskMove, ...]:
+    return tuple(each for each in moves if each.operation != operation)
+
+
+def _with_made_move(facts: VmFacts, written: str) -> VmFacts:
+    """Return the facts after a guest has gone on in a file, which may be the copy of a move."""
+    move = next((each for each in facts.begun_moves if each.files[-1].copy == written), None)
+    if move is None:
+        return facts
+    own, names = disk_of_file(written), move.names
+    others = tuple(each for each in facts.made_moves if disk_of_file(each.files[-1].copy) != own)
+    earlier = (
+        MovedFile(original=file.original, copy=names.get(file.copy, file.copy))
+        for each in facts.made_moves
+        if each not in others
+        for file in each.files
+    )
+    made = replace(move, files=(*earlier, *move.files)[-MOVED_FILES_MAX:])
+    begun = _without_move(facts.begun_moves, move.operation)
+    return replace(facts, begun_moves=begun, made_moves=(*others, made))

@@ -13,6 +13,8 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from shared.disk_moves import DiskMove
+
 
 class BridgeFacts(Struct, frozen=True, kw_only=True, gc=False):
     """A node's bridge; ``vlans``: its libvirt can connect a guest's NIC to a VLAN of it."""
@@ -138,7 +140,8 @@ class DiskState(Struct, frozen=True, kw_only=True, gc=False):
     may go on from one in between, and reads these disks whole.
 
     ``lazy`` names the disks that still read from a vault what their file lacks. In the change that
-    gives them a complete file, the earlier one is ``discarded``.
+    gives them a complete file, the earlier one is ``discarded``. ``move`` is that of a disk to
+    another pool, until its node has made or refused the change that ends it.
     """
 
     change: int = 0
@@ -148,6 +151,7 @@ class DiskState(Struct, frozen=True, kw_only=True, gc=False):
     rewound: int = 0
     misleading: int | None = None
     lazy: tuple[str, ...] = ()
+    move: DiskMove | None = None
 
 
 def bare_address(address: str) -> str:

@@ -205,6 +205,14 @@ class UpgradeBlocked(FieldErrors):
         super().__init__("the upgrade cannot be finalized yet", errors)
 
 
+class MoveRefused(FieldErrors):
+    code = "move_refused"
+    http_status = 409
+
+    def __init__(self, errors: tuple[FieldError, ...]) -> None:
+        super().__init__("the disk cannot be moved", errors)
+
+
 class RestoreRefused(FieldErrors):
     code = "restore_refused"
     http_status = 409

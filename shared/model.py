@@ -23,6 +23,7 @@ from shared.backup_work import BackupClaim, BackupJournal, RestoreJournal, Verif
 from shared.clones import CloneJournal
 from shared.cluster_settings import AuditSettings, BackupSlots, MigrationSlots, PlacementLimits
 from shared.cpu_models import CpuModel, CpuSettings
+from shared.disk_moves import DiskMoveJournal
 from shared.errors import FieldError
 from shared.failed_starts import FailedStarts
 from shared.fencing import FenceJournal
@@ -422,6 +423,7 @@ Journal = (
     | PowerTestJournal
     | BackupJournal
     | RestoreJournal
+    | DiskMoveJournal
     | VerifyJournal
     | CloneJournal
     | StandbyJournal

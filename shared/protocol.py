@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from shared.attachments import DiskOrigin, DiskState, PoolFile, Port
 from shared.cloud_init import Seed
+from shared.disk_moves import DiskMove
 from shared.errors import FieldError
 from shared.guest_requests import GuestRequest
 from shared.images import ImageOrder
@@ -65,6 +66,7 @@ class QueryKind(OpenEnum):
     BACKUP = "backup"  # an order of ``shared/backup_orders.py``; the same
     FILES = "files"  # an order of ``shared/file_orders.py``; from schema level 5 on
     STANDBY = "standby"  # an order of ``shared/standby_orders.py``; the same
+    DISK_MOVE = "disk_move"  # a question of ``shared/disk_move_queries.py``; the same
     UNKNOWN = "unknown"
 
 
@@ -190,7 +192,8 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     or those that the last change of its disks gave up.
 
     ``uefi_variables`` are as in ``Vm``, None if the record has them already. ``keeps_managed``: the
-    node was to release the VM, and has refused that because of ``fault``.
+    node was to release the VM, and has refused that because of ``fault``. ``missed_moves`` of disks
+    were made after the backup that the record comes from.
     """
 
     vm_id: str
@@ -218,6 +221,7 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     kept_files: tuple[str, ...] = ()
     uefi_variables: bytes | None = None
     keeps_managed: bool = False
+    missed_moves: tuple[DiskMove, ...] = ()
 
 
 class Hello(Struct, frozen=True, kw_only=True, tag="hello"):

@@ -144,11 +144,24 @@ def follows_backup(vm: Vm) -> bool:
     return bool(vm.disks.lazy) and disks_change(vm)
 
 
+def switches_pool(vm: Vm) -> bool:
+    """Return whether a disk is changing over to its copy in another pool.
+
+    Until that is done, only its node knows which of the two is the newest.
+    """
+    return vm.disks.move is not None and vm.disks.move.switching
+
+
 def backup_tie(vm: Vm) -> str:
     """Return which backup, restore or clone keeps a VM's disks as they are; empty if none does."""
     claim = vm.status.backup
     if claim is None:
         return ""
+    if vm.disks.move is not None:
+        return (
+            f"{claim.operation} moves its disk {vm.disks.move.disk!r}: wait for that, or cancel it "
+            f"(novacron op cancel {claim.operation})"
+        )
     return (
         f"{claim.operation} {claim.verb} its disks: wait for "
         f"that, or cancel it (novacron op cancel {claim.operation})"
@@ -361,6 +374,15 @@ def all_files(vm_id: str, spec: VmSpec, state: DiskState) -> set[PoolFile]:
         if each.disk in pools
         for name in each.files
     }
+
+
+def files_with_snapshots(vm_id: str, spec: VmSpec, state: DiskState, disk: str) -> tuple[str, ...]:
+    """Return the files of a disk and of its snapshots, each after its backing file; the guest
+    writes to the last.
+    """
+    chains = [each for snapshot in state.snapshots for each in snapshot.files]
+    chains += files_of(vm_id, spec, state)
+    return tuple(dict.fromkeys(name for each in chains if each.disk == disk for name in each.files))
 
 
 def own_files(vm_id: str, spec: VmSpec, state: DiskState) -> set[PoolFile]:

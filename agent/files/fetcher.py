@@ -95,6 +95,12 @@ class FileFetcher:
         origin = "" if fetch.order.offer is None else f" from {peer}"
         raise HypervisorError(f"cannot copy its files{origin}: {fault}") from fault
 
+    async def copy_here(
+        self, order: FetchFiles, clear: Callable[[], Awaitable[None]], on_progress: OnProgress
+    ) -> None:
+        """Do the same as ``run``, for an order without an offer."""
+        await self.run(FileFetch(order, clear, on_progress))
+
     async def flush(self, within_s: float = 0.0) -> None:
         """Return once all that was written before this call is on disk.
 

@@ -62,6 +62,26 @@ class DiskCopy(Struct, frozen=True, kw_only=True):
     total_bytes: int
     has_all: bool = False
 
+    @property
+    def has_length(self) -> bool:
+        """Whether QEMU knows what to copy; before, libvirt says that 0 of 1 bytes are done."""
+        return self.done_bytes > 0 or self.total_bytes > 1
+
+
+class CopyMode(Struct, frozen=True, kw_only=True):
+    """``shallow``: only the file that the guest writes to is copied. Its copy lies over ``below``,
+    in the copy's pool, or else over the original's backing file. ``mib_per_s``: 0 for no limit.
+    ``synchronous``: each write of the guest ends only when the copy has it too.
+    """
+
+    shallow: bool = False
+    below: str | None = None
+    mib_per_s: int = 0
+    synchronous: bool = False
+
+
+WHOLE_COPY = CopyMode()
+
 
 class Attach(Struct, frozen=True):
     disk: WantedDisk
@@ -115,7 +135,7 @@ class PoolVolumes(Struct, frozen=True, kw_only=True):
 
 
 class FollowedDisk(Struct, frozen=True):
-    """A disk that goes over from ``old``, which lacks data, to its complete file ``new``."""
+    """A disk that goes over from ``old``, which lacks data or is in another pool, to ``new``."""
 
     disk: WantedDisk
     old: PoolFile
@@ -123,7 +143,11 @@ class FollowedDisk(Struct, frozen=True):
 
 
 def followed_disks(wanted: tuple[WantedDisk, ...], state: DiskState) -> tuple[FollowedDisk, ...]:
-    """Return the disks that the last change gives a complete file."""
+    """Return the disks that the last change gives a complete file, or another pool."""
+    if (move := state.move) is not None and move.switching:
+        disk, last = next(each for each in wanted if each.name == move.disk), move.files[-1]
+        left = PoolFile(pool=move.source, name=last.original)
+        return (FollowedDisk(disk, left, PoolFile(pool=move.pool, name=last.copy)),)
     if state.rewound == state.change:
         return ()  # it gave them the incomplete ones; what it discards is older
     old = {disk_of_file(file.name): file for file in state.discarded}
@@ -347,6 +371,19 @@ def others_over(merge: Merge, pools: Mapping[str, PoolVolumes]) -> set[str]:
         for name, lower in pool.below.items()
         if lower == merge.lower and name != merge.upper
     }
+
+
+def is_quiesced_snapshot(state: DiskState) -> bool:
+    """Return whether the guest switches to new files for a snapshot that requires a freeze.
+
+    In that case the new files are overlays of the snapshot's own. Deleting a snapshot also creates
+    new files.
+    """
+    below = {each.files[-2] for each in state.files if len(each.files) > 1}
+    return any(
+        snapshot.quiesced and below.issuperset(each.files[-1] for each in snapshot.files)
+        for snapshot in state.snapshots[-1:]
+    )
 
 
 def _wanted(disk: DiskSpec, made_of: DiskFiles) -> WantedDisk:

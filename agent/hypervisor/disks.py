@@ -6,11 +6,19 @@ and volumes. All methods raise HypervisorUnavailable, and HypervisorError with l
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Protocol
 
 from agent.hypervisor.definitions import Definitions
-from agent.hypervisor.disk_plan import AttachedDisk, DiskCopy, Merge, PoolVolumes, WantedDisk
+from agent.hypervisor.disk_plan import (
+    WHOLE_COPY,
+    AttachedDisk,
+    CopyMode,
+    DiskCopy,
+    Merge,
+    PoolVolumes,
+    WantedDisk,
+)
 from shared.attachments import PoolFile
 from shared.errors import HypervisorError
 from shared.file_orders import FileCopy
@@ -102,8 +110,10 @@ class GuestDisks(Protocol):
         """
         ...
 
-    async def begin_copy(self, name: str, generation: int, target: str, file: PoolFile) -> None:
-        """Begin to copy a guest's disk, with its backing files, into a new volume.
+    async def begin_copy(
+        self, name: str, generation: int, target: str, file: PoolFile, mode: CopyMode = WHOLE_COPY
+    ) -> None:
+        """Begin to copy a guest's disk into a new volume, by default with its backing files.
 
         The copy also gets what the guest writes meanwhile, until one of the next two calls. The
         guest may stand still for a moment. Raises CopyNeedsStop.
@@ -117,13 +127,20 @@ class GuestDisks(Protocol):
     async def switch_to_copy(self, name: str, generation: int, target: str) -> None:
         """Make a guest write to the copy of its disk, and no longer to the original.
 
-        The copy is on disk then, as the original is. After an error, the guest may still switch
-        later: ``end_copy`` prevents it.
+        The copy is on disk then, as the original is, and has its checkpoints. After an error, the
+        guest may still switch later: ``end_copy`` prevents it.
         """
         ...
 
     async def end_copy(self, name: str, generation: int, target: str) -> None:
         """Give up the copy of a guest's disk; does nothing if there is none."""
+        ...
+
+    async def redefine(self, name: str, old: Collection[PoolFile], new: PoolFile) -> None:
+        """Put a file in place of any of some others in a domain's persistent definition.
+
+        Does nothing if there is no such definition, or it names none of them.
+        """
         ...
 
     async def content(self, pool: str) -> PoolVolumes: ...

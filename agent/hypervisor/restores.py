@@ -25,12 +25,18 @@ class Export(Struct, frozen=True):
 
 class DiskRestores(Protocol):
     async def copy(
-        self, source: Export | PoolFile, file: PoolFile, size_gib: int, on_progress: OnProgress
+        self,
+        source: Export | PoolFile,
+        file: PoolFile,
+        size_gib: int,
+        on_progress: OnProgress,
+        mib_per_s: int = 0,
     ) -> None:
         """Make a volume with the content of an export, or of a disk that no guest uses.
 
-        The volume is complete and on disk once this returns. Cancelling the caller ends the copy,
-        and leaves a partial volume.
+        The volume is complete and on disk once this returns, and has the checkpoints of a disk.
+        Cancelling the caller ends the copy, and leaves a partial volume. ``mib_per_s``: 0 for no
+        limit.
         """
         ...
 

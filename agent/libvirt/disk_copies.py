@@ -8,19 +8,21 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 import libvirt
 import libvirt_qemu
 from lxml import etree
 
-from agent.hypervisor.disk_plan import DiskCopy
+from agent.hypervisor.disk_plan import WHOLE_COPY, CopyMode, DiskCopy
 from agent.hypervisor.disks import CopyNeedsStop
 from agent.libvirt.checkpoints import read_disks
 from agent.libvirt.domain_xml import parse_xml
 from agent.libvirt.hung import xml_of
+from agent.libvirt.storage import Backing
 from shared.errors import HypervisorError
 from shared.qemu_faults import loses_writes
+from shared.units import MIB
 
 INTO_EXISTING = (
     libvirt.VIR_DOMAIN_BLOCK_COPY_REUSE_EXT
@@ -35,20 +37,29 @@ _LOOK_PERIOD_S = 0.02
 _VERSION = '{"execute": "query-version"}'
 
 
-def begin(domain: libvirt.virDomain, target: str, path: str) -> None:
+def begin(domain: libvirt.virDomain, target: str, path: str, mode: CopyMode = WHOLE_COPY) -> None:
     """Copy a disk into an empty qcow2 file of exactly its size. Raises CopyNeedsStop."""
+    flags = INTO_EXISTING | (libvirt.VIR_DOMAIN_BLOCK_COPY_SHALLOW if mode.shallow else 0)
     disk = etree.Element("disk", type="file")
-    etree.SubElement(disk, "driver", type="qcow2", discard="unmap")
+    driver = etree.SubElement(disk, "driver", type="qcow2")
+    if mode.synchronous:
+        flags |= libvirt.VIR_DOMAIN_BLOCK_COPY_SYNCHRONOUS_WRITES
+    else:
+        # With such writes, a discard of the guest may meet one of the job's, and damage the file.
+        driver.set("discard", "unmap")
     etree.SubElement(disk, "source", file=path)
     xml = etree.tostring(disk, encoding="unicode")
 
     def is_covered() -> bool:
-        return any(disk.is_covered for disk in read_disks(domain) if disk.target == target)
+        disks = () if mode.shallow else read_disks(domain)
+        return any(disk.is_covered for disk in disks if disk.target == target)
 
     def start() -> None:
-        domain.blockCopy(target, xml, None, INTO_EXISTING)
+        speed = {libvirt.VIR_DOMAIN_BLOCK_COPY_BANDWIDTH: mode.mib_per_s * MIB}
+        domain.blockCopy(target, xml, speed if mode.mib_per_s else None, flags)
 
-    if not begin_still(domain, target, start, is_covered):
+    # QEMU 7.2 crashes from a synchronous write that comes before it knows what to copy.
+    if not begin_still(domain, target, start, is_covered, always=mode.synchronous):
         raise CopyNeedsStop(
             f"disk {target} cannot be copied while the guest runs: its QEMU would leave out what "
             "the guest writes as the copy begins. Stop the VM: the disk is copied before its next "
@@ -61,15 +72,18 @@ def begin_still(
     target: str,
     start: Callable[[], None],
     has_no_new_places: Callable[[], bool] = lambda: False,
+    *,
+    always: bool = False,
 ) -> bool:
     """Start a job that copies a disk, or merges it into a lower file.
 
-    Some QEMUs leave out what a guest writes to new places before they know what to copy. There the
-    guest stands still until then. If the agent or libvirtd dies meanwhile, it is resumed like any
-    guest that should run, and this job is given up before. Returns False if the job was given up.
+    Some QEMUs leave out what a guest writes to new places before they know what to copy. There, or
+    ``always``, the guest stands still until then. If the agent or libvirtd dies meanwhile, it is
+    resumed like any guest that should run, and this job is given up before. Returns False if the
+    job was given up.
     """
     is_running = domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING
-    if not is_running or not loses_writes(_qemu_version(domain)):
+    if not is_running or not (always or loses_writes(_qemu_version(domain))):
         start()
         return True
     is_complete = has_no_new_places()
@@ -147,6 +161,8 @@ def find(domain: libvirt.virDomain, target: str) -> DiskCopy | None:
 def switch(domain: libvirt.virDomain, target: str) -> None:
     """Make the domain write to the copy alone; returns once it does."""
     end_s = time.monotonic() + SWITCH_LIMIT_S
+    if domain.blockJobInfo(target, 0).get("bandwidth"):
+        domain.blockJobSetSpeed(target, 0, 0)  # the guest waits for the rest
     while True:
         try:
             domain.blockJobAbort(target, libvirt.VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT)
@@ -163,3 +179,27 @@ def end(domain: libvirt.virDomain, target: str) -> None:
     """End the copy of a disk, which stays as it is; does nothing if there is none."""
     if find(domain, target) is not None:
         domain.blockJobAbort(target, 0)
+
+
+def backing_of(domain: libvirt.virDomain, target: str) -> Backing:
+    """Return the file below the one that a guest writes to."""
+    root = parse_xml(xml_of(domain))
+    below = f"./devices/disk/target[@dev='{target}']/../backingStore"
+    source = None if root is None else root.find(f"{below}/source[@file]")
+    kind = None if root is None else root.find(f"{below}/format")
+    if source is None or kind is None:
+        raise HypervisorError(f"disk {target} has no backing file")
+    return Backing(str(source.get("file")), str(kind.get("type")))
+
+
+def redefine(domain: libvirt.virDomain, old: Collection[str], path: str) -> None:
+    """Put a file in place of any of some others in a domain's persistent definition."""
+    flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
+    root = parse_xml(domain.XMLDesc(flags)) if domain.isPersistent() else None
+    for disk in () if root is None else root.findall("./devices/disk"):
+        source = disk.find("source")
+        if root is not None and source is not None and source.get("file") in old:
+            source.set("file", path)
+            for below in disk.findall("backingStore"):
+                disk.remove(below)
+            domain.connect().defineXML(etree.tostring(root, encoding="unicode"))

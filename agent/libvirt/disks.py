@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -17,7 +17,15 @@ from msgspec.structs import replace
 
 from agent.hypervisor.definitions import Definitions, layers_of
 from agent.hypervisor.disk_names import SEED_TARGET, disk_target
-from agent.hypervisor.disk_plan import AttachedDisk, DiskCopy, Merge, PoolVolumes, WantedDisk
+from agent.hypervisor.disk_plan import (
+    WHOLE_COPY,
+    AttachedDisk,
+    CopyMode,
+    DiskCopy,
+    Merge,
+    PoolVolumes,
+    WantedDisk,
+)
 from agent.hypervisor.disks import NO_FREE_PORT, PAUSED, OnProgress
 from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
 from agent.hypervisor.image_pool import image_of_file
@@ -175,14 +183,27 @@ class LibvirtDisks:
     async def end_early_merges(self, name: str, generation: int) -> None:
         await self._of(name, generation, end_early)
 
-    async def begin_copy(self, name: str, generation: int, target: str, file: PoolFile) -> None:
+    async def begin_copy(
+        self, name: str, generation: int, target: str, file: PoolFile, mode: CopyMode = WHOLE_COPY
+    ) -> None:
         size_bytes = await self._of(name, generation, lambda domain: domain.blockInfo(target)[0])
+        over = None
+        if mode.below is not None:
+            over = storage.Backing(await self._path(file.pool, mode.below), "qcow2")
+        elif mode.shallow:
+            over = await self._of(name, generation, partial(disk_copies.backing_of, target=target))
         create = partial(
-            storage.create_disk, pool=file.pool, name=file.name, size_bytes=int(size_bytes)
+            storage.create_disk,
+            pool=file.pool,
+            name=file.name,
+            size_bytes=int(size_bytes),
+            over=over,
         )
         await self._pools.call(file.pool, create)
         path = await self._path(file.pool, file.name)
-        await self._of(name, generation, lambda domain: disk_copies.begin(domain, target, path))
+        await self._of(
+            name, generation, lambda domain: disk_copies.begin(domain, target, path, mode)
+        )
 
     async def copy_of(self, name: str, generation: int, target: str) -> DiskCopy | None:
         directories = await self._pools.directories(())
@@ -198,6 +219,17 @@ class LibvirtDisks:
 
     async def end_copy(self, name: str, generation: int, target: str) -> None:
         await self._of(name, generation, lambda domain: disk_copies.end(domain, target))
+
+    async def redefine(self, name: str, old: Collection[PoolFile], new: PoolFile) -> None:
+        directories = await self._pools.directories({file.pool for file in (*old, new)})
+        paths = {str(directories[file.pool] / file.name) for file in old}
+
+        def redefine(connection: libvirt.virConnect) -> None:
+            domain = libvirt_domains.find_domain(connection, name)
+            if domain is not None:
+                disk_copies.redefine(domain, paths, str(directories[new.pool] / new.name))
+
+        await self._link.act(redefine)
 
     async def content(self, pool: str) -> PoolVolumes:
         return await self._pools.call(pool, lambda connection: _content(connection, pool))

@@ -14,6 +14,7 @@ from functools import partial
 import libvirt
 from lxml import etree
 
+from agent.hypervisor.disk_plan import CopyMode
 from agent.hypervisor.disks import OnProgress
 from agent.hypervisor.restores import Export, short_name
 from agent.libvirt import disk_copies, storage
@@ -47,7 +48,12 @@ class LibvirtRestores:
         self._pools = pools
 
     async def copy(
-        self, source: Export | PoolFile, file: PoolFile, size_gib: int, on_progress: OnProgress
+        self,
+        source: Export | PoolFile,
+        file: PoolFile,
+        size_gib: int,
+        on_progress: OnProgress,
+        mib_per_s: int = 0,
     ) -> None:
         loop = asyncio.get_running_loop()
         disk, path = await self._source(source), await self._path(file)
@@ -65,8 +71,10 @@ class LibvirtRestores:
         def work(connection: libvirt.virConnect) -> None:
             with running_helper(connection, helper_name(file), disk) as domain:
                 make(int(domain.blockInfo(HELPER_TARGET)[0]))
-                disk_copies.begin(domain, HELPER_TARGET, path)
-                wait_for_copy(domain, report)
+                disk_copies.begin(domain, HELPER_TARGET, path, CopyMode(mib_per_s=mib_per_s))
+                # Only in a switch does libvirt take a disk's checkpoints along: without those of a
+                # lower file, an increment would lack changes.
+                wait_for_copy(domain, report, switches=isinstance(source, PoolFile))
 
         await self._run(work, copying)
         await self._grow(file, size_gib)
@@ -136,8 +144,9 @@ def helper_name(file: PoolFile) -> str:
     return f"{HELPER_PREFIX}fetch-{short_name(file)}"
 
 
-def wait_for_copy(domain: libvirt.virDomain, report: OnProgress) -> None:
-    """Return once a helper's copy is complete; ``report`` may raise.
+def wait_for_copy(domain: libvirt.virDomain, report: OnProgress, *, switches: bool = False) -> None:
+    """Return once a helper's copy is complete; ``report`` may raise. ``switches``: the helper goes
+    on in the copy.
 
     Raises HypervisorError if it is not, and never will be.
     """
@@ -148,7 +157,10 @@ def wait_for_copy(domain: libvirt.virDomain, report: OnProgress) -> None:
         report(info["cur"], info["end"])
         if info["end"] and info["cur"] == info["end"]:
             # QEMU flushes the copy before it ends the job.
-            domain.blockJobAbort(HELPER_TARGET, 0)
+            if switches:
+                disk_copies.switch(domain, HELPER_TARGET)
+            else:
+                domain.blockJobAbort(HELPER_TARGET, 0)
             return
         time.sleep(_LOOK_PERIOD_S)
 

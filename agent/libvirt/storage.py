@@ -141,14 +141,20 @@ def create(pool: libvirt.virStoragePool, xml: str) -> bool:
     return True
 
 
-def create_disk(connection: libvirt.virConnect, pool: str, name: str, size_bytes: int) -> None:
+def create_disk(
+    connection: libvirt.virConnect,
+    pool: str,
+    name: str,
+    size_bytes: int,
+    over: Backing | None = None,
+) -> None:
     """Create an empty qcow2 volume that is exactly as large as a disk. Raises an error if it
     exists.
 
     Disks that other tools have made may end within a KiB, to which libvirt rounds sizes up. QEMU
     neither copies nor backs up a disk into one of another size.
     """
-    volume = find_pool(connection, pool).createXML(sized_volume_xml(name, size_bytes), 0)
+    volume = find_pool(connection, pool).createXML(sized_volume_xml(name, size_bytes, over), 0)
     if size_bytes % KIB:
         upload(connection, volume, _SIZE_AT, [size_bytes.to_bytes(_SIZE_BYTES, "big")])
 

@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from copy import deepcopy
 from functools import partial
 from itertools import pairwise
 
 from agent.hypervisor.definitions import DefinedDisk, Definition, Definitions, DiskLayer
 from agent.hypervisor.disk_names import disk_target
-from agent.hypervisor.disk_plan import AttachedDisk, DiskCopy, Merge, PoolVolumes, WantedDisk
+from agent.hypervisor.disk_plan import (
+    WHOLE_COPY,
+    AttachedDisk,
+    CopyMode,
+    DiskCopy,
+    Merge,
+    PoolVolumes,
+    WantedDisk,
+)
 from agent.hypervisor.disks import NO_FREE_PORT, PAUSED, OnProgress
 from agent.simulated.fabric import SimulatedFabric
 from agent.simulated.guest import FOREIGN_SPEC, SimulatedDomain, active, check_generation
@@ -157,13 +165,20 @@ class SimulatedDisks:
     async def end_early_merges(self, name: str, generation: int) -> None:
         await self._change("end_early_merges", name, generation, lambda _: None)
 
-    async def begin_copy(self, name: str, generation: int, target: str, file: PoolFile) -> None:
+    async def begin_copy(
+        self, name: str, generation: int, target: str, file: PoolFile, mode: CopyMode = WHOLE_COPY
+    ) -> None:
         def begin(domain: SimulatedDomain) -> None:
             volumes, original = self._storage.pool(file.pool), domain.disks[target]
             if file.name in volumes or target in domain.copies:
                 raise HypervisorError(f"disk {target} cannot be copied to {file.name!r}")
             volumes[file.name] = self._storage.pool(original.pool)[original.name]
-            done_at = asyncio.get_running_loop().time() + self._fabric.times.fetch_s
+            if mode.shallow:
+                below = mode.below or self._storage.over[original.pool, original.name]
+                self._storage.over[file.pool, file.name] = below
+            self._storage.partial[file.pool, file.name] = None
+            limited_s = GIB / MIB / mode.mib_per_s if mode.mib_per_s else 0.0
+            done_at = asyncio.get_running_loop().time() + max(self._fabric.times.fetch_s, limited_s)
             domain.copies[target] = (file, done_at)
 
         await self._change("begin_copy", name, generation, begin)
@@ -189,8 +204,13 @@ class SimulatedDisks:
             file, done_at = domain.copies.get(target, (None, 0.0))
             if file is None or asyncio.get_running_loop().time() < done_at:
                 raise HypervisorError(f"disk {target} has no complete copy")
-            blocks = self._storage.read(domain.disks[target])
-            self._storage.content(file.pool, file.name).blocks = blocks
+            storage, original = self._storage, domain.disks[target]
+            is_shallow = (file.pool, file.name) in storage.over
+            own = storage.content(original.pool, original.name).blocks
+            blocks = dict(own) if is_shallow else storage.read(original)
+            storage.content(file.pool, file.name).blocks = blocks
+            storage.copy_checkpoints(original, file)
+            storage.partial.pop((file.pool, file.name), None)
             domain.disks[target] = file
             del domain.copies[target]
 
@@ -200,6 +220,14 @@ class SimulatedDisks:
         await self._change(
             "end_copy", name, generation, lambda domain: domain.copies.pop(target, None)
         )
+
+    async def redefine(self, name: str, old: Collection[PoolFile], new: PoolFile) -> None:
+        def redefine() -> None:
+            domain = self._domains.get(name)
+            if domain is not None and not domain.is_active():
+                domain.disks |= {each: new for each, file in domain.disks.items() if file in old}
+
+        await self._call("redefine", name, redefine)
 
     async def content(self, pool: str) -> PoolVolumes:
         def look() -> PoolVolumes:

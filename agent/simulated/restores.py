@@ -50,7 +50,12 @@ class SimulatedRestores:
         self._call = call
 
     async def copy(
-        self, source: Export | PoolFile, file: PoolFile, size_gib: int, on_progress: OnProgress
+        self,
+        source: Export | PoolFile,
+        file: PoolFile,
+        size_gib: int,
+        on_progress: OnProgress,
+        mib_per_s: int = 0,
     ) -> None:
         storage = self._state.storage
 
@@ -61,6 +66,8 @@ class SimulatedRestores:
 
         def end() -> None:
             storage.content(file.pool, file.name).blocks = dict(self._read(source))
+            if isinstance(source, PoolFile):
+                storage.copy_checkpoints(source, file)
             storage.partial.pop((file.pool, file.name), None)
 
         await self._call("begin_restore", file.name, begin)

@@ -149,8 +149,11 @@ class SimulatedStorage:
 
     def take_over_checkpoints(self, pool: str, overlay: str, below: str) -> None:
         """Go on marking in the new file of a running guest's disk."""
-        known = self.content(pool, below).checkpoints
-        self.content(pool, overlay).checkpoints = {
+        self.copy_checkpoints(PoolFile(pool=pool, name=below), PoolFile(pool=pool, name=overlay))
+
+    def copy_checkpoints(self, original: PoolFile, copy: PoolFile) -> None:
+        known = self.content(original.pool, original.name).checkpoints
+        self.content(copy.pool, copy.name).checkpoints = {
             name: set(changed) for name, changed in known.items()
         }
 

@@ -29,6 +29,7 @@ from agent.hypervisor.disk_plan import (
     SwitchToOverlays,
     followed_disks,
     held_files,
+    is_quiesced_snapshot,
     kept_gib,
     merged_files,
     merges,
@@ -47,7 +48,7 @@ from agent.hypervisor.port import Caution, Hypervisor
 from agent.storage.disk_following import DiskFollowing
 from agent.storage.disk_obstacles import check_jobs, merged_by_others, not_merged
 from agent.storage.image_cache import ImageCopies
-from shared.attachments import DiskState, PoolFile
+from shared.attachments import PoolFile
 from shared.errors import (
     DiskElsewhere,
     FieldError,
@@ -303,9 +304,18 @@ class DiskChanges:
         refused = known.fault is not None and known.change == desired.disks.change
         return desired.disks_change and refused and not desired.disks_final
 
+    def refuse(self, desired: Desired, fault: Problem) -> None:
+        """Report the last change as impossible; nothing of it was made."""
+        self._end(desired, fault)
+
+    def forget_refusal(self, vm_id: str) -> None:
+        """Report a failed change no more: the record was updated."""
+        if self.outcome(vm_id).fault is not None:
+            self._outcomes.pop(vm_id)
+
     async def prepare(self, desired: Desired) -> None:
         """Create the files that a VM needs to start. Raises HypervisorError."""
-        if self._is_open(desired):
+        if self.is_open(desired):
             await self._change_stopped(desired)
 
     async def make(self, desired: Desired, *, runs: bool) -> bool:
@@ -314,7 +324,7 @@ class DiskChanges:
         A file that others need stays. Raises HypervisorUnavailable, PoolAtWork; HypervisorError
         when a file cannot be deleted.
         """
-        if not self._is_open(desired):
+        if not self.is_open(desired):
             return True
         if runs and await self._writes_to_discarded(desired):
             fault = problem("disks_in_use", "the guest already writes to the new files")
@@ -354,8 +364,6 @@ class DiskChanges:
 
         Returns False while there is more to do. Raises HypervisorError.
         """
-        if self.outcome(desired.vm_id).fault is not None:
-            self._outcomes.pop(desired.vm_id)  # the record was updated
         if all(len(each.files) == 1 for each in desired.disks.files):
             return True
         name, generation = desired.domain_name, desired.generation
@@ -368,8 +376,8 @@ class DiskChanges:
                 raise HypervisorError(f"an unneeded file cannot be deleted: {kept[0]}")
             outcome = replace(outcome, kept_gib=await self._kept_gib(desired))
         self._outcomes[desired.vm_id] = outcome
-        if merged:
-            return True  # the record must be updated first
+        if merged or desired.disks.move is not None:
+            return True  # the record must be updated first; files that move must stay as they are
         is_captured = self.precedence.is_used(desired.vm_id)
         if any(disk.busy for disk in attached) and not is_captured:
             return False
@@ -415,7 +423,7 @@ class DiskChanges:
             pools = await self._pools(desired)
         return kept
 
-    def _is_open(self, desired: Desired) -> bool:
+    def is_open(self, desired: Desired) -> bool:
         """Return whether the last change still has to be applied: only then may a file be
         missing.
         """
@@ -487,8 +495,8 @@ class DiskChanges:
         new = {file.name for file in new_files(desired.vm_id, desired.spec, desired.disks)}
         wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
         new |= {each.new.name for each in followed_disks(wanted, desired.disks)}
-        if not new:
-            return False
+        if not new or desired.disks.move is not None:
+            return bool(new)  # a disk that moves has switched by now
         if runs:
             return any(new.intersection(disk.files) for disk in await self._read_disks(desired))
         try:
@@ -525,7 +533,7 @@ class DiskChanges:
                 await self.check_newest(desired)
                 await self._disks.attach(name, generation, disk)
             case SwitchToOverlays(files):
-                quiesced = _is_quiesced_snapshot(desired.disks)
+                quiesced = is_quiesced_snapshot(desired.disks)
                 await self._disks.switch_to_overlays(name, generation, files, quiesced=quiesced)
             case Resize(disk, str(target)):
                 await self._disks.resize(name, generation, target, disk.size_gib)
@@ -579,16 +587,3 @@ class DiskChanges:
         names = {disk.pool for disk in desired.spec.disks}
         names |= {file.pool for file in desired.disks.discarded}
         return {name: await self._disks.content(name) for name in sorted(names)}
-
-
-def _is_quiesced_snapshot(state: DiskState) -> bool:
-    """Return whether the guest switches to new files for a snapshot that requires a freeze.
-
-    In that case the new files are overlays of the snapshot's own. Deleting a snapshot also creates
-    new files.
-    """
-    below = {each.files[-2] for each in state.files if len(each.files) > 1}
-    return any(
-        snapshot.quiesced and below.issuperset(each.files[-1] for each in snapshot.files)
-        for snapshot in state.snapshots[-1:]
-    )

@@ -18,13 +18,14 @@ async def copy_disk(
     file: PoolFile,
     size_gib: int,
     on_progress: OnProgress,
+    mib_per_s: int = 0,
 ) -> None:
     """Make a volume with the content of an export or a disk. Raises HypervisorError.
 
     A failed or cancelled copy leaves a partial volume.
     """
     await check_room(restores, file.pool)
-    copying = asyncio.ensure_future(restores.copy(source, file, size_gib, on_progress))
+    copying = asyncio.ensure_future(restores.copy(source, file, size_gib, on_progress, mib_per_s))
     try:
         while not copying.done():
             await asyncio.wait({copying}, timeout=ROOM_PERIOD_S)
@@ -44,5 +45,5 @@ async def check_room(restores: DiskRestores, pool: str) -> None:
     if free_bytes < KEPT_FREE_BYTES:
         raise HypervisorError(
             f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and {KEPT_FREE_BYTES / GIB:g} "
-            "GiB must stay free for guests: free some space there, or restore to another pool"
+            "GiB must stay free for guests: free some space there, or choose another pool"
         )

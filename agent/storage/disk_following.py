@@ -6,6 +6,8 @@ Then the guest is paused for a moment, in which both files are equal, and goes o
 entry in the fence, written before the guest resumes, says that the new file is the newest one:
 without it the old file is, or both are. So no crash of the agent, of libvirtd or of the node leaves
 it open which file has the guest's latest data.
+
+A disk that moves to another pool switches in the same way (``disk_moves.py``).
 """
 
 from __future__ import annotations
@@ -225,13 +227,13 @@ class DiskFollowing:
                 await self._hypervisor.delete_unused((each.new,), Caution.KNOWN)
                 raise
             return False
-        await self._switch(desired, here.target)
+        await self.switch(desired, here.target)
         if not self.is_complete_name(vm_id, each.new.name):
             return False
         self._begun_s.pop(each.new, None)
         return True
 
-    async def _switch(self, desired: Desired, target: str) -> None:
+    async def switch(self, desired: Desired, target: str) -> None:
         """Let a guest go on in the copy of its disk, which is recorded before it writes there.
 
         If libvirt does not answer, the guest stays paused: it is resumed like any guest that should
@@ -261,14 +263,14 @@ class DiskFollowing:
                 del self._at_rest[vm_id]
                 copying.result()  # raises what went wrong
             return self.is_complete_name(vm_id, each.new.name)
-        if await self._was_switched(desired, each):
+        if await self.was_switched(desired, each):
             await self._fence.record_complete_file(vm_id, each.new.name)
             return True
         if self._exports.is_open(short_name(each.old)):
             self._at_rest[vm_id] = asyncio.create_task(self._copy_at_rest(vm_id, each))
         return False
 
-    async def _was_switched(self, desired: Desired, each: FollowedDisk) -> bool:
+    async def was_switched(self, desired: Desired, each: FollowedDisk) -> bool:
         """Return whether the domain's definition names the new file, as libvirt writes it after the
         switch.
         """

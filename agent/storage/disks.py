@@ -16,6 +16,7 @@ from agent.hypervisor.disk_plan import WantedDisk, wanted_disks
 from agent.hypervisor.image_pool import ImageDisk, ImagePool
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.storage.disk_changes import DiskChanges
+from agent.storage.disk_moves import DiskMoves
 from agent.storage.image_cache import ImageCopies
 from shared.attachments import DiskFiles, DiskOrigin
 from shared.errors import (
@@ -25,8 +26,9 @@ from shared.errors import (
     PoolAtWork,
 )
 from shared.images import ImageOrder
-from shared.model import DiskSpec
+from shared.model import DiskSpec, ObservedPower
 from shared.protocol import Desired
+from shared.states import RUNNING_POWERS
 from shared.units import GIB
 from shared.vm_properties import files_of, first_file, own_files, volume_name
 
@@ -42,6 +44,7 @@ class Disks:
         pool: ImagePool,
         copies: ImageCopies,
         changes: DiskChanges,
+        moves: DiskMoves,
         node_name: str,
         wake: Callable[[str], None],
     ) -> None:
@@ -49,6 +52,7 @@ class Disks:
         self._pool = pool
         self._copies = copies
         self.changes = changes
+        self.moves = moves
         self._node_name = node_name
         self._wake = wake
         self._copying: dict[str, None] = {}
@@ -69,6 +73,7 @@ class Disks:
         """
         if desired.adopted:
             return True  # its own definition names them
+        await self.moves.before_start(desired)
         if self.changes.is_refused(desired):
             return False
         fault = self._faults.pop(desired.vm_id, None)
@@ -86,6 +91,36 @@ class Disks:
             await self._ensure(desired, disk)
         return True
 
+    async def change(self, desired: Desired, power: ObservedPower) -> bool:
+        """Make the last change of a VM's disks, copy one that moves, or merge the backing files
+        that earlier changes have left. Returns False if that has to be checked again.
+        """
+        if desired.adopted or power is ObservedPower.UNKNOWN:
+            return True
+        runs, move = power in RUNNING_POWERS, desired.disks.move
+        is_tidy = await self.moves.tidy(desired)
+        if desired.disks_change:
+            await self.moves.switch(desired, runs=runs)
+            return await self.changes.make(desired, runs=runs)
+        self.changes.forget_refusal(desired.vm_id)
+        if self.moves.missed(desired.vm_id):
+            return is_tidy  # the record must be updated first
+        is_done = not runs or await self.changes.tidy(desired)
+        if move is not None:
+            is_done = await self.moves.copy(desired, move, runs=runs)
+        return is_done and is_tidy
+
+    async def before_resume(self, desired: Desired) -> None:
+        """Do what has to precede the next writes of a paused guest."""
+        await self.moves.before_resume(desired)
+        await self.changes.before_resume(desired)
+
+    def forget(self, vm_id: str) -> None:
+        """Stop working for a VM that is no longer this node's."""
+        self.stop_waiting(vm_id)
+        self.changes.forget(vm_id)
+        self.moves.forget(vm_id)
+
     def stop_waiting(self, vm_id: str) -> None:
         """Record that a VM no longer wants to start; a copy that libvirt has begun is finished."""
         self._faults.pop(vm_id, None)
@@ -100,7 +135,8 @@ class Disks:
         if desired.vm_id in self._copying:
             raise PoolAtWork(f"an image is being copied into a disk of {desired.name}")
         await self.changes.following.end(desired)
-        if not desired.adopted:
+        await self.moves.delete_abandoned(desired)
+        if not desired.adopted and desired.disks.move is None:
             # A volume that stays is recorded from now on as the last change left it.
             await self.changes.make(desired, runs=False)
         owned = own_files(desired.vm_id, desired.spec, desired.disks)

@@ -102,7 +102,7 @@ class VmReconciler:
         self._adoptions = Adoptions(hypervisor, fence, disks.changes)
         self._power_requests = PowerRequests(hypervisor, queue)
         self._disks = disks
-        self._reports = VmReports(fence, disks.changes, self._power_requests)
+        self._reports = VmReports(fence, disks, self._power_requests)
         self._rng = rng
         self._queue = queue
         self._desired: dict[str, Desired] = {}
@@ -415,20 +415,9 @@ class VmReconciler:
             self._operations.pop(desired.vm_id, None)
 
     async def _change_disks(self, desired: Desired, domain: DomainInfo | None) -> None:
-        """Make the last change of the VM's disks, or merge the backing files that earlier ones have
-        left.
-        """
-        power = ObservedPower.ABSENT if domain is None else domain.power
-        runs = power in RUNNING_POWERS
-        if desired.adopted or power is ObservedPower.UNKNOWN or not (runs or desired.disks_change):
-            return
         self._fence.check(desired.term, desired.vm_id, desired.revision)
-        changes = self._disks.changes
-        if desired.disks_change:
-            done = await changes.make(desired, runs=runs)
-        else:
-            done = await changes.tidy(desired)
-        if not done:
+        power = ObservedPower.ABSENT if domain is None else domain.power
+        if not await self._disks.change(desired, power):
             self._queue.add_after(desired.vm_id, DISKS_PERIOD_S)
 
     async def _migrate(self, desired: Desired) -> None:
@@ -448,6 +437,8 @@ class VmReconciler:
         domain = await self._hypervisor.domain(desired.domain_name)
         report = self._reports.answer(desired, desired.generation, domain)
         left = desired.intent is Intent.LEAVE and part.settled
+        if left:
+            await self._disks.moves.delete_abandoned(desired)
         if left and self._desired.get(desired.vm_id) is desired:
             # The report must outlive the VM's facts: this node does not work on the VM any more.
             self._drop(desired.vm_id)
@@ -462,7 +453,7 @@ class VmReconciler:
         name, generation = desired.domain_name, desired.generation
         is_paused = domain is not None and domain.power is ObservedPower.PAUSED
         if is_paused and action in (Action.RESUME, Action.ASK_TO_SHUT_DOWN):
-            await self._disks.changes.before_resume(desired)
+            await self._disks.before_resume(desired)
         if action is Action.START:
             return await self._start(desired, is_new=domain is None)
         if action is Action.PAUSE:
@@ -496,6 +487,8 @@ class VmReconciler:
         self._faults.pop(desired.vm_id, None)
         try:
             if not await self._disks.make(desired):
+                if self._disks.changes.is_refused(desired):
+                    await self._report_wait(desired, None)
                 return False
             await put_seed(self._hypervisor, desired)
             if is_new or desired.uefi_restored:
@@ -553,8 +546,7 @@ class VmReconciler:
         self._report(report)
 
     def _drop(self, vm_id: str) -> None:
-        self._disks.stop_waiting(vm_id)
-        self._disks.changes.forget(vm_id)
+        self._disks.forget(vm_id)
         desired = self._desired.pop(vm_id, None)
         if desired is not None:
             self._vm_of_domain.pop(desired.domain_name, None)
@@ -590,10 +582,11 @@ class VmReconciler:
             self._powers[desired.vm_id] = report.power
             self._report(report)
 
-    async def _report_wait(self, desired: Desired, error: HypervisorError) -> None:
+    async def _report_wait(self, desired: Desired, error: HypervisorError | None) -> None:
         """Report why the work on a VM waits; this does not answer its desired state yet."""
         if isinstance(error, DiskElsewhere):
             self._disks.changes.record_blocked_start(desired.vm_id, error)
         domain = await self._hypervisor.domain(desired.domain_name)
         report = self._reports.describe(desired.vm_id, desired.generation, domain, 0)
-        self._report(replace(report, epoch=desired.term.epoch, fault=problem_of(error)))
+        fault = None if error is None else problem_of(error)
+        self._report(replace(report, epoch=desired.term.epoch, fault=fault))

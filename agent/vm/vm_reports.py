@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from agent.fence import Fence
 from agent.hypervisor.port import DomainInfo
-from agent.storage.disk_changes import DiskChanges
+from agent.storage.disks import Disks
 from agent.vm.power_requests import PowerRequests
 from shared.model import ObservedPower, Problem
 from shared.protocol import Desired, VmReport
@@ -14,9 +14,10 @@ from shared.states import RUNNING_POWERS
 
 
 class VmReports:
-    def __init__(self, fence: Fence, changes: DiskChanges, requests: PowerRequests) -> None:
+    def __init__(self, fence: Fence, disks: Disks, requests: PowerRequests) -> None:
         self._fence = fence
-        self._changes = changes
+        self._changes = disks.changes
+        self._moves = disks.moves
         self._requests = requests
 
     def answer(
@@ -62,6 +63,7 @@ class VmReports:
             let_go=self._changes.late_detached(vm_id),
             disk_files=self._changes.files(vm_id),
             kept_files=outcome.kept_files,
+            missed_moves=self._moves.missed(vm_id),
         )
 
     def removed(self, desired: Desired, kept_files: tuple[str, ...]) -> VmReport:

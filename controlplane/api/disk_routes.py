@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from controlplane.api.library_routes import resource_routes
 from controlplane.api.route import Route, delete, get, patch, post
-from controlplane.services.vm import disks, volumes
+from controlplane.services.vm import disk_moves, disks, volumes
 
 _VOLUME = "/volumes/{volume}"
 _VM = "/vms/{vm}"
@@ -27,6 +27,12 @@ ROUTES: tuple[Route, ...] = (
         f"{_VM}/disks/{{disk}}/actions/grow",
         disks.grow_disk,
         "Grow a disk of a VM, running or not",
+    ),
+    post(
+        f"{_VM}/disks/{{disk}}/actions/move",
+        disk_moves.move_disk,
+        "Move a disk of a VM to another pool, running or not",
+        plan=disk_moves.plan_disk_move,
     ),
     post(
         f"{_VM}/cdroms/actions/insert",

@@ -45,7 +45,7 @@ from shared.node_power import ended_boot
 from shared.problems import problem
 from shared.restores import NodeRecovery, Restored, Unproven
 from shared.states import OPERATION_TRANSITIONS, OperationEvent, advance
-from shared.vm_properties import is_watched, may_have_run, nodes_of, reverts_disks
+from shared.vm_properties import is_watched, may_have_run, nodes_of, reverts_disks, switches_pool
 from shared.volumes import Volume
 
 # An epoch is the time of its restore, in seconds since 1970. In no second does a VM get more
@@ -190,6 +190,8 @@ class _Work:
             vm = with_own_files(vm)
         # Files created since the backup also have numbers.
         disks = replace(vm.disks, change=max(vm.disks.change, self._floor))
+        if not switches_pool(vm):
+            disks = replace(disks, move=None)  # its operation ends, and its node deletes the copies
         before = vm.disks_before
         if before is not None and reverts_disks(vm):
             before = replace(before, state=disks)

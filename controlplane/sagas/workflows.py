@@ -8,6 +8,7 @@ from controlplane.sagas.context import Saga
 from controlplane.sagas.drain import DRAINING
 from controlplane.sagas.fence import FENCING
 from controlplane.sagas.migrate import MIGRATION
+from controlplane.sagas.move_disk import MOVING_DISK
 from controlplane.sagas.power_test import POWER_TESTING
 from controlplane.sagas.restore import RESTORING, RESTORING_VOLUME
 from controlplane.sagas.standby_start import STARTING_FROM_STANDBY
@@ -16,7 +17,7 @@ from controlplane.sagas.verify import VERIFYING
 SAGAS: dict[str, Saga] = {
     saga.kind: saga
     for saga in (
-        *(MIGRATION, DRAINING, FENCING, POWER_TESTING),
+        *(MIGRATION, MOVING_DISK, DRAINING, FENCING, POWER_TESTING),
         *(BACKING_UP, RESTORING, RESTORING_VOLUME, VERIFYING),
         STARTING_FROM_STANDBY,
         CLONING,

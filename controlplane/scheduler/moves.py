@@ -21,7 +21,7 @@ from controlplane.scheduler.request import (
 from controlplane.scheduler.snapshot import Snapshot
 from shared.model import Node, Vm
 from shared.node_power import NodeLoss
-from shared.vm_properties import data_elsewhere, follows_backup, may_have_disks
+from shared.vm_properties import data_elsewhere, follows_backup, may_have_disks, switches_pool
 
 
 def move_request(vm: Vm, source: Node) -> PlacementRequest:
@@ -119,6 +119,8 @@ def loss_blocker(vm: Vm, lost: Node) -> str:
             "its disks are being copied from its backup, and only that node knows to which files "
             "its guest wrote last"
         )
+    if switches_pool(vm):
+        return "one of its disks was changing its pool, and only that node knows whether it has"
     shared = lost.shared_pools
     local = [disk.name for disk in vm.spec.disks if disk.pool not in shared]
     if needs_standby(vm, lost) and vm.status.standby_on in ("", lost.id):

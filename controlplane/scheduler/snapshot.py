@@ -375,7 +375,7 @@ def loads_of(vm: Vm) -> dict[str, Load]:
     maybe_running = attempt is not None and attempt.state is not AttemptState.ENDED
     loads: dict[str, Load] = {}
     if status.node is not None:
-        loads[status.node] = Load(disks_gib=disks_by_pool(vm))
+        loads[status.node] = Load(disks_gib=_with_moving_disk(vm))
         if maybe_running or (keeps_reservation(vm) and not vm.deleting):
             loads[status.node] = _running_load(vm, loads[status.node].disks_gib)
     if attempt is not None and maybe_running and attempt.node not in loads:
@@ -391,6 +391,15 @@ def loads_of(vm: Vm) -> dict[str, Load]:
         load = Load(disks_gib=disks_gib) if leftover.empty else _running_load(vm, disks_gib)
         loads.setdefault(leftover.node, load)
     return loads
+
+
+def _with_moving_disk(vm: Vm) -> dict[str, int]:
+    """Return the GiB of a VM's disks by pool; one that moves has its room in both."""
+    sizes, move = disks_by_pool(vm), vm.disks.move
+    if move is not None:
+        other = move.source if move.switching else move.pool
+        sizes[other] = sizes.get(other, 0) + sum(disks_by_pool(vm, (move.disk,)).values())
+    return sizes
 
 
 def foreign_load(node: Node, vms: Iterable[Vm]) -> Load:

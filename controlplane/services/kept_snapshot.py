@@ -267,7 +267,7 @@ def _room_of(vm: Vm) -> Any:
     may_run = status.attempt is not None and status.attempt.state is not AttemptState.ENDED
     runs_on = status.attempt.node if status.attempt is not None and may_run else None
     claims = (status.node, status.migration, status.leftovers, status.unproven, status.kept_gib)
-    return claims, runs_on, keeps_reservation(vm), vm.deleting, vm.spec, vm.tenant
+    return claims, runs_on, keeps_reservation(vm), vm.deleting, vm.spec, vm.tenant, vm.disks.move
 
 
 class Snapshots:

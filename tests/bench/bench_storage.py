@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.bench import bench_clones
+from tests.bench import bench_clones, bench_disk_moves
 from tests.bench.result import BenchResult
 
-PARTS: tuple[Callable[[], list[BenchResult]], ...] = (bench_clones.run,)
+PARTS: tuple[Callable[[], list[BenchResult]], ...] = (bench_disk_moves.run, bench_clones.run)
 
 
 def run() -> list[BenchResult]:

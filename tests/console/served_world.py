@@ -27,6 +27,7 @@ from controlplane.tokens import Token, digest, parse_token
 from shared.codec import pack
 from shared.identity import WHOLE_CLUSTER, Role, Session
 from shared.protocol import DestinationCheck, Query, QueryKind, SourceCheck
+from shared.units import GIB
 from shared.version import VERSION
 from standalone.ports import free_ports
 from tests.bench.served_apps import write_certificate
@@ -146,6 +147,8 @@ class ServedWorld:
             return pack(SourceCheck(machine="pc-q35-7.2"))
         if query.kind is QueryKind.MIGRATION_DESTINATION:
             return pack(DestinationCheck())
+        if query.kind is QueryKind.DISK_MOVE:
+            return pack(3 * GIB)  # the size of a disk
         return await self.world.ask(node_id, query)
 
     def _open_session(self, user_id: str, api_key: str) -> str:

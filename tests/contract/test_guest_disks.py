@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.definitions import Definition
-from agent.hypervisor.disk_plan import AttachedDisk, Merge, WantedDisk
+from agent.hypervisor.disk_plan import AttachedDisk, CopyMode, Merge, WantedDisk
 from agent.hypervisor.port import Caution
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver, simulated_facts
@@ -259,6 +259,39 @@ async def test_a_guest_goes_on_in_a_copy_of_its_disk(driver: Driver) -> None:
     assert await power_of(driver) is ObservedPower.PAUSED
     await driver.resume(NAME, 1)
     assert (await driver.disks.content("default")).below == {ROOT_1: ROOT}
+
+
+async def test_a_guest_goes_on_in_a_copy_of_its_last_file(driver: Driver) -> None:
+    """Over the original's backing file, and then over a copy of that."""
+    lower, last = (ROOT.replace(".qcow2", f"+{number}.qcow2") for number in (3, 4))
+    await snapshot(driver, ROOT_1)
+    original, copy = (PoolFile(pool="default", name=name) for name in (ROOT, lower))
+    await driver.restores.copy(original, copy, 1, lambda done, total: None)
+
+    async def is_complete() -> bool:
+        found = await driver.disks.copy_of(NAME, 1, "vda")
+        return found is not None and found.has_all
+
+    for name, below in ((ROOT_2, None), (last, lower)):
+        mode = CopyMode(shallow=True, below=below, mib_per_s=1000, synchronous=bool(below))
+        await driver.disks.begin_copy(NAME, 1, "vda", PoolFile(pool="default", name=name), mode)
+        await until(is_complete, "the file is copied")
+        await driver.disks.switch_to_copy(NAME, 1, "vda")
+        assert (await attached(driver))["vda"].files == (below or ROOT, name)
+    assert await power_of(driver) is ObservedPower.RUNNING
+
+
+async def test_a_stopped_domain_is_defined_with_another_file(driver: Driver) -> None:
+    old, new, other = (PoolFile(pool="default", name=name) for name in (ROOT, ROOT_1, ROOT_2))
+    await driver.stop(NAME, 1)
+    await driver.ensure_volume("default", ROOT_1, 1)
+    wanted = (WantedDisk(name="root", pool="default", size_gib=1, files=(ROOT_1,)),)
+    await driver.disks.redefine("no-domain", (old,), new)
+    for replaced, expected in ((other, old), (old, new)):
+        await driver.disks.redefine(NAME, (replaced,), new)
+        persistent = (await driver.disks.definitions(NAME, wanted)).persistent
+        assert persistent is not None
+        assert persistent.disks[0].layers[-1].file == expected
 
 
 async def test_a_disk_grows_under_its_guest_and_at_rest(driver: Driver) -> None:

@@ -20,6 +20,7 @@ from shared.backups import BackupMode
 from shared.units import MIB
 from tests.lab.backup_cell import BackupCell, BackupSeen, backup_cell, succeeded
 from tests.lab.clone_cell import Original
+from tests.lab.moving_disk import MovingDisk
 from tests.lab.novacron import Novacron
 from tests.lab.obeying_guest import DISK, USED_MIB, checksum_of
 from tests.lab.strikes import qemu_pid
@@ -76,6 +77,17 @@ def test_only_changes_are_read_whatever_happened_to_the_disk(history: History) -
     for action in ("stop", "start"):
         succeeded(cell.api.wait(cell.api.act(NAME, action)))
     assert_increment(history.record("after a stop", 7))
+
+
+def test_disk_moves_to_another_pool_while_its_guest_writes(history: History) -> None:
+    disk = MovingDisk(history.cell, NAME)
+    disk.blocks.start(disk.guest)
+    disk.move("shared")
+    disk.blocks.wait_for_more()
+    disk.move("default")
+    disk.blocks.stop(disk.guest)
+    disk.blocks.check(disk.guest)
+    assert_increment(history.record("after a move", 8))
 
 
 def test_after_a_killed_guest_everything_is_read_and_the_reason_is_told(history: History) -> None:

@@ -86,6 +86,8 @@ EXAMPLES = (
     "novacron vm label web-1 web-2 tier=web owner-",
     "novacron vm set web-1 --vcpus 4 --memory 8GiB",
     "novacron vm grow-disk web-1 root 40GiB",
+    "novacron vm move-disk web-1 root --pool fast --dry-run",
+    "novacron vm move-disk --from-pool old --pool fast --mib-per-s 50",
     "novacron vm migrate web-1 --to n2",
     "novacron node drain n1 --reason 'new memory'",
     "novacron node join-token --node n4 >token",

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from agent.hypervisor.definitions import Definitions
-from agent.hypervisor.disk_plan import AttachedDisk, DiskCopy, Merge, PoolVolumes, WantedDisk
+from agent.hypervisor.disk_plan import (
+    WHOLE_COPY,
+    AttachedDisk,
+    CopyMode,
+    DiskCopy,
+    Merge,
+    PoolVolumes,
+    WantedDisk,
+)
 from agent.hypervisor.disks import OnProgress
 from agent.hypervisor.restores import Export
 from shared.attachments import PoolFile
@@ -64,9 +72,11 @@ class ProcessDisks:
     async def end_early_merges(self, name: str, generation: int) -> None:
         await self._calls.act(lambda driver: driver.disks.end_early_merges(name, generation))
 
-    async def begin_copy(self, name: str, generation: int, target: str, file: PoolFile) -> None:
+    async def begin_copy(
+        self, name: str, generation: int, target: str, file: PoolFile, mode: CopyMode = WHOLE_COPY
+    ) -> None:
         await self._calls.act(
-            lambda driver: driver.disks.begin_copy(name, generation, target, file)
+            lambda driver: driver.disks.begin_copy(name, generation, target, file, mode)
         )
 
     async def copy_of(self, name: str, generation: int, target: str) -> DiskCopy | None:
@@ -79,6 +89,9 @@ class ProcessDisks:
 
     async def end_copy(self, name: str, generation: int, target: str) -> None:
         await self._calls.act(lambda driver: driver.disks.end_copy(name, generation, target))
+
+    async def redefine(self, name: str, old: Collection[PoolFile], new: PoolFile) -> None:
+        await self._calls.act(lambda driver: driver.disks.redefine(name, old, new))
 
     async def content(self, pool: str) -> PoolVolumes:
         return await self._calls.quick(lambda driver: driver.disks.content(pool))
@@ -117,10 +130,15 @@ class ProcessRestores:
         self._calls = calls
 
     async def copy(
-        self, source: Export | PoolFile, file: PoolFile, size_gib: int, on_progress: OnProgress
+        self,
+        source: Export | PoolFile,
+        file: PoolFile,
+        size_gib: int,
+        on_progress: OnProgress,
+        mib_per_s: int = 0,
     ) -> None:
         await self._calls.by_process(
-            lambda driver: driver.restores.copy(source, file, size_gib, on_progress)
+            lambda driver: driver.restores.copy(source, file, size_gib, on_progress, mib_per_s)
         )
 
     async def create_overlay(self, source: Export, file: PoolFile, size_gib: int) -> None:

@@ -232,6 +232,12 @@ class WrongClone(Struct, frozen=True):
     complaint: str
 
 
+class LostWrites(Struct, frozen=True):
+    """A guest whose disk moves, or has moved, lacks what it had."""
+
+    complaint: str
+
+
 class Died(Struct, frozen=True):
     """A process ended, or a callback failed, by an error of its own."""
 
@@ -263,6 +269,7 @@ SimEvent = (
     | SaidOff
     | WrongBackup
     | WrongClone
+    | LostWrites
     | Died
 )
 Attempts = tuple[str, int]

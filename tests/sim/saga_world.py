@@ -23,6 +23,7 @@ from controlplane.commands.clone.clones import CLONE
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.node.fencing import FENCE
 from controlplane.commands.node.power_test import POWER_TEST
+from controlplane.commands.vm.disk_moves import MOVE_DISK
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.sagas.context import Act, Done, Outcome, Step, StepContext, StepFailed
 from controlplane.sagas.workflows import SAGAS
@@ -42,6 +43,7 @@ from controlplane.services.schemas.backups import (
 )
 from controlplane.services.schemas.requests import CordonOrder, DrainOrder, MigrateOrder, NewVm
 from controlplane.services.vm.clones import CloneOrder, clone_vm
+from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm
 from shared.errors import StateConflict
@@ -261,6 +263,10 @@ async def _clone(world: SagaWorld, target: str) -> None:
     await clone_vm(world.cluster.context(), ADMIN, target, order)
 
 
+async def _move_disk(world: SagaWorld, target: str) -> None:
+    await move_disk(world.cluster.context(), ADMIN, target, "d0", DiskMoveOrder(pool=SHARED_POOL))
+
+
 async def _full_node(world: SagaWorld) -> str:
     await world.vm("web", "default")
     await world.vm("db", SHARED_POOL)
@@ -356,6 +362,7 @@ async def _verify(world: SagaWorld, target: str) -> None:
 SETUPS: dict[str, Setup] = {
     MIGRATE: Setup(_one_vm, _migrate, back=("web",)),
     CLONE: Setup(_one_disk, _clone, back=("web",)),
+    MOVE_DISK: Setup(_one_disk, _move_disk, back=("web",)),
     DRAIN: Setup(_full_node, _drain),
     FENCE: Setup(_silent_node, _fence, back=("web",)),
     BACKUP: Setup(_written_vm, _back_up, back=("web",)),

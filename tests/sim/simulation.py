@@ -20,6 +20,7 @@ from tests.sim.aim import Aim
 from tests.sim.backups import Backups
 from tests.sim.clones import Clones
 from tests.sim.cluster import ClusterSettings, SimCluster
+from tests.sim.disk_moves import DiskMoves, MovedDisks
 from tests.sim.faults.healing import heal
 from tests.sim.faults.injector import Faults, Pair
 from tests.sim.faults.kinds import FAULTS, FAULTS_OF_MOVES
@@ -69,8 +70,8 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     """The amount of operations, of faults, of nodes that lose power for long, and of teams.
 
     ``restarts`` VMs are started again while their node cannot do that. ``moves``: there are mostly
-    migrations, and half of the faults are theirs. ``clones`` come only beside ``backups``, for
-    which guests write.
+    migrations, and half of the faults are theirs. ``clones`` and ``disk_moves`` come only beside
+    ``backups``, for which guests write.
     """
 
     operations: int = 60
@@ -79,6 +80,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     teams: TeamSettings = TeamSettings()
     backups: bool = True
     clones: bool = True
+    disk_moves: bool = True
     restarts: int = 3
     moves: bool = False
     duration_s: float = 600.0
@@ -131,6 +133,7 @@ class _Run:
         self._faults: Faults | None = None
         self._losses: Losses | None = None
         self._clones: Clones | None = None
+        self._moved: MovedDisks | None = None
         self._restarts: Restarts | None = None
 
     async def main(self) -> Outcome:
@@ -220,6 +223,11 @@ class _Run:
                 self._clones = Clones(cluster, self._judge.ledger, self._seed)
                 self._clones.client.outcomes = workload.client.outcomes
                 tasks.create_task(self._clones.run(self._settings.duration_s))
+            if cluster.settings.backups and self._settings.disk_moves:
+                self._moved = MovedDisks(cluster, self._judge.ledger)
+                disk_moves = DiskMoves(cluster, self._judge.ledger, self._seed)
+                disk_moves.client.outcomes = workload.client.outcomes
+                tasks.create_task(disk_moves.run(self._settings.duration_s))
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
             elif self._settings.teams.tenants:  # until an upgrade's end there is one tenant
@@ -302,6 +310,9 @@ class _Run:
         if self._clones is not None and self._violation is None:
             for fault in self._clones.faults(event):
                 self._observe(fault)
+        if self._moved is not None and self._violation is None:
+            for lost in self._moved.faults(event):
+                self._observe(lost)
         if self._aim is not None:
             self._aim.take(event)
         if self._faults is not None:

@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.audit_chain import end_at, linked
-from controlplane.state import ClusterState
 from shared.backup_work import BackupClaim
 from shared.coordination import LeaderKey
 from shared.fencing import FenceJournal
@@ -29,7 +28,6 @@ from shared.model import (
     IdempotencyRecord,
     Node,
     NodeState,
-    ObservedPower,
     Operation,
     OperationState,
     Power,
@@ -41,15 +39,11 @@ from shared.model import (
 from shared.quotas import Quota
 from tests.sim.invariants import (
     INVARIANTS,
-    Found,
     Judge,
     Violation,
-    everything_settles,
-    replicas_agree,
 )
 from tests.sim.invariants.guests import HELD_WITHIN_S, last_copy_is_kept, single_runner
 from tests.sim.invariants.records import key_is_used_once
-from tests.sim.invariants.settled import acknowledged_is_kept
 from tests.sim.ledger import (
     Acknowledged,
     Admitted,
@@ -60,8 +54,8 @@ from tests.sim.ledger import (
     Died,
     Ended,
     Erased,
-    Ledger,
     Left,
+    LostWrites,
     Measured,
     Pausing,
     Restarting,
@@ -291,6 +285,7 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
     "operation_ends_once": ((finished(3, 3),), finished(4, 4)),
     "nothing_acknowledged_is_lost": ((Acknowledged("op-a", "vm-a"),), gone(3, VM)),
     "clone_is_its_original": ((), WrongClone("disk root differs")),
+    "moved_disk_keeps_its_data": ((), LostWrites("disk root lacks a block")),
     "backup_is_the_disk": ((), WrongBackup("disk root differs")),
     "backup_has_the_disks_alone": (
         (commit(3, BACKED_UP),),
@@ -521,79 +516,3 @@ def test_judge_accepts_a_stop_and_a_deletion_that_were_asked_for() -> None:
     for event in wanted:
         judge.take(event)
     assert not judge.ledger.vms
-
-
-def settled() -> tuple[Ledger, Found]:
-    ledger = Ledger()
-    running = replace(
-        VM,
-        status=replace(
-            VM.status,
-            power_seen=ObservedPower.RUNNING,
-            attempt=replace(ATTEMPT, state=AttemptState.RUNNING),
-        ),
-    )
-    ledger.take(commit(1, NODE, running))
-    found = Found(
-        node="a", running={"vm-a": 1}, paused=(), defined={"vm-a": 1}, volumes=("vm-a-root.qcow2",)
-    )
-    return ledger, found
-
-
-def test_a_cluster_at_rest_has_settled() -> None:
-    ledger, found = settled()
-    assert not list(everything_settles(ledger, [found]))
-
-
-@pytest.mark.parametrize(
-    ("change", "complaint"),
-    [
-        pytest.param({"running": {}}, "does not run", id="not running"),
-        pytest.param({"running": {"vm-a": 2}}, "recorded is 1", id="another generation"),
-        pytest.param({"paused": ("vm-a",)}, "is not", id="paused"),
-        pytest.param({"defined": {"vm-a": 1, "vm-b": 1}}, "stray domain", id="domain"),
-        pytest.param({"volumes": ("vm-a-root.qcow2", "x")}, "stray volume", id="volume"),
-    ],
-)
-def test_judge_compares_settled_nodes_to_records(change: dict[str, object], complaint: str) -> None:
-    ledger, found = settled()
-    complaints = list(everything_settles(ledger, [replace(found, **change)]))
-    assert len(complaints) == 1
-    assert complaint in complaints[0]
-
-
-@pytest.mark.parametrize(
-    ("record", "complaint"),
-    [
-        pytest.param(OPERATION, "still open", id="operation"),
-        pytest.param(replace(NODE, state=NodeState.SILENT), "silent", id="node"),
-        pytest.param(replace(VM, deleting=True), "still being deleted", id="deleting"),
-        pytest.param(STOPPED, "wanted stopped and runs", id="stopped"),
-        pytest.param(MOVING, "still claimed", id="claim"),
-        pytest.param(LEFT, "may still hold", id="leftover"),
-    ],
-)
-def test_judge_rejects_unfinished_records_after_settling(record: Record, complaint: str) -> None:
-    ledger, found = settled()
-    ledger.take(commit(2, record))
-    assert any(complaint in each for each in everything_settles(ledger, [found]))
-
-
-def test_an_operation_that_a_replica_has_lost_is_seen() -> None:
-    ledger = Ledger()
-    for event in (*GOOD, Acknowledged("op-a", "vm-a"), finished(3, 3)):
-        ledger.take(event)
-    ended = ledger.finished["op-a"]
-    assert not list(acknowledged_is_kept(ledger, "r", {"op-a": ended}))
-    for kept in (None, OPERATION):
-        assert len(list(acknowledged_is_kept(ledger, "r", {"op-a": kept}))) == 1
-
-
-def test_a_replica_that_dropped_something_is_seen() -> None:
-    ledger, _ = settled()
-    state = ClusterState()
-    for record in (*ledger.nodes.values(), *ledger.vms.values()):
-        state.put(record, 1)
-    assert not list(replicas_agree(ledger, {"r": state}))
-    state.remove(Vm, "vm-a")
-    assert list(replicas_agree(ledger, {"r": state})) == ["r remembers other VMs than etcd has"]

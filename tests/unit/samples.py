@@ -48,6 +48,7 @@ from shared.version import VERSION
 from tests.source_tree import ROOT
 from tests.unit.backup_samples import BACKUPS
 from tests.unit.console_samples import CONSOLES
+from tests.unit.disk_move_samples import DISK_MOVE
 from tests.unit.history_samples import FIGURES, HISTORY, VM_ID
 from tests.unit.image_samples import IMAGES
 from tests.unit.library_samples import (
@@ -317,6 +318,7 @@ REPORT = protocol.VmReport(
     uefi_variables=b"entries",
     kept_files=("volume 'vm-1-root.qcow2' in pool 'default' stays: domain 'other' has it",),
     keeps_managed=True,
+    missed_moves=(DISK_MOVE,),
 )
 _FIGURES = [field.name for field in fields(Sample) if field.name not in ("object", "at")]
 SAMPLE = Sample(

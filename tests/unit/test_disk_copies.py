@@ -40,15 +40,19 @@ def test_qemu_releases_that_lose_writes_are_recognized(version: str, loses: bool
     assert loses_writes(version) is loses
 
 
-def test_doctor_names_the_nodes_whose_qemu_loses_writes() -> None:
+@pytest.mark.parametrize("shared", [False, True])
+def test_doctor_names_the_nodes_whose_qemu_loses_writes(shared: bool) -> None:
     world = MoveWorld()
     node = world.state.nodes[world.node_id].record
     assert node.inventory is not None
     versions = replace(node.inventory.versions, qemu="10.0.8")
-    inventory = replace(node.inventory, versions=versions)
+    pools = tuple(replace(pool, shared=shared) for pool in node.inventory.pools)
+    inventory = replace(node.inventory, versions=versions, pools=pools)
     world.state.put(replace(node, inventory=inventory), world.state.revision + 1)
     found = check_nodes(world.state, ())
-    assert [each.id for each in found if each.code is FindingCode.QEMU_LOSES_WRITES] == [node.id]
+    (issue,) = (each for each in found if each.code is FindingCode.QEMU_LOSES_WRITES)
+    assert issue.id == node.id
+    assert ("migrates" in str(issue)) is not shared
 
 
 class Domain:

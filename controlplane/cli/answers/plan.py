@@ -36,6 +36,16 @@ class PlannedSpec(Struct, frozen=True):
     spec: VmSpec = VmSpec()
 
 
+class PlannedDiskMove(Struct, frozen=True):
+    disk: str = ""
+    source: str = ""
+    pool: str = ""
+    size_bytes: int | None = None
+    duration_s: int | None = None
+    outlives_node_before: bool = False
+    outlives_node: bool = False
+
+
 class PlannedVm(Struct, frozen=True):
     vm: str | None = None
     vm_name: str = ""
@@ -49,6 +59,7 @@ class PlannedVm(Struct, frozen=True):
     made_as: PlannedSpec | None = None
     missing_s: float | None = None
     notes: tuple[str, ...] = ()
+    disk_move: PlannedDiskMove | None = None
 
 
 class LossView(Struct, frozen=True):

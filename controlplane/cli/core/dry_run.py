@@ -14,6 +14,7 @@ from controlplane.cli.core.invocation import Invocation, for_each
 from controlplane.cli.core.output import NOTHING, Format, Output, Table
 
 DRY_RUN: Query = (("dry_run", "true"),)
+_MORE_ROOM = "free resources on a node, or request less"
 
 dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Show what would happen without changing anything."
@@ -25,6 +26,7 @@ def show_dry_runs(
     form: str | None,
     names: tuple[str, ...],
     submit: Callable[[str], Response],
+    remedy: str = _MORE_ROOM,
 ) -> None:
     """Request the plan for each target and print all plans; raises refusals.
 
@@ -36,14 +38,14 @@ def show_dry_runs(
         for_each(names, lambda name: answers.append(submit(name)))
     finally:
         _print(output, answers, single=len(names) == 1)
-    check_possible([answer.decode(PlanView) for answer in answers])
+    check_possible([answer.decode(PlanView) for answer in answers], remedy)
 
 
-def check_possible(plans: Sequence[PlanView]) -> None:
+def check_possible(plans: Sequence[PlanView], remedy: str = _MORE_ROOM) -> None:
     blocked = [vm for plan in plans for vm in plan.vms if vm.reasons]
     if blocked:
         causes = "; ".join(f"{vm.vm_name}: {_reasons(vm)}" for vm in blocked)
-        raise Unschedulable(causes, "free resources on a node, or request less")
+        raise Unschedulable(causes, remedy)
 
 
 def _print(output: Output, answers: Sequence[Response], *, single: bool) -> None:

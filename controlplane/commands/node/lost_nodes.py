@@ -38,6 +38,7 @@ from shared.vm_properties import (
     is_being_released,
     is_deleted,
     may_have_disks,
+    switches_pool,
 )
 
 # Leaves room in a transaction, which holds twice as many writes, for the last VM of a step.
@@ -140,6 +141,11 @@ def _check_removable(transaction: Transaction, node: Node) -> None:
         raise StateConflict(
             f"the disks of {named('VMs', following)} were being copied from a backup, and only "
             f"node {node.name!r} knows how far: restore the backup as a new VM, and delete this one"
+        )
+    if switching := [vm.name for vm in vms if _moves(vm, node) and switches_pool(vm)]:
+        raise StateConflict(
+            f"disks of {named('VMs', switching)} were changing their pools, and only node "
+            f"{node.name!r} knows whether they have: bring it back, or delete these VMs"
         )
     if starting := [vm.name for vm in vms if _is_to_restart(vm, node)]:
         raise StateConflict(

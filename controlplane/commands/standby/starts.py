@@ -214,6 +214,9 @@ def _with_disks(
     detached = (
         PoolFile(pool=pools[c.disk], name=name) for c in chains.values() for name in c.files
     )
+    if vm.disks.move is not None:
+        # The copies of a disk that was moving may still be there, under the next numbers.
+        vm = replace(vm, disks=replace(vm.disks, change=max(vm.disks.change, vm.disks.move.change)))
     number = vm.disks.change + 1
     state = DiskState(change=number, rewound=number, discarded=(*confirmed.other_files, *detached))
     state = with_new_overlays(vm, state, below)

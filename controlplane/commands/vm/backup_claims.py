@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
 from shared.backup_work import RestoreJournal
+from shared.errors import StateConflict
 from shared.model import Operation, Vm
 
 
@@ -24,9 +25,18 @@ def without_dead_claim(transaction: Transaction, vm: Vm) -> Vm:
 def deletable(transaction: Transaction, vm: Vm) -> Vm:
     """Return a VM without a claim that must not keep its user from deleting it.
 
-    A guest that runs from its backup may wait for a vault that never comes back.
+    A guest that runs from its backup may wait for a vault that never comes back, and a
+    disk that changes its pool for such a node. Not so a volume: it would lose its newest files.
     """
     vm = without_dead_claim(transaction, vm)
+    if (move := vm.disks.move) is not None and move.switching:
+        disk = next(each for each in vm.spec.disks if each.name == move.disk)
+        if disk.volume is not None:
+            raise StateConflict(
+                f"volume {disk.volume} of {vm.name!r} is changing over to pool {move.pool!r}: wait "
+                "until its node has answered for that"
+            )
+        return _without_claim(vm)
     claim = vm.status.backup
     holder = None if claim is None else transaction.find(Operation, claim.operation)
     follows = holder is not None and isinstance(holder.saga, RestoreJournal)

@@ -33,6 +33,7 @@ from controlplane.commands.operations import (
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
+from controlplane.commands.vm.moved_disks import with_made_move, with_refused_move
 from controlplane.commands.vm.vm_allocation import cdrom_of, holder_name
 from shared.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
 from shared.errors import FieldError, NameTaken, NotFound, StateConflict, ValidationFailed
@@ -71,7 +72,7 @@ class GrowDisk(Struct, frozen=True, kw_only=True, tag="grow_disk"):
 
     def decide(self, transaction: Transaction) -> str:
         vm = changeable(transaction, self.vm_id)
-        disk = _disk(vm, self.disk)
+        disk = disk_of(vm, self.disk)
         if self.size_gib <= disk.size_gib:
             message = f"must be larger than the present {disk.size_gib} GiB: disks cannot shrink"
             raise ValidationFailed((FieldError("/size_gib", "too_small", message),))
@@ -321,6 +322,12 @@ def changeable(transaction: Transaction, vm_id: str) -> Vm:
     """Return a VM after checking that its disks may be changed. Raises NotFound, StateConflict."""
     require_level(transaction, IMAGES_LEVEL, "a change of a VM's disks")
     vm = transaction.vm(vm_id)
+    check_changeable(transaction, vm)
+    return vm
+
+
+def check_changeable(transaction: Transaction, vm: Vm) -> None:
+    """Raise StateConflict unless a VM's disks may be changed."""
     if vm.deleting:
         raise StateConflict(f"{vm.name!r} is being deleted")
     if vm.adoption is not None:
@@ -342,7 +349,6 @@ def changeable(transaction: Transaction, vm_id: str) -> Vm:
         raise StateConflict(
             f"the disks of {vm.name!r} are being changed: wait until that has ended"
         )
-    return vm
 
 
 def change_disks(
@@ -384,6 +390,10 @@ def with_disk_report(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
     """Return a VM after its node's report on a change of its disks: applied or refused."""
     if not disks_change(vm) or report.disk_change != vm.disks.change:
         return vm
+    if (move := vm.disks.move) is not None and move.switching:
+        if report.disk_fault is not None:
+            return with_refused_move(vm)
+        vm = with_made_move(transaction, vm, move)
     if report.disk_fault is None:
         free_volumes(transaction, vm, kept=vm.spec.disks)
         # Disks that read from a vault do so until the change by which they are copied.
@@ -545,7 +555,8 @@ def _files_in(vm: Vm, disks: tuple[DiskSpec, ...], state: DiskState) -> set[Pool
     return all_files(vm.id, replace(vm.spec, disks=disks), state)
 
 
-def _disk(vm: Vm, name: str) -> DiskSpec:
+def disk_of(vm: Vm, name: str) -> DiskSpec:
+    """Return a VM's disk by its name. Raises NotFound."""
     for disk in vm.spec.disks:
         if disk.name == name:
             return disk

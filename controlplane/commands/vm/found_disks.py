@@ -12,7 +12,14 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.disks import without_disk
 from shared.attachments import DiskFiles
 from shared.model import DiskSpec, Vm
-from shared.vm_properties import disk_of_file, files_of, first_file, follows_backup, is_inherited
+from shared.vm_properties import (
+    disk_of_file,
+    files_of,
+    first_file,
+    follows_backup,
+    is_inherited,
+    switches_pool,
+)
 from shared.volumes import Volume
 
 # The files of each disk; the guest writes to the last.
@@ -41,15 +48,18 @@ def _with_files(transaction: Transaction, vm: Vm, found: Found) -> Vm:
         own = disk_of_file(first_file(vm.id, disk))
         files = _own_files(by_disk.get(own, ()))
         made_of.append(replace(each, files=files) if files else each)
-    old = {file.name for file in vm.disks.discarded} if follows_backup(vm) else set()
+    follows = follows_backup(vm) or switches_pool(vm)
+    old = {file.name for file in vm.disks.discarded} if follows else set()
     if any(files[-1] in old for files in by_disk.values()):
-        return vm  # Its disks still follow from a backup, and that change goes on.
+        return vm  # Its disks still follow into other files, and that change goes on.
     if tuple(made_of) == known:
         return vm
     # A change that was under way at the time of the backup is over.
     free_volumes(transaction, vm, kept=vm.spec.disks)
     lazy = () if old else vm.disks.lazy
     state = replace(vm.disks, files=tuple(made_of), discarded=(), lazy=lazy)
+    if switches_pool(vm):
+        state = replace(state, move=None)
     return replace(vm, disks=state, disks_before=None)
 
 

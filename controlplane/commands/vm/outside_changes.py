@@ -13,6 +13,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import with_condition, without_condition
 from controlplane.commands.vm.disks import DetachVolume
 from controlplane.commands.vm.found_disks import follow_guest
+from controlplane.commands.vm.moved_disks import with_missed_moves
 from shared.errors import Conflict
 from shared.model import Condition, Vm
 from shared.protocol import VmReport
@@ -53,6 +54,8 @@ def with_reported_files(transaction: Transaction, vm: Vm, report: VmReport, by: 
 
     The recorded files are older from then on. An open change of the disks decides about them first.
     """
+    if report.missed_moves and not disks_change(vm):
+        return with_missed_moves(transaction, vm, report.missed_moves)
     if not report.disk_files or disks_change(vm):
         return vm
     followed = follow_guest(transaction, vm, report.disk_files)

@@ -139,18 +139,19 @@ def _guests(node: Node, versions: Collection[str]) -> Iterator[Issue]:
 
 
 def _copies(node: Node) -> Iterator[Issue]:
-    """Yield whether migrations from a node may damage the disks that they copy."""
+    """Yield whether a node's QEMU may damage the disks that it copies."""
     inventory = node.inventory
     if inventory is None or not loses_writes(inventory.versions.qemu):
         return
-    if any(not pool.shared for pool in inventory.pools):
-        yield _issue(
-            node,
-            FindingCode.QEMU_LOSES_WRITES,
-            f"has QEMU {inventory.versions.qemu}: when a VM with local disks migrates from there, "
-            "its copy may lack what the guest writes in the first moment",
-            f"update QEMU there to {MENDED_RELEASES}; VMs that run already need a stop and a start",
-        )
+    has_own = any(not pool.shared for pool in inventory.pools)
+    harm = ", but cannot when a VM with local disks migrates from there" if has_own else ""
+    yield _issue(
+        node,
+        FindingCode.QEMU_LOSES_WRITES,
+        f"has QEMU {inventory.versions.qemu}, whose copies of disks may lack what the guest writes "
+        f"in the first moment. NovaCron pauses a guest for that moment when its disk moves{harm}",
+        f"update QEMU there to {MENDED_RELEASES}; VMs that run already need a stop and a start",
+    )
 
 
 def _fencing(node: Node) -> Iterator[Issue]:

@@ -256,6 +256,21 @@ class PlannedSpec(Struct, frozen=True, kw_only=True):
     spec: VmSpec
 
 
+class PlannedDiskMove(Struct, frozen=True, kw_only=True):
+    """``size_bytes`` are to be copied, in about ``duration_s``; null if the node does not answer.
+
+    ``outlives_node``: afterwards the VM starts on another node if its own is lost.
+    """
+
+    disk: str
+    source: str
+    pool: str
+    size_bytes: int | None
+    duration_s: int | None
+    outlives_node_before: bool
+    outlives_node: bool
+
+
 class PlannedVm(Struct, frozen=True, kw_only=True):
     """The effect of a planned write on one VM; ``reasons`` lists what prevents it.
 
@@ -276,6 +291,7 @@ class PlannedVm(Struct, frozen=True, kw_only=True):
     made_as: PlannedSpec | None = None
     missing_s: float | None = None
     notes: tuple[str, ...] = ()
+    disk_move: PlannedDiskMove | None = None
 
 
 class LossView(Struct, frozen=True, kw_only=True):

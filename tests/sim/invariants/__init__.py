@@ -34,13 +34,14 @@ I24 liveness              no_process_dies_by_itself; at rest: everything_settles
                           finds one that is busy without end
 I25 backups               backup_is_the_disk, backup_has_the_disks_alone
 I26 clones                clone_is_its_original; at rest: everything_settles
+I27 moves of disks        moved_disk_keeps_its_data; at rest: nothing_is_left_over
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from tests.sim.invariants import backups, clones, guests, losses, moves, records, teams
+from tests.sim.invariants import backups, clones, disk_moves, guests, losses, moves, records, teams
 from tests.sim.invariants.settled import Found, everything_settles, replicas_agree
 from tests.sim.ledger import Committed, Ledger, SimEvent
 
@@ -103,6 +104,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     backups.backup_is_the_disk,
     backups.backup_has_the_disks_alone,
     clones.clone_is_its_original,
+    disk_moves.moved_disk_keeps_its_data,
     teams.quota_is_kept,
     teams.usage_is_a_recount,
     teams.tenants_are_apart,

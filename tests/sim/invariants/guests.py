@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shared.model import Vm
-from shared.vm_properties import all_files, may_have_disks, names_volume
+from shared.vm_properties import all_files, may_have_disks, names_volume, switches_pool
 from tests.sim.ledger import (
     Committed,
     Ended,
@@ -142,8 +142,8 @@ def pause_was_wanted(before: Ledger, event: SimEvent) -> Iterator[str]:
     if not isinstance(event, Left | Pausing):
         return
     vm = before.vms.get(event.vm_id)
-    if vm is not None and vm.disks.lazy:
-        return  # It stands still for a moment while its disks leave the vault.
+    if vm is not None and (vm.disks.lazy or switches_pool(vm)):
+        return  # It stands still for a moment while its disks leave the vault, or their pool.
     attempt = (event.vm_id, event.generation)
     allowed = before.movable if isinstance(event, Left) else before.pausable
     if attempt not in allowed and not before.has_earlier(event.node, ("pause", *attempt)):

@@ -23,6 +23,7 @@ from shared.vm_properties import (
     names_volume,
     nodes_of,
     own_files,
+    switches_pool,
 )
 from tests.sim.ledger import Ledger, attempt_is_open
 
@@ -49,6 +50,8 @@ def everything_settles(ledger: Ledger, nodes: Iterable[Found]) -> Iterator[str]:
     found = {node.node: node for node in nodes}
     gone = {name for name, node in found.items() if node.is_gone}
     waiting = {vm.id for vm in ledger.vms.values() if _waits_for_newest_data(vm, ledger, gone)}
+    switching = {vm.id for vm in ledger.vms.values() if _switches_on_lost_node(vm, ledger, gone)}
+    waiting |= switching
     for operation in ledger.operations.values():
         if operation.target in waiting or _waits_for_lost_node(operation, ledger, gone):
             continue
@@ -63,7 +66,7 @@ def everything_settles(ledger: Ledger, nodes: Iterable[Found]) -> Iterator[str]:
         elif node.state is not NodeState.READY:
             yield f"{node.name} is {node.state.value}"
     for vm in ledger.vms.values():
-        if vm.status.backup is not None:
+        if vm.status.backup is not None and vm.id not in switching:
             yield f"{vm.id} is still claimed by {vm.status.backup.operation}"
         if vm.id not in waiting and _keeps_temporary_snapshot(vm, ledger, gone):
             yield f"{vm.id} still has the temporary snapshot of a clone"
@@ -87,6 +90,11 @@ def _keeps_temporary_snapshot(vm: Vm, ledger: Ledger, gone: set[str]) -> bool:
     """Return whether a VM has one, and does not wait for a lost node to change its disks."""
     waits = any(ledger.names.get(node_id) in gone for node_id in nodes_of(vm))
     return not waits and any(each.temporary for each in vm.disks.snapshots)
+
+
+def _switches_on_lost_node(vm: Vm, ledger: Ledger, gone: set[str]) -> bool:
+    """Return whether only a node that never returns knows in which pool a VM's disk is."""
+    return switches_pool(vm) and ledger.names.get(vm.status.node or "") in gone
 
 
 def _waits_for_newest_data(vm: Vm, ledger: Ledger, gone: set[str]) -> bool:
@@ -116,8 +124,19 @@ def nothing_is_left_over(ledger: Ledger, found: Found) -> Iterator[str]:
         if volume not in wanted and not names_volume(volume):
             yield f"{found.node} has a stray volume {volume}"
     for volume in found.shared_volumes:
+        if names_volume(volume):
+            continue
         if volume.rpartition("-")[0] not in ledger.vms:
             yield f"the shared pool has a stray volume {volume}"
+        elif _is_stray_copy(ledger, volume):
+            yield f"the shared pool has {volume}, which is no file of its VM's disks"
+
+
+def _is_stray_copy(ledger: Ledger, volume: str) -> bool:
+    """Return whether a move has left a file in the shared pool, although its node is there."""
+    vm = ledger.vms[volume.rpartition("-")[0]]
+    is_away = any(ledger.nodes[node_id].is_off for node_id in nodes_of(vm))
+    return not is_away and all(each.name != volume for each in own_files(vm.id, vm.spec, vm.disks))
 
 
 def snapshots_are_kept(ledger: Ledger, found: Found) -> Iterator[str]:

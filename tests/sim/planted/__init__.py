@@ -17,6 +17,7 @@ from tests.sim.invariants import (
     Check,
     backups,
     clones,
+    disk_moves,
     everything_settles,
     guests,
     losses,
@@ -25,7 +26,16 @@ from tests.sim.invariants import (
     teams,
 )
 from tests.sim.losses import LossSettings
-from tests.sim.planted import agents, cloning, control_plane, fencing, free_vms, migrations, tenants
+from tests.sim.planted import (
+    agents,
+    cloning,
+    control_plane,
+    fencing,
+    free_vms,
+    migrations,
+    moving_disks,
+    tenants,
+)
 from tests.sim.power import DeviceFault
 from tests.sim.simulation import SimulationSettings, simulate
 from tests.sim.teams import TeamSettings
@@ -72,9 +82,15 @@ TEAMS = SimulationSettings(operations=8, losses=LossSettings(count=0), backups=F
 
 # Backups of VMs that do much, and nothing else.
 BACKUPS = SimulationSettings(
-    faults=0, losses=LossSettings(count=0), teams=NO_TEAMS, clones=False, restarts=0
+    faults=0,
+    losses=LossSettings(count=0),
+    teams=NO_TEAMS,
+    clones=False,
+    disk_moves=False,
+    restarts=0,
 )
 CLONES = replace(BACKUPS, clones=True, operations=12, duration_s=150.0)
+DISK_MOVES = replace(BACKUPS, disk_moves=True, operations=12, duration_s=150.0)
 # VMs that start again while their node cannot start them, and little else.
 RESTARTS = SimulationSettings(
     operations=4, faults=0, losses=LossSettings(count=0), teams=NO_TEAMS, backups=False, restarts=12
@@ -172,6 +188,11 @@ PLANTED: tuple[PlantedBug, ...] = (
         among=BACKUPS,
     ),
     PlantedBug(cloning.begun_copies_are_whole, clones.clone_is_its_original, among=CLONES),
+    PlantedBug(
+        moving_disks.old_file_is_deleted_too_early,
+        disk_moves.moved_disk_keeps_its_data,
+        among=DISK_MOVES,
+    ),
     PlantedBug(free_vms.old_node_is_not_awaited, guests.single_runner, among=RESTARTS),
     PlantedBug(free_vms.refused_starts_are_ends, guests.single_runner, among=RESTARTS),
 )

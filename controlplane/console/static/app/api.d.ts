@@ -62,6 +62,7 @@ export interface Answers {
   "POST /volumes/{}/actions/attach": OperationView;
   "POST /volumes/{}/actions/detach": OperationView;
   "POST /vms/{}/disks/{}/actions/grow": OperationView;
+  "POST /vms/{}/disks/{}/actions/move": OperationView | PlanView;
   "POST /vms/{}/cdroms/actions/insert": OperationView;
   "POST /vms/{}/cdroms/actions/eject": OperationView;
   "GET /vms/{}/snapshots": SnapshotList;
@@ -216,6 +217,7 @@ export interface Bodies {
   "PATCH /volumes/{}": VolumePatchInput;
   "POST /volumes/{}/actions/attach": AttachOrderInput;
   "POST /vms/{}/disks/{}/actions/grow": GrowOrderInput;
+  "POST /vms/{}/disks/{}/actions/move": DiskMoveOrderInput;
   "POST /vms/{}/cdroms/actions/insert": InsertCdOrderInput;
   "POST /vms/{}/cdroms/actions/eject": EjectCdOrderInput;
   "POST /vms/{}/snapshots": NewSnapshotInput;
@@ -905,6 +907,27 @@ export interface DeviceSpecInput {
 export interface DiskFiles {
   disk: string;
   files: string[];
+}
+
+/**
+ * `node` copies the files; empty for a disk that has none yet. `change` and `copies`, the names
+ * of the new files, are as in `DiskMove`.
+ */
+export interface DiskMoveJournal {
+  type: "move_disk";
+  disk: string;
+  source: string;
+  pool: string;
+  node: string;
+  change: number;
+  copies: string[];
+  mib_per_s: number;
+}
+
+/** `pool`: another one of the VM's node. `mib_per_s` limits the copying; 0 for no limit. */
+export interface DiskMoveOrderInput {
+  pool: string;
+  mib_per_s?: number;
 }
 
 /**
@@ -2371,7 +2394,7 @@ export interface OperationView {
   cancellable: boolean;
   parent: string | null;
   notes: string[];
-  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | VerifyJournal | CloneJournal | StandbyJournal | null;
+  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | DiskMoveJournal | VerifyJournal | CloneJournal | StandbyJournal | null;
   trace: string;
   waits: string;
 }
@@ -2493,6 +2516,20 @@ export interface PlanView {
   losses: LossView[];
 }
 
+/**
+ * `size_bytes` are to be copied, in about `duration_s`; null if the node does not answer.
+ * `outlives_node`: afterwards the VM starts on another node if its own is lost.
+ */
+export interface PlannedDiskMove {
+  disk: string;
+  source: string;
+  pool: string;
+  size_bytes: number | null;
+  duration_s: number | null;
+  outlives_node_before: boolean;
+  outlives_node: boolean;
+}
+
 /** The complete VM that would be created from the request, its template and its flavor. */
 export interface PlannedSpec {
   labels: Record<string, string>;
@@ -2519,6 +2556,7 @@ export interface PlannedVm {
   made_as: PlannedSpec | null;
   missing_s: number | null;
   notes: string[];
+  disk_move: PlannedDiskMove | null;
 }
 
 /** `shared`: the other nodes' pools of this name hold the same files. */

@@ -14,6 +14,7 @@ const VERBS = {
   "vm.delete_snapshot": "Delete a snapshot of",
   "vm.revert": "Take back to a snapshot:",
   "vm.grow_disk": "Grow a disk of",
+  "vm.move_disk": "Move a disk of",
   "vm.attach_volume": "Attach a volume to",
   "vm.detach_volume": "Detach a volume from",
   "vm.backup": "Back up",

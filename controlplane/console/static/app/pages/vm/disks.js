@@ -1,4 +1,4 @@
-/** The disks and CD drives of a VM: grow, add, attach, detach, insert and eject. */
+/** The disks and CD drives of a VM: grow, move, add, attach, detach, insert and eject. */
 
 import { h } from "../../../vendor/ui.js";
 import { newKey, segment, send } from "../../core/api.js";
@@ -12,6 +12,7 @@ import { ask, openDialog } from "../../parts/overlay.js";
 import { Card, Empty, Meter } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
 import { AddDiskDialog, GrowDialog, InsertDialog } from "./disk_dialogs.js";
+import { MoveDiskDialog } from "./move_disk.js";
 
 /** @import { DiskSpec, VmView } from "../../api" */
 
@@ -84,6 +85,15 @@ function Disks({ vm, not }) {
               onClick: () => void openDialog((close) => h(GrowDialog, { vm, disk, close })),
             },
             "Grow",
+          ),
+          h(
+            Button,
+            {
+              not,
+              label: `Move ${disk.name}`,
+              onClick: () => void openDialog((close) => h(MoveDiskDialog, { vm, disk, close })),
+            },
+            "Move",
           ),
           disk.volume && h(Detach, { vm, disk, not }),
         ),

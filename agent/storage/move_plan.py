@@ -1,0 +1,84 @@
+"""Computes how the files of a disk get into another pool, and which moves a record lacks. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from agent.hypervisor.disk_plan import PoolVolumes
+from agent.hypervisor.image_pool import image_of_file
+from shared.attachments import PoolFile
+from shared.disk_moves import DiskMove
+from shared.errors import DiskMissing
+from shared.file_orders import FileCopy
+from shared.protocol import Desired
+from shared.units import GIB
+from shared.vm_properties import disk_of_file, files_of, files_with_snapshots
+
+
+class PlannedCopy(Struct, frozen=True, kw_only=True):
+    """``whole``: the copy also gets all that lies below the original, and has no backing file."""
+
+    file: FileCopy
+    whole: bool
+    size_gib: int
+    taken_bytes: int
+
+
+def plan_copies(desired: Desired, move: DiskMove, source: PoolVolumes) -> tuple[PlannedCopy, ...]:
+    """Return the copies of a move; the guest writes to the last. Raises DiskMissing.
+
+    The files themselves say what lies below them: the record learns of a merge only afterwards.
+    """
+    recorded = files_with_snapshots(desired.vm_id, desired.spec, desired.disks, move.disk)
+    there = [n for n in move.names if n in recorded and n in source.sizes_bytes]
+    lacking = {move.files[-1].original} | {source.below.get(name, "") for name in there}
+    if lost := sorted(lacking.intersection(recorded).difference(there)):
+        raise DiskMissing(f"pool {move.source!r} has no volume {lost[0]!r}")
+    images = {each.image for each in desired.origins if each.disk == move.disk}
+    planned = []
+    for name in there:
+        below = source.below.get(name)
+        file = FileCopy(
+            original=PoolFile(pool=move.source, name=name),
+            copy=PoolFile(pool=move.pool, name=move.names[name]),
+        )
+        if below in there:
+            file = replace(file, below=move.names[below], original_below=below)
+        elif below is not None and image_of_file(below) in images and not move.shared:
+            file = replace(file, image=image_of_file(below))
+        planned.append(
+            PlannedCopy(
+                file=file,
+                whole=below is not None and file.below is None and file.image is None,
+                size_gib=source.sizes_bytes[name] // GIB,
+                taken_bytes=source.taken_bytes.get(name, 0),
+            )
+        )
+    return tuple(planned)
+
+
+def copies_of(move: DiskMove) -> tuple[PoolFile, ...]:
+    return tuple(PoolFile(pool=move.pool, name=each.copy) for each in move.files)
+
+
+def missed_moves(desired: Desired, made: Iterable[DiskMove]) -> tuple[DiskMove, ...]:
+    """Return the moves that this node has made, and that the VM's record does not know.
+
+    Such a record comes from a restore of the cluster.
+    """
+    if desired.disks_change:
+        return ()
+    last = {disk_of_file(move.files[-1].copy): move for move in made}
+    missed = []
+    chains = files_of(desired.vm_id, desired.spec, desired.disks)
+    for disk, chain in zip(desired.spec.disks, chains, strict=True):
+        move = last.get(disk_of_file(chain.files[-1]))
+        # With another lowest file, the disk has been elsewhere since.
+        if move is None or chain.files[0] not in (*move.names, *move.names.values()):
+            continue
+        if disk.pool != move.pool or not move.names.keys().isdisjoint(chain.files):
+            missed.append(replace(move, disk=disk.name))
+    return tuple(missed)

@@ -1,0 +1,140 @@
+"""Implements `novacron vm move-disk`, for one disk or for all in a pool."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import click
+import msgspec
+
+from controlplane.cli.answers.operation import OperationView
+from controlplane.cli.answers.vm import VmView
+from controlplane.cli.core.client import Response, path_of
+from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
+from controlplane.cli.core.errors import Detached, WaitTimedOut
+from controlplane.cli.core.invocation import (
+    Invocation,
+    all_tenants_option,
+    for_each,
+    output_option,
+    pass_invocation,
+    wait_options,
+)
+from controlplane.cli.core.output import Format
+from controlplane.cli.core.wait import (
+    SUCCEEDED,
+    Started,
+    Waiting,
+    await_operation,
+    check_ended_in,
+)
+from controlplane.cli.vm.actions import change
+
+_REMEDY = "remove these reasons, or choose another pool"
+
+
+@click.command("move-disk")
+@click.argument("vm", metavar="[VM]", required=False)
+@click.argument("disk", metavar="[DISK]", required=False)
+@click.option("--pool", required=True, metavar="POOL", help="The pool to move to.")
+@click.option(
+    "--from-pool",
+    metavar="POOL",
+    help="Instead of VM and DISK: move the disks of all VMs out of this pool, one after the other.",
+)
+@click.option(
+    "--mib-per-s", type=click.IntRange(min=1), metavar="N", help="Copy no faster than this."
+)
+@all_tenants_option
+@dry_run_option
+@output_option
+@wait_options
+@pass_invocation
+def move_disk(
+    invocation: Invocation,
+    vm: str | None,
+    disk: str | None,
+    pool: str,
+    from_pool: str | None,
+    mib_per_s: int | None,
+    dry_run: bool,
+    form: str | None,
+    no_wait: bool,
+    timeout: float | None,
+) -> None:
+    """Move a disk of a running or stopped VM, with its snapshots, to another pool of its node."""
+    if from_pool is None and vm is not None and disk is not None:
+        disks = {vm: (vm, disk)}
+    elif from_pool is None or vm is not None:
+        raise click.UsageError("give either VM and DISK, or --from-pool")
+    elif from_pool == pool:
+        raise click.UsageError("--from-pool and --pool name the same pool")
+    elif no_wait and not dry_run:
+        raise click.UsageError("--from-pool waits for each disk before the next: omit --no-wait")
+    else:
+        disks = _disks_in(invocation, from_pool)
+    body = {"pool": pool, "mib_per_s": mib_per_s or 0}
+
+    def submit(name: str) -> Response:
+        path = path_of("vms", disks[name][0], "disks", disks[name][1], "actions", "move")
+        return invocation.client.post(path, body, query=DRY_RUN if dry_run else ())
+
+    if not disks and invocation.output(form).form is Format.TABLE:
+        invocation.output(form).line(f"no VM has a disk in pool {from_pool}")
+    elif dry_run:
+        show_dry_runs(invocation, form, tuple(disks), submit, _REMEDY)
+    elif vm is not None:
+        change(invocation, (vm,), form, submit, f"has disk {disk} in pool {pool}", no_wait, timeout)
+    else:
+        _move_in_turn(invocation, form, tuple(disks), submit, pool, timeout)
+
+
+def _disks_in(invocation: Invocation, pool: str) -> dict[str, tuple[str, str]]:
+    """Return the disks in a pool, each with its VM's id, by a name for messages."""
+    listed = invocation.client.collect(path_of("vms")).items
+    vms = [msgspec.json.decode(item, type=VmView) for item in listed]
+    has_tenants = len({vm.tenant for vm in vms}) > 1
+    return {
+        f"{f'{vm.tenant}/' if has_tenants else ''}{vm.name}/{disk.name}": (vm.id, disk.name)
+        for vm in vms
+        for disk in vm.spec.disks
+        if disk.pool == pool
+    }
+
+
+def _move_in_turn(
+    invocation: Invocation,
+    form: str | None,
+    names: tuple[str, ...],
+    submit: Callable[[str], Response],
+    pool: str,
+    timeout: float | None,
+) -> None:
+    """Move disks one after the other; one that cannot move does not hold up the others."""
+    output = invocation.output(form)
+    waiting = Waiting.begin(invocation.terminal, no_wait=False, timeout=timeout)
+    ended: list[msgspec.Raw] = []
+    given_up: list[Detached | WaitTimedOut] = []
+
+    def move(name: str) -> None:
+        if given_up:
+            return
+        answer = submit(name)
+        started = Started(name, answer, answer.decode(OperationView))
+        try:
+            answer = await_operation(invocation, started, waiting.until_s)
+        except (Detached, WaitTimedOut) as error:
+            given_up.append(error)
+            return
+        ended.append(msgspec.Raw(answer.body))
+        check_ended_in(name, answer.decode(OperationView), SUCCEEDED)
+        if output.form is not Format.JSON:
+            output.line(name if output.form is Format.NAME else f"{name} is in pool {pool}")
+
+    try:
+        for_each(names, move)
+    finally:
+        if output.form is Format.JSON:
+            output.json(msgspec.json.encode({"items": ended}))
+    if given_up:
+        raise given_up[0]

@@ -1,0 +1,73 @@
+"""Brings a VM's record in line with what its node says of a disk's move to another pool."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.commands.transaction import Transaction
+from shared.attachments import DiskFiles
+from shared.disk_moves import DiskMove
+from shared.model import Vm, VmSpec
+from shared.vm_properties import files_of
+from shared.volumes import Volume
+
+
+def in_pool(spec: VmSpec, disk: str, pool: str) -> VmSpec:
+    """Return a spec with one of its disks in another pool."""
+    disks = (replace(each, pool=pool) if each.name == disk else each for each in spec.disks)
+    return replace(spec, disks=tuple(disks))
+
+
+def with_copies(vm: Vm, move: DiskMove) -> Vm:
+    """Return a VM whose disk and snapshots consist of the copies of a move."""
+    names = move.names
+
+    def copied(chains: tuple[DiskFiles, ...]) -> tuple[DiskFiles, ...]:
+        return tuple(
+            replace(each, files=tuple(names.get(name, name) for name in each.files))
+            for each in chains
+        )
+
+    # A disk that still has its first file alone is not among the recorded ones.
+    recorded = {move.disk, *(each.disk for each in vm.disks.files)}
+    files = tuple(each for each in files_of(vm.id, vm.spec, vm.disks) if each.disk in recorded)
+    snapshots = tuple(replace(each, files=copied(each.files)) for each in vm.disks.snapshots)
+    state = replace(vm.disks, files=copied(files), snapshots=snapshots)
+    return replace(vm, spec=in_pool(vm.spec, move.disk, move.pool), disks=state)
+
+
+def with_made_move(transaction: Transaction, vm: Vm, move: DiskMove) -> Vm:
+    """Return a VM whose guest has gone on in the copies; an attached volume follows."""
+    disk = next(each for each in vm.spec.disks if each.name == move.disk)
+    volume = transaction.find(Volume, disk.volume or "")
+    if volume is not None:
+        chain = next(each for each in files_of(vm.id, vm.spec, vm.disks) if each.disk == disk.name)
+        moved = replace(volume, pool=move.pool, node=vm.status.node, files=chain.files)
+        transaction.put(replace(moved, updated_at=transaction.now))
+    origins = tuple(
+        replace(each, copied=True) if move.shared and each.disk == move.disk else each
+        for each in vm.origins
+    )
+    return replace(vm, origins=origins, disks=replace(vm.disks, move=None))
+
+
+def with_refused_move(vm: Vm) -> Vm:
+    """Return a VM with its disk in the old pool again. The node has never left that, and never
+    will for this change, so it has nothing to take back.
+    """
+    before = vm.disks_before
+    assert before is not None, "the change is under way"
+    return replace(
+        vm,
+        spec=replace(vm.spec, disks=before.disks),
+        disks=replace(before.state, change=vm.disks.change),
+        disks_before=None,
+    )
+
+
+def with_missed_moves(transaction: Transaction, vm: Vm, missed: tuple[DiskMove, ...]) -> Vm:
+    """Return a VM with moves that were made after the backup which its record comes from."""
+    for move in missed:
+        if vm.disks.move is None and any(disk.name == move.disk for disk in vm.spec.disks):
+            vm = with_made_move(transaction, with_copies(vm, move), move)
+    return vm

@@ -1,0 +1,198 @@
+"""Moves a disk to another pool: the node copies its files, and one change makes them the disk's.
+
+The VM's record tells the node what to do; this only asks how far it is. Until the change, whatever
+dies, the old files are the newest. During it, only the node knows.
+"""
+
+from __future__ import annotations
+
+import logging
+from datetime import timedelta
+
+from controlplane.commands.sagas import unchanged
+from controlplane.commands.vm.disk_moves import (
+    MOVE_DISK,
+    finish,
+    give_up,
+    has_moved,
+    journal_of,
+    move_of,
+    name_copies,
+    release,
+    why_overtaken,
+)
+from controlplane.sagas.context import (
+    AlreadyComplete,
+    Done,
+    Outcome,
+    Saga,
+    Step,
+    StepContext,
+    StepFailed,
+    Waits,
+    Writes,
+)
+from controlplane.sagas.vault_work import look_again
+from shared.attachments import PoolFile
+from shared.codec import pack, unpack
+from shared.disk_move_queries import AskMoveState, MoveState
+from shared.errors import NovacronError, Unavailable
+from shared.model import NodeState, Vm
+from shared.problems import problem
+from shared.protocol import FilesToDelete, Query, QueryKind
+
+log = logging.getLogger(__name__)
+
+# Parameters.
+
+# A node that rebooted is back by then, and copies again.
+SILENT_LIMIT = timedelta(minutes=10)
+# A node that is away, or whose pool hangs, deletes the copies later.
+CLEAN_LIMIT = timedelta(seconds=30)
+# The node holds each answer back for a moment, and gives it as soon as the copies are ready.
+QUESTIONS_IN_A_ROW = 20
+
+# Actions and undos, in the order of the steps.
+
+
+async def _copy(context: StepContext) -> Outcome:
+    """Wait until the node has copies in which the guest can go on."""
+    operation, journal = context.operation, journal_of(context.operation)
+    if not journal.node:
+        return Done(unchanged)
+    for _ in range(QUESTIONS_IN_A_ROW):
+        _check_place(context)
+        try:
+            state = await _ask(context)
+        except Unavailable as away:
+            return await look_again(str(away))
+        if state.problem is not None:
+            raise StepFailed(state.problem)
+        context.report_progress(state.bytes_done, state.bytes_total)
+        if state.is_ready:
+            return Done(unchanged)
+        stored = context.state.operations.get(operation.id)
+        if stored is None or stored.record.undoing:
+            break
+    return Waits("the disk is being copied")
+
+
+async def _delete_copies(context: StepContext) -> Outcome:
+    """Give the move up, and wait a while for the node to delete the copies."""
+    operation, journal = context.operation, journal_of(context.operation)
+    if move_of(context.state.find(Vm, operation.target), operation) is not None:
+        return Writes(give_up)
+    if not journal.node:
+        return Done(release)
+    if context.is_off(journal.node) or journal.node not in context.state.nodes:
+        await _delete_from_elsewhere(context)
+        return Done(release)
+    try:
+        if not (await _ask(context)).has_files:
+            return Done(release)
+    except Unavailable as away:
+        log.info("%s: %s", operation.id, away)
+    if context.is_over_limit(CLEAN_LIMIT):
+        return Done(release)
+    return await look_again("the node is deleting the copies")
+
+
+async def _switch(context: StepContext) -> Outcome:
+    """Make the copies the disk's files."""
+    operation, journal = context.operation, journal_of(context.operation)
+    vm = context.state.find(Vm, operation.target)
+    move = move_of(vm, operation)
+    if move is not None and move.switching:
+        return Waits("the node has not answered for the change of the disk yet")
+    if move is not None:
+        _check_place(context)
+        return Writes(name_copies)
+    if not journal.node or (vm is not None and has_moved(vm, journal)):
+        return Done(unchanged)
+    why = (
+        "the guest, its node or the node's agent ended just before the switch, so the disk is "
+        f"still in pool {journal.source!r}, with all its data: move it again"
+    )
+    raise StepFailed(problem("move_interrupted", why, retryable=True))
+
+
+async def _switch_no_more(context: StepContext) -> Outcome:
+    """A change of disks that is under way ends first; once it is made, the move goes on."""
+    operation, journal = context.operation, journal_of(context.operation)
+    vm = context.state.find(Vm, operation.target)
+    move = move_of(vm, operation)
+    if move is not None and move.switching:
+        return Waits("the node has not answered for the change of the disk yet")
+    is_made = not journal.node or (vm is not None and has_moved(vm, journal))
+    return AlreadyComplete(unchanged) if is_made else Done(unchanged)
+
+
+async def _finish(context: StepContext) -> Outcome:
+    return Done(finish)
+
+
+# The workflow.
+
+MOVING_DISK = Saga(
+    kind=MOVE_DISK,
+    steps=(
+        # Guards against anything that dies: the record names the old files alone.
+        Step(name="copy", action=_copy, undo=_delete_copies),
+        # Guards against a guest that ends before it has switched: the node refuses the change then.
+        Step(name="switch", action=_switch, undo=_switch_no_more, no_return=True),
+        Step(name="finish", action=_finish, why="the guest writes to the copies"),
+    ),
+)
+
+# Parts of the actions.
+
+
+def _check_place(context: StepContext) -> None:
+    """Raise StepFailed if the VM, its disk or its node is no longer what the move began with."""
+    vm = context.state.find(Vm, context.operation.target)
+    why = "the VM was deleted" if vm is None else why_overtaken(vm, context.operation)
+    if why:
+        raise StepFailed(problem("move_interrupted", why, retryable=True))
+    stored = context.state.nodes.get(journal_of(context.operation).node)
+    if stored is None or stored.record.is_off:
+        raise StepFailed(problem("node_lost", "the VM's node was lost during the move"))
+    node = stored.record
+    silent_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
+    if node.state is NodeState.SILENT and silent_for > SILENT_LIMIT:
+        why = "the VM's node stopped answering during the move"
+        raise StepFailed(problem("node_unreachable", why, retryable=True))
+
+
+async def _ask(context: StepContext) -> MoveState:
+    """Return how far the node is. Raises Unavailable."""
+    query = _query(context, QueryKind.DISK_MOVE, AskMoveState(operation=context.operation.id))
+    try:
+        answer = await context.nodes.ask(journal_of(context.operation).node, query)
+    except NovacronError as error:
+        raise Unavailable(str(error)) from error
+    return unpack(answer, MoveState)
+
+
+async def _delete_from_elsewhere(context: StepContext) -> None:
+    """Have another node delete copies in a shared pool: their own may never return."""
+    journal = journal_of(context.operation)
+    files = tuple(PoolFile(pool=journal.pool, name=name) for name in journal.copies)
+    query = _query(context, QueryKind.DELETE_FILES, FilesToDelete(files=files))
+    for node_id, stored in sorted(context.state.nodes.items()):
+        if journal.pool in stored.record.shared_pools and context.nodes.trusts(node_id):
+            try:
+                await context.nodes.ask(node_id, query)
+            except NovacronError as error:
+                log.warning("%s: its copies stay for now: %s", context.operation.id, error)
+            return
+
+
+def _query(context: StepContext, kind: QueryKind, question: AskMoveState | FilesToDelete) -> Query:
+    operation = context.operation
+    return Query(
+        id=f"{operation.id}-{kind.value}",
+        kind=kind,
+        vm_id=operation.target,
+        domain_name="",
+        payload=pack(question),
+    )

@@ -1,0 +1,173 @@
+"""Starts and plans the move of a disk to another pool."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from controlplane.commands.vm.disk_moves import MOVE_DISK, MoveDisk
+from controlplane.commands.vm.disks import disk_of
+from controlplane.commands.vm.moved_disks import in_pool
+from controlplane.sagas.move_disk import MOVING_DISK
+from controlplane.scheduler.moves import loss_blocker
+from controlplane.scheduler.request import disks_by_pool
+from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.dry_run import dry_run
+from controlplane.services.operation_starts import start_operation
+from controlplane.services.placement.placement import snapshot_now
+from controlplane.services.placement.plans import plan_view, planned_vm
+from controlplane.services.revisions import cluster_revision
+from controlplane.services.schemas.views import (
+    OperationView,
+    PlannedDiskMove,
+    PlanView,
+    ReasonView,
+)
+from controlplane.services.scope import find_vm, needs
+from shared.attachments import PoolFile
+from shared.codec import pack, unpack
+from shared.disk_move_queries import AskFileSizes
+from shared.errors import FieldError, MoveRefused, NovacronError
+from shared.model import DiskSpec, Node, Vm
+from shared.names import Name
+from shared.protocol import Query, QueryKind
+from shared.units import GIB, MIB
+from shared.vm_properties import files_with_snapshots
+
+# For plans: what a hard disk, or a link of 1 Gbit/s, keeps up.
+ASSUMED_MIB_PER_S = 100
+
+
+class DiskMoveOrder(Struct, frozen=True, kw_only=True):
+    """``pool``: another one of the VM's node. ``mib_per_s`` limits the copying; 0 for no limit."""
+
+    pool: Name
+    mib_per_s: Annotated[int, Meta(ge=0, le=100_000)] = 0
+
+
+@needs(Permission.VMS_WRITE)
+async def move_disk(
+    context: Context, principal: Principal, reference: str, disk: str, order: DiskMoveOrder
+) -> OperationView:
+    """Start moving a disk of a running or stopped VM, with its snapshots, to another pool.
+
+    Raises Forbidden, NotFound, MoveRefused, and what committing raises.
+    """
+    vm = find_vm(context, principal, reference).record
+    command = _command(principal, vm, disk, order)
+    if no_room := await _lack_of_room(context, principal, vm, disk_of(vm, disk), order.pool):
+        raise MoveRefused((*await _reasons(context, command), *no_room))
+    return await start_operation(context, command)
+
+
+@needs(Permission.VMS_WRITE)
+async def plan_disk_move(
+    context: Context, principal: Principal, reference: str, disk: str, order: DiskMoveOrder
+) -> PlanView:
+    """Return how much a move would copy, what it changes, and every reason against it.
+
+    Also asks the node. Raises Forbidden, NotFound, UpgradeUnfinished.
+    """
+    vm = find_vm(context, principal, reference).record
+    revision, moving = cluster_revision(context.state), disk_of(vm, disk)
+    reasons = await _reasons(context, _command(principal, vm, disk, order))
+    reasons += await _lack_of_room(context, principal, vm, moving, order.pool)
+    node, size_bytes = context.state.find(Node, vm.status.node or ""), None
+    try:
+        size_bytes = 0 if node is None else await _size(context, principal, vm, moving, node)
+    except NovacronError as error:
+        if all(each.code != error.code for each in reasons):
+            why = str(error) if principal.sees_cell else "the VM's node does not answer: try again"
+            reasons += (FieldError("", error.code, why),)
+    speed = min(order.mib_per_s or ASSUMED_MIB_PER_S, ASSUMED_MIB_PER_S)
+    moved = replace(vm, spec=in_pool(vm.spec, disk, order.pool))
+    planned = PlannedDiskMove(
+        disk=disk,
+        source=moving.pool,
+        pool=order.pool,
+        size_bytes=size_bytes,
+        duration_s=None if size_bytes is None else -(-size_bytes // (speed * MIB)),
+        outlives_node_before=node is None or not loss_blocker(vm, node),
+        outlives_node=node is None or not loss_blocker(moved, node),
+    )
+    one = replace(
+        planned_vm(context, vm, "move-disk", None),
+        reasons=tuple(ReasonView(code=each.code, message=each.message) for each in reasons),
+        notes=_notes(planned, speed),
+        disk_move=planned,
+    )
+    return plan_view(MOVE_DISK, (one,), revision)
+
+
+def _command(principal: Principal, vm: Vm, disk: str, order: DiskMoveOrder) -> MoveDisk:
+    return MoveDisk(
+        vm_id=vm.id,
+        disk=disk,
+        pool=order.pool,
+        mib_per_s=order.mib_per_s,
+        steps=MOVING_DISK.names,
+        no_return=MOVING_DISK.no_return,
+        by=principal.author,
+    )
+
+
+async def _reasons(context: Context, command: MoveDisk) -> tuple[FieldError, ...]:
+    try:
+        await dry_run(context, command)
+    except MoveRefused as refused:
+        return refused.errors
+    return ()
+
+
+async def _lack_of_room(
+    context: Context, principal: Principal, vm: Vm, disk: DiskSpec, pool: str
+) -> tuple[FieldError, ...]:
+    """Return why the new pool cannot promise what the disk may grow to; empty if it can."""
+    snapshot = await snapshot_now(context)
+    node = snapshot.nodes.get(vm.status.node or "")
+    is_under_way = vm.disks.move is not None and vm.disks.move.disk == disk.name
+    if node is None or pool not in node.pools or pool == disk.pool or is_under_way:
+        return ()
+    needed_gib = disks_by_pool(vm, (disk.name,))[disk.pool]
+    free_gib = max(0.0, snapshot.free_gib(node, pool))
+    if needed_gib <= free_gib:
+        return ()
+    free = f"only {free_gib:.1f} GiB are" if principal.sees_cell else "not so much is"
+    why = (
+        f"disk {disk.name!r} needs {needed_gib} GiB in pool {pool!r}, where {free} free and not "
+        "promised to others: make room there, or choose another pool"
+    )
+    return (FieldError("/pool", "no_room", why),)
+
+
+async def _size(context: Context, principal: Principal, vm: Vm, disk: DiskSpec, node: Node) -> int:
+    """Return the bytes that the files of a disk and its snapshots take."""
+    names = files_with_snapshots(vm.id, vm.spec, vm.disks, disk.name)
+    query = Query(
+        id=principal.request_id,
+        kind=QueryKind.DISK_MOVE,
+        vm_id=vm.id,
+        domain_name=vm.domain_name,
+        payload=pack(AskFileSizes(files=tuple(PoolFile(pool=disk.pool, name=n) for n in names))),
+    )
+    return unpack(await context.ask(node.id, query), int)
+
+
+def _notes(move: PlannedDiskMove, mib_per_s: int) -> tuple[str, ...]:
+    """Return a plan in words."""
+    what = f"disk {move.disk} moves from pool {move.source} to {move.pool}"
+    if move.size_bytes is not None and move.duration_s is not None:
+        minutes = round(move.duration_s / 60)
+        time = f"{minutes} min" if minutes > 1 else f"{max(1, move.duration_s)} s"
+        gib = move.size_bytes / GIB
+        size = f"{gib:.1f} GiB" if gib >= 1 else f"{move.size_bytes / MIB:.0f} MiB"
+        what += f": {size} to copy, about {time} at {mib_per_s} MiB/s"
+    outlives = {
+        (True, True): "the VM still starts on another node if its own is lost",
+        (False, True): "from then on the VM starts on another node if its own is lost",
+        (True, False): "from then on the VM no longer starts on another node if its own is lost",
+        (False, False): "as before, the VM waits for its node if that is lost",
+    }
+    return what, outlives[move.outlives_node_before, move.outlives_node]

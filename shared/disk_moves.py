@@ -1,0 +1,55 @@
+"""Defines what records and messages say about a disk that moves to another pool.
+
+Every file of the disk gets a new name there, with a number of its own. So no name ever means two
+files, and nothing that an abandoned move has left can be taken for a file of a later one.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+
+class MovedFile(Struct, frozen=True, kw_only=True, gc=False):
+    """The name of a file in the old pool, and that of its copy in the new one."""
+
+    original: str
+    copy: str
+
+
+class DiskMove(Struct, frozen=True, kw_only=True, gc=False):
+    """The move of a disk from the pool ``source`` to ``pool``.
+
+    ``files`` are those of the disk and its snapshots; the guest writes to the last. ``change`` is
+    the number of the change that names the copies, and ``switching`` says that the record has it.
+    ``shared``: other nodes see the new pool, so the copies must not lie over this node's copy of an
+    image. ``mib_per_s`` limits the copying; 0 for no limit.
+    """
+
+    operation: str
+    disk: str
+    source: str
+    pool: str
+    files: tuple[MovedFile, ...]
+    change: int
+    shared: bool = False
+    mib_per_s: int = 0
+    switching: bool = False
+
+    @property
+    def names(self) -> dict[str, str]:
+        """The names of the copies, by those of the originals."""
+        return {each.original: each.copy for each in self.files}
+
+
+class DiskMoveJournal(Struct, frozen=True, kw_only=True, tag="move_disk", gc=False):
+    """``node`` copies the files; empty for a disk that has none yet. ``change`` and ``copies``, the
+    names of the new files, are as in ``DiskMove``.
+    """
+
+    disk: str
+    source: str
+    pool: str
+    node: str = ""
+    change: int = 0
+    copies: tuple[str, ...] = ()
+    mib_per_s: int = 0

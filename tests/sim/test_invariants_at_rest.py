@@ -1,0 +1,113 @@
+"""Tests the invariants that are looked at once a cluster has come to rest: each can fail."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.state import ClusterState
+from shared.model import (
+    AttemptState,
+    NodeState,
+    ObservedPower,
+    Record,
+    Vm,
+)
+from tests.sim.invariants import (
+    Found,
+    everything_settles,
+    replicas_agree,
+)
+from tests.sim.invariants.settled import acknowledged_is_kept
+from tests.sim.ledger import (
+    Acknowledged,
+    Ledger,
+)
+from tests.sim.test_invariants import (
+    ATTEMPT,
+    GOOD,
+    LEFT,
+    MOVING,
+    NODE,
+    OPERATION,
+    STOPPED,
+    VM,
+    commit,
+    finished,
+)
+
+
+def settled() -> tuple[Ledger, Found]:
+    ledger = Ledger()
+    running = replace(
+        VM,
+        status=replace(
+            VM.status,
+            power_seen=ObservedPower.RUNNING,
+            attempt=replace(ATTEMPT, state=AttemptState.RUNNING),
+        ),
+    )
+    ledger.take(commit(1, NODE, running))
+    found = Found(
+        node="a", running={"vm-a": 1}, paused=(), defined={"vm-a": 1}, volumes=("vm-a-root.qcow2",)
+    )
+    return ledger, found
+
+
+def test_a_cluster_at_rest_has_settled() -> None:
+    ledger, found = settled()
+    assert not list(everything_settles(ledger, [found]))
+
+
+@pytest.mark.parametrize(
+    ("change", "complaint"),
+    [
+        pytest.param({"running": {}}, "does not run", id="not running"),
+        pytest.param({"running": {"vm-a": 2}}, "recorded is 1", id="another generation"),
+        pytest.param({"paused": ("vm-a",)}, "is not", id="paused"),
+        pytest.param({"defined": {"vm-a": 1, "vm-b": 1}}, "stray domain", id="domain"),
+        pytest.param({"volumes": ("vm-a-root.qcow2", "x")}, "stray volume", id="volume"),
+    ],
+)
+def test_judge_compares_settled_nodes_to_records(change: dict[str, object], complaint: str) -> None:
+    ledger, found = settled()
+    complaints = list(everything_settles(ledger, [replace(found, **change)]))
+    assert len(complaints) == 1
+    assert complaint in complaints[0]
+
+
+@pytest.mark.parametrize(
+    ("record", "complaint"),
+    [
+        pytest.param(OPERATION, "still open", id="operation"),
+        pytest.param(replace(NODE, state=NodeState.SILENT), "silent", id="node"),
+        pytest.param(replace(VM, deleting=True), "still being deleted", id="deleting"),
+        pytest.param(STOPPED, "wanted stopped and runs", id="stopped"),
+        pytest.param(MOVING, "still claimed", id="claim"),
+        pytest.param(LEFT, "may still hold", id="leftover"),
+    ],
+)
+def test_judge_rejects_unfinished_records_after_settling(record: Record, complaint: str) -> None:
+    ledger, found = settled()
+    ledger.take(commit(2, record))
+    assert any(complaint in each for each in everything_settles(ledger, [found]))
+
+
+def test_an_operation_that_a_replica_has_lost_is_seen() -> None:
+    ledger = Ledger()
+    for event in (*GOOD, Acknowledged("op-a", "vm-a"), finished(3, 3)):
+        ledger.take(event)
+    ended = ledger.finished["op-a"]
+    assert not list(acknowledged_is_kept(ledger, "r", {"op-a": ended}))
+    for kept in (None, OPERATION):
+        assert len(list(acknowledged_is_kept(ledger, "r", {"op-a": kept}))) == 1
+
+
+def test_a_replica_that_dropped_something_is_seen() -> None:
+    ledger, _ = settled()
+    state = ClusterState()
+    for record in (*ledger.nodes.values(), *ledger.vms.values()):
+        state.put(record, 1)
+    assert not list(replicas_agree(ledger, {"r": state}))
+    state.remove(Vm, "vm-a")
+    assert list(replicas_agree(ledger, {"r": state})) == ["r remembers other VMs than etcd has"]
