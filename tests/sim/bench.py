@@ -18,6 +18,7 @@ from shared.model import SCHEMA_LEVEL, BootSpec, DiskSpec, OperationState, Power
 from shared.states import VmAction
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.invariants import Judge, everything_settles
+from tests.sim.ledger import SimEvent
 from tests.sim.process import adopt_by_context
 from tests.sim.virtual_loop import run_virtual
 
@@ -29,8 +30,11 @@ class Bench:
         self.judge = Judge()
         settings = ClusterSettings(nodes=nodes, held_up_share=0.0)
         self.cluster = SimCluster(
-            settings, random.Random(1), observe=self.judge.take, schema_level=schema_level
+            settings, random.Random(1), observe=self.observe, schema_level=schema_level
         )
+
+    def observe(self, event: SimEvent) -> None:
+        self.judge.take(event)
 
     async def start(self, **spec: Any) -> str:
         await self.cluster.start()

@@ -70,7 +70,9 @@ class Client:
     became of it, and now and then although it knows.
     """
 
-    def __init__(self, cluster: SimCluster, ledger: Ledger, rng: random.Random) -> None:
+    def __init__(
+        self, cluster: SimCluster, ledger: Ledger, rng: random.Random, prefix: str = ""
+    ) -> None:
         self._cluster = cluster
         self._ledger = ledger
         self._rng = rng
@@ -79,7 +81,7 @@ class Client:
         self._keys = 0
         self._floor = 0
         # Begins the idempotency keys, which no other client may have.
-        self._prefix = ""
+        self._prefix = prefix
         self.outcomes: Counter[str] = Counter()
 
     async def create(self, name: str, spec: VmSpec) -> None:
@@ -108,6 +110,16 @@ class Client:
 
     async def request(self, verb: str, work: Work) -> None:
         await self._ask(verb, work)
+
+    async def attempt(
+        self, verb: str, work: Callable[[Context, Principal], Awaitable[None]]
+    ) -> None:
+        """Ask for a change that is no operation."""
+        try:
+            await self._patiently(work)
+            self.outcomes[f"{verb} succeeded"] += 1
+        except NovacronError as error:
+            self.outcomes[f"{verb} {error.code}"] += 1
 
     async def cancel(self, operation_id: str) -> None:
         await self._ask("cancel", use(cancel_operation, operation_id))

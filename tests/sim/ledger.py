@@ -29,7 +29,9 @@ from shared.model import (
     Record,
     Vm,
 )
+from shared.standbys import StandbySeries
 from shared.vm_properties import attempt_generation, files_of, is_deleted
+from shared.volumes import Volume
 from tests.sim.team_ledger import TeamLedger
 
 
@@ -238,6 +240,12 @@ class LostWrites(Struct, frozen=True):
     complaint: str
 
 
+class WrongCopy(Struct, frozen=True):
+    """A standby has a recorded copy that is not what its VM's disks had."""
+
+    complaint: str
+
+
 class Died(Struct, frozen=True):
     """A process ended, or a callback failed, by an error of its own."""
 
@@ -270,6 +278,7 @@ SimEvent = (
     | WrongBackup
     | WrongClone
     | LostWrites
+    | WrongCopy
     | Died
 )
 Attempts = tuple[str, int]
@@ -284,6 +293,8 @@ class Ledger:
         self.revision = 0
         self.leader: LeaderKey | None = None
         self.vms: dict[str, Vm] = {}
+        self.series: dict[str, StandbySeries] = {}
+        self.volumes: dict[str, Volume] = {}
         self.teams = TeamLedger()
         self.nodes: dict[str, Node] = {}
         # The name of every node there ever was, by id: it outlives a loss of its record.
@@ -382,6 +393,8 @@ class Ledger:
             records.clear()
         for facts in (self.deleted, self.written, self.unseen, self.keys, self.answers):
             facts.clear()
+        self.series.clear()
+        self.volumes.clear()
         self.leader = None
         self.restoring = True
 
@@ -464,13 +477,17 @@ class Ledger:
             self.names[record_id] = record.name
         elif isinstance(record, Operation):
             self.operations[record_id] = record
+        elif isinstance(record, StandbySeries):
+            self.series[record_id] = record
+        elif isinstance(record, Volume):
+            self.volumes[record_id] = record
         elif isinstance(record, IdempotencyRecord):
             self.keys[record_id] = record.result
         elif record is None:
             if kind is Vm:
                 self.removable[record_id, ""] = None
                 self.deleted[record_id] = None
-            for table in (self.vms, self.nodes, self.operations):
+            for table in (self.vms, self.nodes, self.operations, self.series, self.volumes):
                 table.pop(record_id, None)
 
     def vms_at(self, revision: int, tenant: str) -> dict[str, int]:

@@ -39,6 +39,7 @@ from tests.sim.losses import Losses, LossSettings
 from tests.sim.process import adopt_by_context
 from tests.sim.restarts import Restarts
 from tests.sim.sizes import sizes
+from tests.sim.standbys import Standbys
 from tests.sim.teams import Teams, TeamSettings, recounts
 from tests.sim.trace import Tell, Trace
 from tests.sim.upgrade import EVERY, Upgrade
@@ -72,6 +73,8 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     ``restarts`` VMs are started again while their node cannot do that. ``moves``: there are mostly
     migrations, and half of the faults are theirs. ``clones`` and ``disk_moves`` come only beside
     ``backups``, for which guests write.
+    So do ``standbys``, and only in the seeds with one of these remainders of 3: they make a seed
+    half as long again.
     """
 
     operations: int = 60
@@ -81,6 +84,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     backups: bool = True
     clones: bool = True
     disk_moves: bool = True
+    standbys: tuple[int, ...] = (1,)
     restarts: int = 3
     moves: bool = False
     duration_s: float = 600.0
@@ -134,6 +138,7 @@ class _Run:
         self._losses: Losses | None = None
         self._clones: Clones | None = None
         self._moved: MovedDisks | None = None
+        self._standbys: Standbys | None = None
         self._restarts: Restarts | None = None
 
     async def main(self) -> Outcome:
@@ -228,6 +233,10 @@ class _Run:
                 disk_moves = DiskMoves(cluster, self._judge.ledger, self._seed)
                 disk_moves.client.outcomes = workload.client.outcomes
                 tasks.create_task(disk_moves.run(self._settings.duration_s))
+            if cluster.settings.backups and self._seed % 3 in self._settings.standbys:
+                self._standbys = Standbys(cluster, self._judge.ledger, self._seed)
+                self._standbys.client.outcomes = workload.client.outcomes
+                tasks.create_task(self._standbys.run(self._settings.duration_s))
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
             elif self._settings.teams.tenants:  # until an upgrade's end there is one tenant
@@ -302,6 +311,8 @@ class _Run:
 
     def _observe(self, event: SimEvent) -> None:
         """Judge an event; whoever caused it must not be the one that a complaint is raised to."""
+        if self._standbys is not None and self._violation is None:
+            self._standbys.witness.take(event)
         if self._violation is None:
             try:
                 self._judge.take(event)

@@ -11,10 +11,11 @@ from msgspec import Struct
 from shared.identity import WHOLE_CLUSTER, Role, Tenant, User
 from shared.model import ApiKey, Record, Vm
 from shared.quotas import Quota
+from shared.standbys import StandbySeries
 from shared.vm_properties import is_deleted
 from shared.volumes import Volume
 
-COUNTED = (Vm, Volume, ApiKey)
+COUNTED = (Vm, Volume, ApiKey, StandbySeries)
 # The roles with which an account changes its tenant's objects; all others only show them.
 _CHANGING = frozenset({Role.OPERATOR, Role.TENANT_ADMIN, Role.CLUSTER_ADMIN})
 NO_LIMITS = Quota()
@@ -108,6 +109,8 @@ def amounts_of(record: Record) -> Iterator[tuple[str, int]]:
         kept = ([each for each in state.snapshots if not each.temporary] for _, state in states)
         yield "snapshots", max(map(len, kept))
         yield "addresses", len([port for port in record.ports if port.address is not None])
+    elif isinstance(record, StandbySeries) and not (record.superseded or record.deleting):
+        yield "disk_gib", sum(disk.size_gib for disk in record.disks)
     elif isinstance(record, Volume):
         yield "volumes", 1
         yield "disk_gib", record.size_gib

@@ -37,6 +37,8 @@ from shared.model import (
     VmStatus,
 )
 from shared.quotas import Quota
+from shared.standby_starts import Salvage, StandbyStart
+from shared.volumes import Volume
 from tests.sim.invariants import (
     INVARIANTS,
     Judge,
@@ -70,6 +72,7 @@ from tests.sim.ledger import (
     Viewed,
     WrongBackup,
     WrongClone,
+    WrongCopy,
 )
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
@@ -220,6 +223,17 @@ SWITCHES_OFF = replace(
 )
 TAKEN = replace(VM, status=replace(VM.status, node="node-b", attempt=None))
 REBOOTED = replace(VM, request=GuestRequest(number=1, kind=RequestKind.REBOOT, generation=1))
+_START = StandbyStart(at=NOW, missing_from=NOW, missing_until=NOW)
+FROM_COPY = replace(VM, status=replace(TAKEN.status, standby_start=_START))
+SALVAGED = Volume(
+    id="volume-a",
+    name="a",
+    created_at=NOW,
+    updated_at=NOW,
+    size_gib=1,
+    node="node-a",
+    salvage=Salvage(vm="vm-a", domain_name="vm-a", disk="root", tops=("vm-a-root.qcow2",)),
+)
 RESTARTING = Restarting("a", "vm-a", 1)
 KEY = IdempotencyRecord(id="key-a", principal="u", fingerprint="", result="op-a", created_at=NOW)
 
@@ -291,6 +305,9 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
         (commit(3, BACKED_UP),),
         commit(4, replace(BACKED_UP, disks=replace(VM.disks, change=1))),
     ),
+    "copy_is_the_disk": ((), WrongCopy("disk root differs")),
+    "standby_start_is_proven": ((), commit(3, FROM_COPY)),
+    "missing_minutes_are_kept": ((commit(3, SALVAGED),), Erased("a", "vm-a", "vm-a-root.qcow2")),
     "no_process_dies_by_itself": ((), Died("one", "KeyError()")),
 }
 

@@ -38,7 +38,9 @@ def left_behind(
     if node.id not in request.left_behind:
         return None
     return Reason(
-        ReasonCode.LEFT_BEHIND, "the node must first delete files of the VM from an earlier stay"
+        ReasonCode.LEFT_BEHIND,
+        "the node still has files of the VM from an earlier stay: wait until it has deleted them, "
+        "or delete the volumes that were salvaged there",
     )
 
 

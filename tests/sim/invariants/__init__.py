@@ -35,13 +35,24 @@ I24 liveness              no_process_dies_by_itself; at rest: everything_settles
 I25 backups               backup_is_the_disk, backup_has_the_disks_alone
 I26 clones                clone_is_its_original; at rest: everything_settles
 I27 moves of disks        moved_disk_keeps_its_data; at rest: nothing_is_left_over
+I28 standbys              copy_is_the_disk, standby_start_is_proven, missing_minutes_are_kept
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from tests.sim.invariants import backups, clones, disk_moves, guests, losses, moves, records, teams
+from tests.sim.invariants import (
+    backups,
+    clones,
+    disk_moves,
+    guests,
+    losses,
+    moves,
+    records,
+    standbys,
+    teams,
+)
 from tests.sim.invariants.settled import Found, everything_settles, replicas_agree
 from tests.sim.ledger import Committed, Ledger, SimEvent
 
@@ -105,6 +116,9 @@ INVARIANTS: tuple[Invariant, ...] = (
     backups.backup_has_the_disks_alone,
     clones.clone_is_its_original,
     disk_moves.moved_disk_keeps_its_data,
+    standbys.copy_is_the_disk,
+    standbys.standby_start_is_proven,
+    standbys.missing_minutes_are_kept,
     teams.quota_is_kept,
     teams.usage_is_a_recount,
     teams.tenants_are_apart,

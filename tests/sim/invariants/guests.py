@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
+from agent.hypervisor.standbys import CAPTURE_PREFIX
 from shared.model import Vm
 from shared.vm_properties import all_files, may_have_disks, names_volume, switches_pool
 from tests.sim.ledger import (
@@ -22,6 +25,8 @@ from tests.sim.ledger import (
 
 # An agent that sees a guest come back holds it at once; a call to libvirt may take 8 s.
 HELD_WITHIN_S = 10.0
+# Names of files that are not named after their VM.
+_OF_STANDBYS = ("standby-series-", CAPTURE_PREFIX)
 
 
 def single_runner(before: Ledger, event: SimEvent) -> Iterator[str]:
@@ -86,11 +91,12 @@ def erased_was_deleted(before: Ledger, event: SimEvent) -> Iterator[str]:
     """I17: A VM's domain and volumes go only once its deletion was committed."""
     if not isinstance(event, Erased):
         return
+    event = _with_owner(before, event)
     vm = before.vms.get(event.vm_id)
     if vm is not None and event.volume and not _is_needed(vm, event):
         return
-    if names_volume(event.volume):
-        return  # It belongs to no VM, and the ledger does not know it.
+    if names_volume(event.volume) or event.vm_id.startswith(_OF_STANDBYS):
+        return  # It belongs to no VM; ``standbys.py`` has invariants for it.
     # One that has joined anew after a restore may have another id than its orders of before name.
     here = [node_id for node_id, name in before.names.items() if name == event.node]
     parts = [(event.vm_id, node_id) for node_id in ("", *here)]
@@ -126,6 +132,7 @@ def last_copy_is_kept(before: Ledger, event: SimEvent) -> Iterator[str]:
     """I22: What a VM has written is not removed from the only node where it is whole."""
     if not isinstance(event, Erased) or not event.volume:
         return
+    event = _with_owner(before, event)
     vm = before.vms.get(event.vm_id)
     if vm is None or vm.deleting or before.has_earlier(event.node, ("remove", vm.id, "")):
         return
@@ -157,6 +164,14 @@ def restarted_once(before: Ledger, event: SimEvent) -> Iterator[str]:
         asked = len(before.restarts_asked.get(attempt, {}))
         if before.restarts_made.get(attempt, 0) >= asked:
             yield f"{event.vm_id} is restarted more often than the {asked} times it was asked for"
+
+
+def _with_owner(ledger: Ledger, erased: Erased) -> Erased:
+    """Return the event with the VM that has started from the erased copy, if one has."""
+    for vm in ledger.vms.values() if erased.volume.startswith(_OF_STANDBYS) else ():
+        if any(file.name == erased.volume for file in all_files(vm.id, vm.spec, vm.disks)):
+            return replace(erased, vm_id=vm.id)
+    return erased
 
 
 def _is_needed(vm: Vm, erased: Erased) -> bool:

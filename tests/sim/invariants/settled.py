@@ -14,6 +14,7 @@ from controlplane.state import ClusterState
 from shared.migration import DrainJournal
 from shared.model import Node, NodeState, Operation, Power, Vm
 from shared.node_power import ended_boot
+from shared.standbys import copy_file
 from shared.vm_properties import (
     LOCATED,
     PLACED,
@@ -72,6 +73,7 @@ def everything_settles(ledger: Ledger, nodes: Iterable[Found]) -> Iterator[str]:
             yield f"{vm.id} still has the temporary snapshot of a clone"
         if vm.id not in waiting:
             yield from _settled_vm(vm, ledger, found)
+    yield from standbys_have_settled(ledger, found)
     for each in found.values():
         if not each.is_gone:
             yield from nothing_is_left_over(ledger, each)
@@ -120,11 +122,14 @@ def nothing_is_left_over(ledger: Ledger, found: Found) -> Iterator[str]:
             yield f"{found.node} has a stray domain of {vm_id}"
     vms = (ledger.vms[vm_id] for vm_id in here)
     wanted = {file.name for vm in vms for file in own_files(vm.id, vm.spec, vm.disks)}
+    wanted |= _salvaged_files(ledger, found) | _files_of_copies(ledger, found)
     for volume in found.volumes:
         if volume not in wanted and not names_volume(volume):
             yield f"{found.node} has a stray volume {volume}"
+    needed = _salvaged_files(ledger, None)
+    needed |= {f.name for vm in ledger.vms.values() for f in own_files(vm.id, vm.spec, vm.disks)}
     for volume in found.shared_volumes:
-        if names_volume(volume):
+        if names_volume(volume) or volume in needed:
             continue
         if volume.rpartition("-")[0] not in ledger.vms:
             yield f"the shared pool has a stray volume {volume}"
@@ -137,6 +142,50 @@ def _is_stray_copy(ledger: Ledger, volume: str) -> bool:
     vm = ledger.vms[volume.rpartition("-")[0]]
     is_away = any(ledger.nodes[node_id].is_off for node_id in nodes_of(vm))
     return not is_away and all(each.name != volume for each in own_files(vm.id, vm.spec, vm.disks))
+
+
+def _salvaged_files(ledger: Ledger, found: Found | None) -> set[str]:
+    """Return the files of the disks that VMs have left on a node, or on any."""
+    return {
+        name
+        for volume in ledger.volumes.values()
+        if volume.salvage is not None
+        and (found is None or ledger.names.get(volume.node or "") == found.node)
+        for name in (*volume.files, *volume.salvage.other_files)
+    }
+
+
+def _files_of_copies(ledger: Ledger, found: Found) -> set[str]:
+    """Return the files that the recorded copies on a node read."""
+    needed = set()
+    for series in ledger.series.values():
+        copies = series.copies if ledger.names.get(series.node) == found.node else ()
+        for name in (copy_file(series.id, d.name, copy.id) for copy in copies for d in copy.disks):
+            needed |= {name, *_files_below(name, found)}
+    return needed
+
+
+def _files_below(name: str, found: Found) -> Iterator[str]:
+    while name := found.over.get(name, ""):
+        yield name
+
+
+def standbys_have_settled(ledger: Ledger, found: dict[str, Found]) -> Iterator[str]:
+    """I28: Nodes that live have all recorded copies and salvaged disks, and no deleted series."""
+    for series in ledger.series.values():
+        node = found.get(ledger.names.get(series.node, ""))
+        if node is None or node.is_gone:
+            continue
+        if series.deleting:
+            yield f"{node.node} has not deleted {series.id}"
+        for name in sorted(_files_of_copies(ledger, node) - {*node.volumes}):
+            yield f"{node.node} lacks {name}, which a recorded copy reads"
+    for volume in ledger.volumes.values():
+        node = found.get(ledger.names.get(volume.node or "", ""))
+        if volume.salvage is None or node is None or node.is_gone:
+            continue
+        if volume.salvage.tops or not {*node.volumes, *node.shared_volumes} >= {*volume.files}:
+            yield f"{node.node} does not have the salvaged volume {volume.name}"
 
 
 def snapshots_are_kept(ledger: Ledger, found: Found) -> Iterator[str]:

@@ -23,6 +23,7 @@ from tests.sim.invariants import (
     losses,
     moves,
     records,
+    standbys,
     teams,
 )
 from tests.sim.losses import LossSettings
@@ -34,6 +35,7 @@ from tests.sim.planted import (
     free_vms,
     migrations,
     moving_disks,
+    standby_starts,
     tenants,
 )
 from tests.sim.power import DeviceFault
@@ -87,10 +89,14 @@ BACKUPS = SimulationSettings(
     teams=NO_TEAMS,
     clones=False,
     disk_moves=False,
+    standbys=(),
     restarts=0,
 )
 CLONES = replace(BACKUPS, clones=True, operations=12, duration_s=150.0)
 DISK_MOVES = replace(BACKUPS, disk_moves=True, operations=12, duration_s=150.0)
+STANDBYS = replace(
+    BACKUPS, standbys=(0, 1, 2), operations=16, losses=LossSettings(count=3), duration_s=300.0
+)
 # VMs that start again while their node cannot start them, and little else.
 RESTARTS = SimulationSettings(
     operations=4, faults=0, losses=LossSettings(count=0), teams=NO_TEAMS, backups=False, restarts=12
@@ -192,6 +198,19 @@ PLANTED: tuple[PlantedBug, ...] = (
         moving_disks.old_file_is_deleted_too_early,
         disk_moves.moved_disk_keeps_its_data,
         among=DISK_MOVES,
+    ),
+    PlantedBug(standby_starts.half_a_copy_counts, standbys.copy_is_the_disk, among=STANDBYS),
+    PlantedBug(
+        standby_starts.standby_starts_without_proof,
+        standbys.standby_start_is_proven,
+        first=4,
+        among=STANDBYS,
+    ),
+    PlantedBug(
+        standby_starts.old_node_deletes_its_disks,
+        standbys.missing_minutes_are_kept,
+        first=28,
+        among=STANDBYS,
     ),
     PlantedBug(free_vms.old_node_is_not_awaited, guests.single_runner, among=RESTARTS),
     PlantedBug(free_vms.refused_starts_are_ends, guests.single_runner, among=RESTARTS),

@@ -158,7 +158,7 @@ export const REASONS = {
   other_tenants: { name: "reserved for other tenants", helps: "Share the node with this tenant." },
   left_behind: {
     name: "old files of the VM are still there",
-    helps: "The node deletes them once it is heard.",
+    helps: "The node deletes them once it is heard. Salvaged volumes stay until you delete them.",
   },
 };
 

@@ -1,0 +1,49 @@
+"""Bugs planted in standbys."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from typing import Any
+from unittest.mock import patch
+
+from msgspec.structs import replace
+
+from controlplane.commands.standby import starts
+from controlplane.reconcilers.standby import transfer
+from controlplane.sagas import standby_start
+from shared.standby_orders import ReceiveCopy, StandbyWork
+from shared.vault import Stage
+
+
+def half_a_copy_counts() -> AbstractContextManager[Any]:
+    """A copy is recorded, so that a VM may start from it, as soon as its node has begun it."""
+    ask = transfer.ask_standby_node
+
+    async def hasty(asking: Any, node_id: str, order: Any) -> StandbyWork:
+        work = await ask(asking, node_id, order)
+        has_begun = isinstance(order, ReceiveCopy) and work.stage is Stage.WORKING
+        return replace(work, stage=Stage.DONE) if has_begun else work
+
+    return patch.object(transfer, "ask_standby_node", hasty)
+
+
+@contextlib.contextmanager
+def standby_starts_without_proof() -> Iterator[None]:
+    """A VM starts from its standby while its node is only silent."""
+    with contextlib.ExitStack() as planted:
+        for module in (starts, standby_start):
+            planted.enter_context(patch.object(module, "why_no_start", lambda *_: ""))
+        planted.enter_context(patch.object(starts, "check_let_go", lambda *_: None))
+        yield
+
+
+def old_node_deletes_its_disks() -> AbstractContextManager[Any]:
+    """A node that returns deletes the disks of a VM that has started from its standby."""
+    bind = starts.bound_elsewhere
+
+    def sweeping(transaction: Any, vm: Any, node: Any, new_node: Any, _: Any) -> Any:
+        return bind(transaction, vm, node, new_node, tuple(disk.name for disk in vm.spec.disks))
+
+    return patch.object(starts, "bound_elsewhere", sweeping)
