@@ -12,7 +12,7 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
     ``restores``: its disks are still being made from a backup, so that it must not start.
     ``uefi_variables`` are those that it gets together with these disks; empty if it keeps its own.
     ``clones``: the operation is a clone, which reads the VM's disks or, with ``restores``, makes
-    them.
+    them. ``moves``: it moves one of them to another pool.
     """
 
     operation: str
@@ -20,10 +20,13 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
     restores: bool = False
     uefi_variables: bytes = b""
     clones: bool = False
+    moves: bool = False
 
     @property
     def verb(self) -> str:
         """What the operation does with the VM's disks."""
+        if self.moves:
+            return "moves one of"
         if self.clones:
             return "makes" if self.restores else "clones"
         return "restores" if self.restores else "backs up"

@@ -153,15 +153,10 @@ def switches_pool(vm: Vm) -> bool:
 
 
 def backup_tie(vm: Vm) -> str:
-    """Return which backup, restore or clone keeps a VM's disks as they are; empty if none does."""
+    """Return which backup, restore, clone or move holds a VM's disks; empty if none does."""
     claim = vm.status.backup
     if claim is None:
         return ""
-    if vm.disks.move is not None:
-        return (
-            f"{claim.operation} moves its disk {vm.disks.move.disk!r}: wait for that, or cancel it "
-            f"(novacron op cancel {claim.operation})"
-        )
     return (
         f"{claim.operation} {claim.verb} its disks: wait for "
         f"that, or cancel it (novacron op cancel {claim.operation})"

@@ -189,12 +189,12 @@ class SimulatedDisks:
             if file is None:
                 return None
             total_bytes = self._storage.pool(file.pool)[file.name] * GIB
-            is_done = asyncio.get_running_loop().time() >= done_at
+            left_s = max(0.0, done_at - asyncio.get_running_loop().time())
             return DiskCopy(
                 file=file.name,
-                done_bytes=total_bytes if is_done else 0,
+                done_bytes=int(total_bytes / (1 + left_s)),
                 total_bytes=total_bytes,
-                has_all=is_done,
+                has_all=not left_s,
             )
 
         return await self._call("copy_of_disk", name, look)
@@ -277,7 +277,10 @@ class SimulatedDisks:
             await self._call("fetch_file", name, partial(self._begin_fetch, uri, file))
             # Each file counts as one GiB.
             limited_s = GIB / MIB / mib_per_s if mib_per_s else 0.0
-            await asyncio.sleep(max(self._fabric.times.fetch_s, limited_s))
+            for tenth in range(1, 11) if limited_s else ():
+                await asyncio.sleep(limited_s / 10)
+                on_progress((number - 1) * GIB + tenth * GIB // 10, len(files) * GIB)
+            await asyncio.sleep(max(0.0, self._fabric.times.fetch_s - limited_s))
             await self._call("end_fetch", name, partial(self._end_fetch, uri, file))
             on_progress(number * GIB, len(files) * GIB)
 

@@ -136,7 +136,8 @@ class DiskMoves:
                 for disk in await self._disks.attached(domain.name, domain.generation):
                     if disk.files[-1] == move.files[-1].original:
                         await self._end_copy(domain.name, domain.generation, disk.target, move)
-            await self._delete(copies_of(move))
+            if kept := await self._delete_unused(copies_of(move)):
+                log.warning("%s: copies of disk %s stay: %s", desired.name, move.disk, kept[0])
             await self._fence.end_move(vm_id, move.operation)
 
     async def before_start(self, desired: Desired) -> None:
@@ -310,11 +311,17 @@ class DiskMoves:
         return next((each for each in disks if each.files[-1] == move.files[-1].original), None)
 
     async def _delete(self, files: tuple[PoolFile, ...]) -> None:
-        """Delete copies, the upper ones first. Raises HypervisorError if a domain uses one."""
+        """Delete what earlier attempts have left of copies. Raises HypervisorError."""
+        if kept := await self._delete_unused(files):
+            raise HypervisorError(f"a copy of the disk is in use: {kept[0]}")
+
+    async def _delete_unused(self, files: tuple[PoolFile, ...]) -> tuple[str, ...]:
+        """Delete copies, the upper ones first, until others need one; return why they do."""
         for file in reversed(files):
             await self._restores.end_leftover(file)
             if kept := await self._hypervisor.delete_unused((file,), Caution.KNOWN):
-                raise HypervisorError(f"a copy of the disk is in use: {kept[0]}")
+                return kept
+        return ()
 
     def _starts(self, desired: Desired) -> int:
         """Return a number that rises before each start of the VM."""

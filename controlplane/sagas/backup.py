@@ -54,7 +54,7 @@ from shared.model import AttemptState, Node, Problem, Vm
 from shared.problems import problem, problem_of
 from shared.units import GIB
 from shared.vault import Accepted, EndWork, SaveDisks, Stage, VaultPlace, WorkState
-from shared.vm_properties import attempt_generation
+from shared.vm_properties import attempt_generation, disks_change
 
 # Parameters.
 
@@ -82,10 +82,12 @@ async def _admit(context: StepContext) -> Outcome:
     vault = vault_of(context, journal_of(context.operation).target)
     if why := backup_blocker(vm):
         raise StepFailed(problem("backup_blocked", f"cannot back up {vm.name!r}: {why}"))
-    if why := reason_to_wait(vm):
-        return await look_again(why)
-    if why := _lost_node(context, vm):
+    waits = reason_to_wait(vm)
+    # A change of disks does not end while its node is lost.
+    if (not waits or disks_change(vm)) and (why := _lost_node(context, vm)):
         raise StepFailed(problem("node_lost", why, retryable=True))
+    if waits:
+        return await look_again(waits)
     if why := _no_place(context, vm, vault):
         return await look_again(why)
     return Done(claim_vm)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
+from agent.storage.move_copying import MoveCopying
 from controlplane.commands.resources.shares import POOL, SetShare
 from controlplane.commands.resources.volumes import CreateVolume
 from controlplane.commands.transaction import Author
@@ -173,7 +174,7 @@ def test_cancelled_move_has_deleted_its_copies_and_keeps_their_names_unused() ->
         asked = await it.ask(SHARED_POOL, SLOW)
         await bench.until(lambda: bool(it.node.found().shared_volumes))
         (copy,) = it.node.found().shared_volumes
-        with pytest.raises(StateConflict, match="moves its disk 'root'"):
+        with pytest.raises(StateConflict, match="moves one of its disks"):
             await it.change(TakeSnapshot(vm_id=it.vm_id, name="one", quiesced=False, by=BY))
         await cancel_operation(bench.cluster.context(), ADMIN, asked.id)
         assert (await bench.ended(asked)).state is OperationState.CANCELLED
@@ -224,6 +225,47 @@ def test_vm_waits_for_a_node_that_is_lost_during_the_switch(
         ended = await bench.ended(asked)
         assert (ended.state is OperationState.SUCCEEDED) == (pool == SHARED_POOL)
         await it.is_in(pool)
+
+    run(story)
+
+
+def is_paused(it: Scene) -> bool:
+    return it.vm_id in it.node.found().paused
+
+
+@pytest.mark.parametrize("moment", [lambda it: switches_pool(it.vm), is_paused, has_switched])
+def test_guest_runs_on_after_its_agent_has_died_during_the_switch(
+    moment: Callable[[Scene], bool],
+) -> None:
+    async def story(bench: Bench) -> None:
+        it = await scene(bench)
+        generation, asked = it.vm.status.generation, await it.ask(SHARED_POOL)
+        await bench.until(lambda: moment(it), look_s=0.0002)
+        it.node.crash_agent()
+        it.node.start_agent()
+        has_moved = (await bench.ended(asked)).state is OperationState.SUCCEEDED
+        assert has_moved or moment is is_paused
+        await it.is_in(SHARED_POOL if has_moved else LOCAL)
+        assert it.vm.status.generation == generation
+
+    run(story)
+
+
+@pytest.mark.parametrize("stopped", [False, True])
+def test_slow_copy_arrives_and_one_without_progress_fails(
+    stopped: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story(bench: Bench) -> None:
+        it = await scene(bench)
+        if stopped:
+            await it.act(VmAction.STOP)
+        await it.succeeds(await it.ask(SHARED_POOL, mib_per_s=4))
+        monkeypatch.setattr(MoveCopying, "_note", lambda *_: None)
+        monkeypatch.setattr(MoveCopying, "_note_share", lambda *_: None)
+        ended = await bench.ended(await it.ask(LOCAL, mib_per_s=4), 600)
+        assert ended.error is not None
+        assert ended.error.code == "pool_silent"
+        await it.is_in(SHARED_POOL)
 
     run(story)
 

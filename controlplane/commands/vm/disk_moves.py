@@ -67,10 +67,10 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
         if vm.status.node is None:
             changed = replace(vm, spec=in_pool(vm.spec, disk.name, self.pool))
         else:
-            move = self._move(operation_id, vm, disk, transaction.node(vm.status.node))
+            move = self._move(transaction, operation_id, vm, disk)
             copies = tuple(move.names.values())
             journal = replace(journal, node=vm.status.node, change=move.change, copies=copies)
-            claim = BackupClaim(operation=operation_id, node=vm.status.node)
+            claim = BackupClaim(operation=operation_id, node=vm.status.node, moves=True)
             status = replace(vm.status, backup=claim)
             changed = replace(vm, disks=replace(vm.disks, move=move), status=status)
         operation = Operation(
@@ -114,8 +114,14 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
         if not _has_files_or_no_node(transaction, vm, disk):
             yield FieldError("", "never_ran", f"{vm.name!r} has not run yet: start it first")
 
-    def _move(self, operation_id: str, vm: Vm, disk: DiskSpec, node: Node) -> DiskMove:
-        names = files_with_snapshots(vm.id, vm.spec, vm.disks, disk.name)
+    def _move(
+        self, transaction: Transaction, operation_id: str, vm: Vm, disk: DiskSpec
+    ) -> DiskMove:
+        node = transaction.node(vm.status.node or "")
+        volume = transaction.find(Volume, disk.volume or "")
+        # Nothing reads these, so they are not copied; but they go with the old files.
+        unused = () if volume is None or volume.salvage is None else volume.salvage.other_files
+        names = (*unused, *files_with_snapshots(vm.id, vm.spec, vm.disks, disk.name))
         return DiskMove(
             operation=operation_id,
             disk=disk.name,

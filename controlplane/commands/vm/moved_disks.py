@@ -43,6 +43,8 @@ def with_made_move(transaction: Transaction, vm: Vm, move: DiskMove) -> Vm:
     if volume is not None:
         chain = next(each for each in files_of(vm.id, vm.spec, vm.disks) if each.disk == disk.name)
         moved = replace(volume, pool=move.pool, node=vm.status.node, files=chain.files)
+        if volume.salvage is not None:
+            moved = replace(moved, salvage=replace(volume.salvage, other_files=()))
         transaction.put(replace(moved, updated_at=transaction.now))
     origins = tuple(
         replace(each, copied=True) if move.shared and each.disk == move.disk else each
