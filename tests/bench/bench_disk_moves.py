@@ -20,7 +20,8 @@ from tests.bench.steady_writer import kept_share, start_writing, written
 from tests.lab.backup_cell import BackupCell, backup_cell, succeeded
 from tests.lab.commands import run as run_command
 from tests.lab.domain_events import DomainEvent, DomainEvents
-from tests.lab.moving_disk import DIRECTORIES, MovingDisk
+from tests.lab.layout import SHARED_POOL_DIR
+from tests.lab.moving_disk import MovingDisk
 from tests.lab.obeying_guest import DISK, obeying_vm
 
 DATA_BYTES = 2 * GIB
@@ -69,7 +70,7 @@ def _full_disk(cell: BackupCell) -> MovingDisk:
 def _convert_s(disk: MovingDisk) -> float:
     """Return how long `qemu-img convert` takes until its copy is on disk, as a moved one is."""
     (original,) = disk.files()["default"]
-    copy = disk.node.inside(DIRECTORIES[POOL]) / "converted"
+    copy = SHARED_POOL_DIR / "converted"
     os.sync()
     began_s = time.monotonic()
     formats = ("-f", "qcow2", "-O", "qcow2", "-t", "writeback")

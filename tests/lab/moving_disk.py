@@ -11,7 +11,7 @@ from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
 from tests.lab.audit import virsh
 from tests.lab.backup_cell import BackupCell, succeeded
-from tests.lab.layout import NODE_CONFIG_DIR, QEMU_GROUP, QEMU_USER
+from tests.lab.layout import NODE_CONFIG_DIR, QEMU_GROUP, QEMU_USER, SHARED_POOL_DIR
 from tests.lab.link import wait_until
 from tests.lab.nodes import POOLS, LightNode
 from tests.lab.numbered_blocks import NumberedBlocks
@@ -20,11 +20,7 @@ from tests.lab.state import agent_program
 
 # A second pool of a node's own; see ``add_pool``.
 FAST = "fast"
-DIRECTORIES = {
-    "default": POOLS["default"],
-    "shared": POOLS["shared"],
-    FAST: "/var/lib/libvirt/fast",
-}
+FAST_DIR = "/var/lib/libvirt/fast"
 
 
 class MovingDisk:
@@ -64,8 +60,12 @@ class MovingDisk:
 
     def files(self) -> dict[str, list[Path]]:
         """Return the VM's files on its node, for each pool that has some."""
-        node = self.node
-        places = {pool: node.inside(directory) for pool, directory in DIRECTORIES.items()}
+        inside = self.node.inside
+        places = {
+            "default": inside(POOLS["default"]),
+            "shared": SHARED_POOL_DIR,
+            FAST: inside(FAST_DIR),
+        }
         found = {pool: sorted(place.glob(f"{self.vm_id}-*")) for pool, place in places.items()}
         return {pool: files for pool, files in found.items() if files}
 
@@ -78,10 +78,10 @@ class MovingDisk:
 
 def add_pool(cell: BackupCell, node: LightNode) -> None:
     """Give a node the pool FAST."""
-    place = node.inside(DIRECTORIES[FAST])
+    place = node.inside(FAST_DIR)
     place.mkdir()
     shutil.chown(place, QEMU_USER, QEMU_GROUP)
-    virsh(node, "pool-define-as", FAST, "dir", "--target", DIRECTORIES[FAST])
+    virsh(node, "pool-define-as", FAST, "dir", "--target", FAST_DIR)
     for command in ("pool-autostart", "pool-start"):
         virsh(node, command, FAST)
     config = node.inside(NODE_CONFIG_DIR) / "agent.toml"

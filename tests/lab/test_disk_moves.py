@@ -22,6 +22,7 @@ from shared.backups import BackupMode
 from shared.model import DiskSpec, Operation
 from shared.spec_parts import DiskSource
 from shared.units import GIB, MIB
+from shared.vm_properties import change_of_file
 from tests.contract.hung_files import files_hang
 from tests.lab import network
 from tests.lab.audit import virsh
@@ -29,7 +30,7 @@ from tests.lab.backup_cell import BackupCell, backup_cell, succeeded
 from tests.lab.commands import run
 from tests.lab.layout import replica_address
 from tests.lab.link import wait_until
-from tests.lab.moving_disk import DIRECTORIES, FAST, MovingDisk, add_pool
+from tests.lab.moving_disk import FAST, FAST_DIR, MovingDisk, add_pool
 from tests.lab.novacron import Novacron
 from tests.lab.numbered_blocks import blocks_in, require_all
 from tests.lab.obeying_guest import DISK, checksum_of, obeying_vm
@@ -103,7 +104,7 @@ def test_moved_disk_keeps_blocks_snapshots_and_marks(
         disk.move(FAST)
         assert disk.taken_bytes() < taken_bytes + 8 * MIB, "the image was copied"
         disk.move("shared")
-        lowest = min(disk.files()["shared"], key=lambda file: (len(file.name), file.name))
+        lowest = min(disk.files()["shared"], key=lambda file: change_of_file(file.name))
         assert "backing file" not in run("qemu-img", "info", "-U", str(lowest))
         disk.move("default")
         assert disk.taken_bytes() < taken_bytes + IMAGE_BYTES + 12 * MIB
@@ -196,7 +197,7 @@ def test_move_loses_nothing_whoever_dies_in_a_step(
 
 def test_pool_that_fills_fails_the_move_and_not_the_guest(cell: BackupCell) -> None:
     with writing(cell) as disk:
-        inside, place = namespaces_of(disk), DIRECTORIES[FAST]
+        inside, place = namespaces_of(disk), FAST_DIR
         run(*inside, "mount", "-t", "tmpfs", "-o", "size=4G,mode=0777", "small", place)
         try:
             asked = disk.ask(FAST, mib_per_s=1)
@@ -217,7 +218,7 @@ def test_pool_that_hangs_keeps_no_vm_from_stopping_and_starting(cell: BackupCell
     with writing(cell) as disk:
         asked = disk.ask(FAST, mib_per_s=1)
         disk.wait_for_copy(FAST)
-        with files_hang(Path(DIRECTORIES[FAST]), namespaces_of(disk)):
+        with files_hang(Path(FAST_DIR), namespaces_of(disk)):
             disk.blocks.wait_for_more(100)
             disk.act("stop")
             disk.act("start")
