@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from datetime import datetime
 
 _UNITS = ((86_400, "d"), (3600, "h"), (60, "m"), (1, "s"))
@@ -10,7 +9,7 @@ _UNITS = ((86_400, "d"), (3600, "h"), (60, "m"), (1, "s"))
 
 def span(seconds: float) -> str:
     """Return a length of time in its two largest units, such as ``4m 10s``."""
-    rest = math.ceil(seconds)
+    rest = max(1, round(seconds)) if seconds else 0
     parts: list[str] = []
     for length, unit in _UNITS:
         count, rest = divmod(rest, length)
@@ -28,5 +27,5 @@ def missing_words(since: datetime, until: datetime) -> str:
     """Return what a VM lacks after a start from a copy, to be followed by ``is missing``."""
     if until <= since:
         return "nothing"
-    length = span((until - since).total_seconds())
+    length = span(max(1, int(until.timestamp()) - int(since.timestamp())))
     return f"what it wrote from {stamp(since)} to {stamp(until)} ({length})"

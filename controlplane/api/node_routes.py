@@ -69,6 +69,7 @@ ROUTES: tuple[Route, ...] = (
         nodes.confirm_off,
         "Confirm that a silent node is off, so that its VMs start on other nodes",
         plan=node_off.plan_confirm_off,
+        plans=True,
     ),
     post(
         f"{_ACTIONS}/declare-gone",

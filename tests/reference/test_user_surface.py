@@ -9,6 +9,8 @@ import pytest
 
 from tests.reference.user_surface import LISTS, facts
 
+_PLAN = ', {"$ref": "#/components/schemas/PlanView"}'
+
 
 @pytest.fixture(scope="module")
 def present() -> set[str]:
@@ -26,10 +28,14 @@ def test_everything_that_a_release_offered_still_exists(release: str, present: s
 def _parts(fact: str) -> list[str]:
     """Return each field of an object's default as a fact of its own: objects may get new fields.
 
-    So is each kind of details of an operation: new kinds of operations bring their own.
+    So is each kind of details of an operation: new kinds of operations bring their own. So is
+    the plan in a route's answer: a route may get ``dry_run``, without which it answers as before.
     """
     if fact.startswith("api schema OperationView.details: "):
         return [f"details of operations: {each}" for each in re.findall(r'"\w+": "[^"]+"', fact)]
+    if _PLAN in fact:
+        alone = re.sub(r'{"anyOf": \[({[^{}]+})\]}', r"\1", fact.replace(_PLAN, ""))
+        return [alone, f"{fact.partition(':')[0]} answers with a plan"]
     subject, found, default = fact.partition('", "default": {')
     if not found:
         return [fact]

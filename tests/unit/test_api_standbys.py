@@ -187,6 +187,13 @@ async def test_findings_name_vms_without_recent_copies_and_salvaged_volumes() ->
     assert found["standby_without_node"]["detail"].endswith(": n2 is too small")
 
 
+async def test_attaching_a_salvaged_volume_does_not_advise_its_vm_to_move_back() -> None:
+    world = await world_with("web-1")
+    salvage(world, "web-1", "n2", waits=False)
+    refused = await call(world, "POST", "volumes/web-1-root-old/actions/attach", {"vm": "web-1"})
+    assert "attach it to another VM there" in refused["detail"]
+
+
 async def test_metric_counts_the_overdue_vms_of_each_standby() -> None:
     world = await troubled_world()
     add_standby(world, "iron", labels={"tier": "iron"})

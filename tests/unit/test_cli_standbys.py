@@ -66,6 +66,9 @@ def test_showing_a_standby_lists_its_vms_the_worst_first(cli: Cli, world: World)
     assert late.split()[:4] == ["web-2", "overdue", "n2", "1"]
     assert late.endswith("pool default is full")
     assert current.split()[:4] == ["web-1", "current", "n2", "2"]
+    assert cli.run("standby", "create", "own", "--vm", "web-1") == 0
+    assert cli.run("standby", "show", "gold") == 0
+    assert cli.stdout.endswith("Other standbys count for 1 of its VMs.\n")
 
 
 def test_showing_a_vm_has_its_copies_and_its_missing_minutes(cli: Cli, world: World) -> None:
@@ -110,7 +113,7 @@ def test_losses_are_told_before_a_node_is_confirmed_off(cli: Cli, world: World) 
 
     assert cli.run("node", "confirm-off", "n1", "--yes") == 0
     assert cli.run("standby", "start", "web-2", "--copy", stamp(earlier.at), "--dry-run") == 0
-    assert "(33m 21s) would be missing" in cli.stdout
+    assert "(33m 20s) would be missing" in cli.stdout
     assert cli.run("standby", "start", "web-2", "--no-wait") == 0
 
 

@@ -18,7 +18,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format
 from controlplane.cli.core.wait import Waiting, run_operations
-from controlplane.cli.standby.copies import tell_losses
+from controlplane.cli.vm.standby_copies import tell_losses
 
 
 @click.command()

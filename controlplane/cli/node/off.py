@@ -14,7 +14,7 @@ from controlplane.cli.core.invocation import (
     yes_option,
 )
 from controlplane.cli.core.output import Format
-from controlplane.cli.standby.copies import tell_losses
+from controlplane.cli.vm.standby_copies import tell_losses
 
 
 def _command(name: str, summary: str, detail: str) -> click.Command:

@@ -20,9 +20,9 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format
 from controlplane.cli.core.wait import Waiting, run_operations
-from controlplane.cli.standby.copies import copies_of
 from controlplane.cli.vm.batch import submit_groups, submit_together
 from controlplane.cli.vm.options import Document
+from controlplane.cli.vm.standby_copies import copies_of
 
 DEFAULT_SHUTDOWN_DEADLINE_S = 60.0
 

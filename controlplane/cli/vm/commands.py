@@ -23,7 +23,6 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import label_query, query_of, show_command, watch_list
 from controlplane.cli.core.output import Table
 from controlplane.cli.core.protection import add_protection
-from controlplane.cli.standby.copies import copies_of, standby_fields
 from controlplane.cli.vm.actions import ACTIONS, remove
 from controlplane.cli.vm.adoption import manage_vms, release_vms
 from controlplane.cli.vm.change import set_fields
@@ -37,6 +36,7 @@ from controlplane.cli.vm.fields import spec_fields
 from controlplane.cli.vm.file_merges import merge_files
 from controlplane.cli.vm.guest import guest
 from controlplane.cli.vm.label import label
+from controlplane.cli.vm.standby_copies import copies_of, standby_fields
 from controlplane.cli.vm.state import describe_failed, node_of, state_of, vm_of_row
 
 LOG_BYTES = 16 * 1024

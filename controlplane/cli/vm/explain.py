@@ -9,7 +9,7 @@ from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import NOTHING, Format, Output, Table
-from controlplane.cli.standby.copies import copies_of, explain_copies
+from controlplane.cli.vm.standby_copies import copies_of, explain_copies
 from controlplane.cli.vm.state import describe_failed, node_of
 from shared.vm_properties import HELD_BACK
 

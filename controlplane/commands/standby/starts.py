@@ -33,6 +33,7 @@ from shared.standby_rules import (
     why_not_by_itself,
 )
 from shared.standby_starts import StandbyJournal, StandbyStart
+from shared.standby_words import missing_words
 from shared.standbys import Standby, StandbyCopy, StandbySeries
 from shared.vm_properties import AS_RECORDED
 from shared.volumes import Volume
@@ -241,12 +242,7 @@ def _record_start(transaction: Transaction, before: Vm, after: Vm, by: Author) -
     lost, new_node = (transaction.node(each.status.node or "") for each in (before, after))
     salvaged = after.status.salvaged[len(before.status.salvaged) :]
     volumes = [transaction.resource(Volume, each.volume).name for each in salvaged]
-    missing = (
-        f"what its guest wrote between {start.missing_from:%Y-%m-%d %H:%M:%S} and "
-        f"{start.missing_until:%Y-%m-%d %H:%M:%S} UTC is missing"
-        if start.missing_until > start.missing_from
-        else "nothing is missing: it has not run since the copy was made"
-    )
+    missing = f"{missing_words(start.missing_from, start.missing_until)} is missing"
     transaction.event(
         "vm.started_from_standby",
         after.id,

@@ -23,7 +23,7 @@ _PROBLEMS = {
         FindingCode.STANDBY_WITHOUT_NODE,
         FindingVerdict.FAILED,
         "has no node for the copies of its standby",
-        f"make room on another node, or add one; {_SHOW}",
+        f"make room on another node, or in the tenant's quota; {_SHOW}",
     ),
     StandbyState.OVERDUE: (
         FindingCode.STANDBY_OVERDUE,
@@ -90,7 +90,7 @@ def _salvaged(state: ClusterState, scope: Scope) -> Iterator[Issue]:
             kind="volume",
             id=volume.id,
             name=volume.name,
-            detail="has what a VM wrote last before it started from its standby",
+            detail="salvaged, with what a VM wrote last before it started from its standby",
             remedy=f"{remedy}; see docs/standbys.md",
             since=volume.created_at,
         )

@@ -201,6 +201,9 @@ def _vm_view(
     vm, standby, present = covered.vm, covered.standby, covered.present
     copies = kept_copies(covered.series)
     newest = _copy_view(state, vm, copies[-1], now) if copies else None
+    is_away = covered.node is not None and covered.node.unheard_since is not None
+    away = "its own node does not answer" if is_away else ""
+    problem = problem_of(present, sees_nodes=principal.sees_cell)
     return StandbyVmView(
         vm=vm.id,
         vm_name=vm.name,
@@ -210,7 +213,7 @@ def _vm_view(
         on_node_loss=standby.on_node_loss,
         state=state_of(covered),
         overdue=covered.is_overdue,
-        detail=covered.why_without_copies or problem_of(present, sees_nodes=principal.sees_cell),
+        detail=covered.why_without_copies or away or problem,
         node_name=None if present is None else _node_name(state, present.node),
         copies=len(copies),
         newest_at=None if newest is None else newest.at,

@@ -47,12 +47,13 @@ def planned_start(context: Context, vm: Vm, kept: KeptCopy) -> PlannedVm:
     state, copy = context.state, kept.copy
     missing = missing_time(copy, vm, state.find(Node, vm.status.node or ""), context.clock.now())
     there = state.find(Node, kept.series.node)
+    snapshots = ", and its snapshots would stay behind" if vm.disks.snapshots else ""
     return replace(
         planned_vm(context, vm, START, None),
         target=kept.series.node,
         target_name=None if there is None else there.name,
         missing_s=missing.total_seconds(),
-        notes=(f"{missing_words(copy.at, copy.at + missing)} would be missing",),
+        notes=(f"{missing_words(copy.at, copy.at + missing)} would be missing{snapshots}",),
     )
 
 

@@ -158,11 +158,15 @@ def _check_reach(context: Context, principal: Principal, vm: Vm, volume: Volume)
     if not principal.sees_cell or is_busy or reaches(context.state, vm, volume):
         return
     here, there = (context.state.find(Node, each or "") for each in (vm.status.node, volume.node))
-    if here is not None and there is not None:
-        raise StateConflict(
-            f"{vm.name!r} is on node {here.name}, but volume {volume.name!r} is on {there.name}: "
-            f"migrate the VM there first (novacron vm migrate {vm.name} --to {there.name})"
-        )
+    if here is None or there is None:
+        return
+    remedy = f"migrate the VM there first (novacron vm migrate {vm.name} --to {there.name})"
+    if any(each.node == there.id for each in vm.status.salvaged):
+        remedy = "attach it to another VM there, since this one's salvaged disks keep it away"
+    raise StateConflict(
+        f"{vm.name!r} is on node {here.name}, but volume {volume.name!r} is on {there.name}: "
+        f"{remedy}"
+    )
 
 
 def _check_new(state: ClusterState, tenant: str, new: NewVolume) -> None:

@@ -35,7 +35,7 @@ export interface Answers {
   "POST /nodes/{}/actions/taint": NodeView;
   "POST /nodes/{}/actions/untaint": NodeView;
   "POST /nodes/{}/actions/fence": OperationView | PlanView;
-  "POST /nodes/{}/actions/confirm-off": NodeView;
+  "POST /nodes/{}/actions/confirm-off": NodeView | PlanView;
   "POST /nodes/{}/actions/declare-gone": NodeView;
   "GET /nodes/{}/foreign-domains": ForeignDomainList;
   "POST /nodes/{}/actions/adopt": OperationView;

@@ -83,7 +83,7 @@ function Standby({ seen }) {
         ["Why", sentence(seen.detail)],
         ["A copy every", duration(seen.every_s)],
         ["Copies go to", seen.node_name],
-        ["When its node is lost", afterLoss(seen.on_node_loss)],
+        ["On node loss", afterLoss(seen.on_node_loss)],
       ],
     }),
   );

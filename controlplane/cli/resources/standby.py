@@ -27,9 +27,9 @@ from controlplane.cli.core.listing import show_created, show_one
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.core.watching import show
-from controlplane.cli.standby.copies import state_words
 from controlplane.cli.vm.actions import change
 from controlplane.cli.vm.options import Document, option_hint
+from controlplane.cli.vm.standby_copies import state_words
 from shared.standby_words import span
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -151,9 +151,16 @@ def show_standby(
     output = invocation.output(form)
 
     def draw() -> None:
-        show_one(invocation, output, path_of("standbys", name), StandbyView, _fields)
-        if output.form is Format.TABLE:
-            _show_vms(output, _summary(invocation, name), invocation.terminal.now())
+        path = path_of("standbys", name)
+        if output.form is not Format.TABLE:
+            show_one(invocation, output, path, StandbyView, _fields)
+            return
+        seen = invocation.client.get_as(StandbyView, path)
+        summary = _summary(invocation, seen.id)
+        output.description(_fields(seen))
+        _show_vms(output, summary, invocation.terminal.now())
+        if seen.vms > summary.vms:
+            output.line(f"Other standbys count for {seen.vms - summary.vms} of its VMs.")
 
     show(invocation.terminal, draw, watch=watch, interval_s=interval)
 
