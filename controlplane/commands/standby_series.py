@@ -7,9 +7,9 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from controlplane.commands.transaction import Transaction
-from shared.model import Node
-from shared.standbys import StandbyDisk, StandbySeries, gib_by_pool
+from controlplane.commands.transaction import Author, Transaction
+from shared.model import Node, Vm
+from shared.standbys import Standby, StandbyDisk, StandbySeries, gib_by_pool
 
 
 def retire(transaction: Transaction, series: Iterable[StandbySeries]) -> None:
@@ -19,6 +19,13 @@ def retire(transaction: Transaction, series: Iterable[StandbySeries]) -> None:
             put_series(transaction, replace(each, deleting=True, copies=(), problem=""))
         else:
             delete_series(transaction, each)
+
+
+def delete_standby_of(transaction: Transaction, vm: Vm, by: Author) -> None:
+    """Delete the standby that is for one VM alone."""
+    for standby in [each for each in transaction.all_of(Standby) if each.vm == vm.id]:
+        transaction.delete(Standby, standby.id)
+        transaction.event("standby.deleted", standby.id, by, tenant=vm.tenant, name=standby.name)
 
 
 def put_series(transaction: Transaction, series: StandbySeries) -> None:

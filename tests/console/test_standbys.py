@@ -18,7 +18,7 @@ def test_standby_is_made_changed_and_deleted(
     expected.append("422 for POST")
     page = open_page(cell, "/standbys")
     vms = page.get_by_role("region", name="VMs with a standby").get_by_role("row")
-    expect(vms.nth(1)).to_contain_text("db-2Overdue")
+    expect(vms.nth(1)).to_contain_text("db-5Overdue")
 
     page.get_by_role("button", name="Add standby").click()
     form = page.get_by_role("dialog")

@@ -90,12 +90,6 @@ def changed_standby(standby: Standby, changes: StandbyChanges) -> Standby:
     return replace(standby, **given)
 
 
-def delete_standby_of(transaction: Transaction, vm: Vm, by: Author) -> None:
-    """Delete the standby that is for one VM alone."""
-    for standby in [each for each in transaction.all_of(Standby) if each.vm == vm.id]:
-        delete_named(transaction, standby, by)
-
-
 def _check_vm(transaction: Transaction, standby: Standby) -> None:
     vm = transaction.vm(standby.vm)
     if vm.deleting:

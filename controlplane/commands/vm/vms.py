@@ -20,8 +20,7 @@ from controlplane.commands.operations import (
     record_done,
     vm_gone_from_node,
 )
-from controlplane.commands.standby.standbys import delete_standby_of
-from controlplane.commands.standby_series import retire
+from controlplane.commands.standby_series import delete_standby_of, retire
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
     HARDWARE_LEVEL,

@@ -7,7 +7,6 @@ import { loaded } from "../core/modules.js";
 import { go, nodePath } from "../core/router.js";
 import { forbidden } from "../core/session.js";
 import { ask, openDialog } from "../parts/overlay.js";
-import { StandbyLosses } from "./node_standbys.js";
 
 /** @import { NodeRow } from "../api" */
 /** @typedef {NodeRow & {off_at: string}} OffNode */
@@ -49,7 +48,8 @@ export async function joinNode(made) {
 }
 
 /** Record a person's word that a silent node is off. @param {NodeRow} node */
-export function confirmOff(node) {
+export async function confirmOff(node) {
+  const { StandbyLosses } = await loaded(() => import("./node_standbys.js"));
   const key = newKey();
   ask({
     title: `Is ${node.name} switched off?`,
@@ -74,7 +74,8 @@ export function confirmOff(node) {
  * Have the power devices switch a silent node off, although the cluster waits.
  * @param {NodeRow} node
  */
-export function fence(node) {
+export async function fence(node) {
+  const { StandbyLosses } = await loaded(() => import("./node_standbys.js"));
   const key = newKey();
   ask({
     title: `Switch ${node.name} off?`,
