@@ -18,6 +18,7 @@ from agent.fence import Fence
 from agent.files.fetcher import FileFetcher
 from agent.files.offers import FileOffers
 from agent.files.orders import FileOrders
+from agent.files.resting import RestingVms
 from agent.guest.console_streams import ConsoleStreams, DialConsole
 from agent.guest.monitor import GuestMonitor
 from agent.guest.uefi_variables import UefiKeeper
@@ -111,6 +112,8 @@ class VmManagement(Struct, frozen=True):
     reconciler: VmReconciler
     images: ImageCopies
     fetcher: FileFetcher
+    offers: FileOffers
+    file_orders: FileOrders
 
 
 def build_vm_management(
@@ -131,6 +134,26 @@ def build_vm_management(
     )
     fetcher = FileFetcher(ports.disks, ports.relays)
     files = FileFetches(ports.hypervisor, ports.disks, copies, fetcher, queue.add, report_progress)
+    offers = FileOffers(ports.relays, node.relay_address)
+    # The reconciler is built last, since it needs the migrations.
+    resting = RestingVms(
+        ports.hypervisor,
+        ports.disks,
+        changes,
+        fence,
+        lambda: reconciler.desired(),  # noqa: PLW0108
+    )
+    file_orders = FileOrders(
+        ports.hypervisor,
+        ports.restores,
+        fence,
+        offers,
+        fetcher,
+        copies,
+        resting,
+        lambda vm_id, file: reconciler.may_use(vm_id, file),  # noqa: PLW0108
+        changes.precedence,
+    )
     migrations = Migrations(
         ports.hypervisor,
         fence,
@@ -140,6 +163,7 @@ def build_vm_management(
         changes,
         files,
         ImageDisks(ports.images.pool, files),
+        file_orders.end,
         queue.add,
         report_progress,
     )
@@ -148,10 +172,12 @@ def build_vm_management(
     )
     disks = Disks(ports.hypervisor, ports.images.pool, copies, changes, moves, node.name, queue.add)
     health = NodeHealth(ports.hypervisor)
-    reconciler = VmReconciler(
+    reconciler: VmReconciler = VmReconciler(
         ports.hypervisor, fence, node, report, migrations, disks, queue, ports.rng, health
     )
-    return VmManagement(fence, queue, migrations, disks, health, reconciler, copies, fetcher)
+    return VmManagement(
+        fence, queue, migrations, disks, health, reconciler, copies, fetcher, offers, file_orders
+    )
 
 
 def build_standbys(
@@ -244,17 +270,7 @@ class Agent:
         self, node: NodeFacts, ports: AgentPorts, others: dict[QueryKind, Answering]
     ) -> None:
         """Build the parts that send files to other nodes and fetch theirs; add their answers."""
-        self._offers = FileOffers(ports.relays, node.relay_address)
-        self._files = FileOrders(
-            ports.hypervisor,
-            ports.restores,
-            self.fence,
-            self._offers,
-            self._vms.fetcher,
-            self._vms.images,
-            self.reconciler.may_use,
-            self._vms.disks.changes.precedence,
-        )
+        self._offers, self._files = self._vms.offers, self._vms.file_orders
         others[QueryKind.FILES] = self._files.answer
         self._standbys = build_standbys(node, ports, self._vms, self._offers)
         if self._standbys is not None:

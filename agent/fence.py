@@ -63,6 +63,7 @@ class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     have replaced files that lacked data of a backup (see ``agent/storage/disk_following.py``).
     ``begun_moves`` of disks may have copies here to which no guest has written. ``made_moves`` has
     the last one of each disk that the guest went on in, with the files of earlier ones.
+    ``rests`` is the generation under which the stopped VM came here with its files.
     """
 
     vm_id: str
@@ -78,6 +79,7 @@ class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     complete_files: tuple[str, ...] = ()
     begun_moves: tuple[DiskMove, ...] = ()
     made_moves: tuple[DiskMove, ...] = ()
+    rests: int = 0
 
 
 class VmForgotten(Struct, frozen=True, tag="forgotten"):
@@ -220,6 +222,14 @@ class Fence:
 
     async def end_outgoing(self, vm_id: str) -> None:
         await self._change(vm_id, lambda facts: replace(facts, outgoing=None))
+
+    def resting_vms(self) -> list[VmFacts]:
+        """Return the VMs that came here while they were stopped, and have not left since."""
+        return [facts for facts in self._vms.values() if facts.rests]
+
+    async def record_rest(self, vm_id: str, generation: int) -> None:
+        """Persist that a stopped VM has come with its files: no domain tells that."""
+        await self._change(vm_id, lambda facts: replace(facts, rests=max(generation, facts.rests)))
 
     def has_begun_fetch(self, work: str) -> bool:
         return work in self._fetches

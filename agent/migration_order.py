@@ -11,6 +11,7 @@ from shared.attachments import PoolFile
 from shared.migration import EndState, MigrationStage
 from shared.protocol import Desired, MigrationOrder, MigrationRole
 from shared.vm_properties import (
+    all_files,
     arrives_paused,
     files_of,
     files_of_disk,
@@ -23,6 +24,7 @@ AS_DESTINATION: dict[EndState, EndState] = {
     EndState.MOVING: EndState.INCOMING,
     EndState.AWAY: EndState.INCOMING,
 }
+_NEVER_CAME = (MigrationRole.DESTINATION, MigrationStage.CLEAN)
 
 
 def relay_name(vm_id: str, generation: int) -> str:
@@ -50,6 +52,15 @@ async def end_of(hypervisor: Hypervisor, desired: Desired, order: MigrationOrder
         waits = arrives_paused(desired.spec)
         return replace(end, state=EndState.READY if waits else EndState.RUNNING)
     return replace(end, state=AS_DESTINATION.get(end.state, end.state))
+
+
+def may_have_written(desired: Desired, file: PoolFile) -> bool:
+    """Return whether a VM's guest may have written to a volume of this node."""
+    order = desired.migration
+    if order is not None and (order.role, order.stage) == _NEVER_CAME:
+        return False
+    has_run = desired.permitted or desired.has_run
+    return has_run and file in all_files(desired.vm_id, desired.spec, desired.disks)
 
 
 def copied_volumes(desired: Desired, order: MigrationOrder) -> list[tuple[str, str, str, int]]:

@@ -13,6 +13,7 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
     ``uefi_variables`` are those that it gets together with these disks; empty if it keeps its own.
     ``clones``: the operation is a clone, which reads the VM's disks or, with ``restores``, makes
     them. ``moves``: it moves one of them to another pool.
+    ``migrates``: it copies the disks of the stopped VM to another node.
     """
 
     operation: str
@@ -21,12 +22,15 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
     uefi_variables: bytes = b""
     clones: bool = False
     moves: bool = False
+    migrates: bool = False
 
     @property
     def verb(self) -> str:
         """What the operation does with the VM's disks."""
         if self.moves:
             return "moves one of"
+        if self.migrates:
+            return "migrates"
         if self.clones:
             return "makes" if self.restores else "clones"
         return "restores" if self.restores else "backs up"

@@ -13,8 +13,9 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from shared.attachments import PoolFile
+from shared.attachments import DiskState, PoolFile
 from shared.images import ImageOrder
+from shared.migration import MovedFile
 from shared.model import Problem
 from shared.protocol import FilesOffer
 from shared.vault import Stage
@@ -88,14 +89,42 @@ class EndFileFetch(Struct, frozen=True, kw_only=True, tag="end_fetch"):
 
     Every fetch gets this order, also one that is DONE. Nothing is deleted if the fetch has made no
     file or was ended before. Fails if the VM or another domain uses one of the files.
+    With a ``generation``, the VM is bound to this node under it, and has its disks in the copies.
     """
 
     work: str
     vm: str
     delete: tuple[PoolFile, ...] = ()
+    generation: int = 0
 
 
-FileOrder = OfferFiles | WithdrawFiles | FetchFiles | EndFileFetch
+class InspectFiles(Struct, frozen=True, kw_only=True, tag="inspect"):
+    """Tell the files of a stopped VM's ``disks``, whose record has this ``state``.
+
+    DONE with ``resting``. Fails if the guest runs, or other files may have its newest data.
+    ``for_move``: they are about to be copied, or have been; otherwise nothing is disturbed.
+    """
+
+    vm: str
+    state: DiskState
+    disks: tuple[str, ...]
+    for_move: bool = False
+
+
+FileOrder = OfferFiles | WithdrawFiles | FetchFiles | EndFileFetch | InspectFiles
+
+
+class RestingFiles(Struct, frozen=True, kw_only=True):
+    """The files of a stopped VM, lowest first, which take ``size_bytes``.
+
+    ``stamp`` changes whenever one is written to. ``uefi_variables`` are its guest's, compressed;
+    empty if its node has none.
+    """
+
+    files: tuple[MovedFile, ...] = ()
+    stamp: str = ""
+    size_bytes: int = 0
+    uefi_variables: bytes = b""
 
 
 class FileWork(Struct, frozen=True, kw_only=True):
@@ -103,6 +132,7 @@ class FileWork(Struct, frozen=True, kw_only=True):
 
     stage: Stage
     offer: FilesOffer | None = None
+    resting: RestingFiles | None = None
     bytes_done: int = 0
     bytes_total: int = 0
     problem: Problem | None = None

@@ -54,6 +54,18 @@ def is_proven_stopped(vm: Vm) -> bool:
 
 def tie_to_node(vm: Vm, node: Node, now: datetime) -> str:
     """Return why a VM at rest can start on its node alone; empty if other nodes can have it."""
+    if tie := tie_beside_disks(vm, node):
+        return tie
+    if local := local_disks(vm, node):
+        are = "s {} are" if len(local) > 1 else " {} is"
+        return f"its disk{are.format(', '.join(local))} only there"
+    if vm.spec.boot.firmware is Firmware.UEFI and may_have_run(vm):
+        return tie_by_uefi(vm, node, now)
+    return ""
+
+
+def tie_beside_disks(vm: Vm, node: Node) -> str:
+    """Return why a VM at rest cannot leave its node even if its files are copied."""
     if vm.adoption is not None:
         return "its definition is only there, since others have made it"
     if node.inventory is None or node.inventory.migration is None:
@@ -62,14 +74,7 @@ def tie_to_node(vm: Vm, node: Node, now: datetime) -> str:
         return tie
     if disks_change(vm):
         return "its disks are being changed there"
-    if tie := tie_by_data(vm):
-        return tie
-    if local := local_disks(vm, node):
-        are = "s {} are" if len(local) > 1 else " {} is"
-        return f"its disk{are.format(', '.join(local))} only there"
-    if vm.spec.boot.firmware is Firmware.UEFI and may_have_run(vm):
-        return tie_by_uefi(vm, node, now)
-    return ""
+    return tie_by_data(vm)
 
 
 def tie_by_data(vm: Vm) -> str:
@@ -91,6 +96,20 @@ def local_disks(vm: Vm, node: Node) -> tuple[str, ...]:
     if not may_have_disks(vm) or _never_wrote(vm):
         local = [disk for disk in local if disk.volume is not None]
     return tuple(disk.name for disk in local)
+
+
+def unshared_disks(vm: Vm, node: Node) -> tuple[str, ...]:
+    """Return the disks in a node's own pools, with or without data."""
+    return tuple(disk.name for disk in vm.spec.disks if disk.pool not in node.shared_pools)
+
+
+def disks_with_files(vm: Vm, node: Node) -> tuple[str, ...]:
+    """Return the local disks whose files move with a VM at rest; the others are made anew."""
+    attempt = vm.status.attempt
+    is_unknown = attempt is not None and attempt.ended_at is None
+    recorded = {each.disk for each in vm.disks.files}
+    local = unshared_disks(vm, node)
+    return tuple(name for name in local if may_have_run(vm) or is_unknown or name in recorded)
 
 
 def abandoned_disks(vm: Vm, node: Node, new_node: Node | None) -> tuple[str, ...]:

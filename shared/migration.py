@@ -9,6 +9,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from shared.attachments import PoolFile
 from shared.open_enum import OpenEnum
 
 
@@ -79,7 +80,8 @@ class Leftover(Struct, frozen=True, kw_only=True, gc=False):
     While there is one, the VM is not started on any node, since it might run there; unless the
     cleanup is ``empty``: only files are left there. ``arrival``: the VM was to migrate to that
     node. ``at_rest``: the VM was proven stopped when it left, so that it need not wait for a node
-    that falls silent.
+    that falls silent. ``fetch`` is the operation that copies a stopped VM's ``files`` to that node;
+    they stay while it has its claim.
     """
 
     node: str
@@ -88,6 +90,8 @@ class Leftover(Struct, frozen=True, kw_only=True, gc=False):
     empty: bool = False
     arrival: bool = False
     at_rest: bool = False
+    fetch: str = ""
+    files: tuple[PoolFile, ...] = ()
 
 
 class MigrationFigures(Struct, frozen=True, kw_only=True, gc=False):
@@ -98,11 +102,36 @@ class MigrationFigures(Struct, frozen=True, kw_only=True, gc=False):
     transferred_bytes: int = 0
 
 
+class MovedFile(Struct, frozen=True, kw_only=True, gc=False):
+    """A file of a stopped VM. Its backing file is ``below``, in the same pool, or the node's copy
+    of ``image``; it has none where neither is set.
+    """
+
+    pool: str
+    name: str
+    below: str | None = None
+    image: str | None = None
+
+
+class StoppedMove(Struct, frozen=True, kw_only=True, gc=False):
+    """The copying of a VM that does not run; a start changes its highest ``generation``.
+
+    When it was asked for, the VM ``was_stopped`` by its user, and ``was_proven`` stopped. ``stamp``
+    stands for the times of the ``files`` before they were copied.
+    """
+
+    generation: int
+    was_stopped: bool
+    was_proven: bool
+    files: tuple[MovedFile, ...] = ()
+    stamp: str = ""
+
+
 class MigrationJournal(Struct, frozen=True, kw_only=True, tag="migration", gc=False):
     """The request and the decisions of a migration; nodes are ids.
 
     ``companions`` are VMs that must run together with this one and are moved in the same request:
-    until they follow, they may be apart.
+    until they follow, they may be apart. ``stopped``: the files of a stopped VM are copied.
     """
 
     source: str
@@ -111,6 +140,7 @@ class MigrationJournal(Struct, frozen=True, kw_only=True, tag="migration", gc=Fa
     generation: int = 0
     figures: MigrationFigures | None = None
     companions: tuple[str, ...] = ()
+    stopped: StoppedMove | None = None
 
 
 class VmLeft(Struct, frozen=True, kw_only=True, gc=False):

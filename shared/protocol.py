@@ -131,7 +131,7 @@ class MigrationOrder(Struct, frozen=True, kw_only=True, gc=False):
     other node's name. The source gets ``target`` once the destination is ready; before that, a
     destination that has files to copy gets ``files``. ``purge``: the VM is being deleted, with its
     console log. ``over_images`` are the copied disks to lay over images; only a destination whose
-    agent has announced it gets any.
+    agent has announced it gets any. ``fetch`` and ``left_files``: see ``Leftover``.
     """
 
     operation: str
@@ -147,6 +147,8 @@ class MigrationOrder(Struct, frozen=True, kw_only=True, gc=False):
     timeout_s: float = 300.0
     target: MigrationTarget | None = None
     files: FilesOffer | None = None
+    fetch: str = ""
+    left_files: tuple[PoolFile, ...] = ()
 
 
 class MigrationReport(Struct, frozen=True, kw_only=True, gc=False):

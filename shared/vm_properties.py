@@ -9,7 +9,7 @@ from shared.adoption_ties import data_ties
 from shared.attachments import DiskFiles, DiskState, PoolFile, Port, bare_address
 from shared.errors import DiskElsewhere
 from shared.ids import looks_like_id, mac_address
-from shared.migration import MigrationStage
+from shared.migration import Leftover, MigrationStage
 from shared.model import Condition, DiskSpec, Power, Vm, VmSpec
 
 # This condition says whether a VM has room on a node. HELD_UP: it has, but something else there
@@ -70,6 +70,23 @@ def is_moving(vm: Vm) -> bool:
         MigrationStage.REQUESTED,
         MigrationStage.FINALIZE,
     )
+
+
+def stopped_move_of(vm: Vm) -> str | None:
+    """Return the operation that copies the disks of a stopped VM to another node."""
+    claim = vm.status.backup
+    return claim.operation if claim is not None and claim.migrates else None
+
+
+def migration_of(vm: Vm) -> str | None:
+    """Return the operation that has claimed a VM for its migration, live or not."""
+    claim = vm.status.migration
+    return stopped_move_of(vm) if claim is None else claim.operation
+
+
+def cleanups_of(vm: Vm) -> list[Leftover]:
+    """Return a VM's pending cleanups, without the copies of a migration that is under way."""
+    return [left for left in vm.status.leftovers if left.fetch != stopped_move_of(vm)]
 
 
 def arrives_paused(spec: VmSpec) -> bool:

@@ -17,17 +17,19 @@ from agent.disk_precedence import Precedence
 from agent.fence import Fence
 from agent.files.fetcher import FileFetch, FileFetcher
 from agent.files.offers import FileOffers
+from agent.files.resting import RestingVms
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.restores import DiskRestores
 from agent.storage.image_cache import ImageCopies
 from shared.attachments import PoolFile
 from shared.codec import pack, unpack
-from shared.errors import HypervisorUnavailable, NovacronError, StateConflict
+from shared.errors import HypervisorError, HypervisorUnavailable, NovacronError, StateConflict
 from shared.file_orders import (
     EndFileFetch,
     FetchFiles,
     FileOrder,
     FileWork,
+    InspectFiles,
     OfferFiles,
     WithdrawFiles,
 )
@@ -41,6 +43,8 @@ log = logging.getLogger(__name__)
 
 # An answer waits so long for the work's end, so that the leader learns of it at once.
 ANSWER_WITHIN_S = 0.5
+# A pool that hangs raises no error. The flush at the end may take minutes.
+STALL_LIMIT_S = 300.0
 IMAGES_PERIOD_S = 0.5
 # Keeps the copies of images from being deleted as unused while the files above them arrive.
 IMAGES_USED_PERIOD_S = 60.0
@@ -59,6 +63,15 @@ class _Work:
         self.fetch = fetch
         self.stage = Stage.WAITING
         self.problem: Problem | None = None
+        self._seen: tuple[Stage, int] | None = None
+        self._seen_s = 0.0
+
+    def has_stalled(self) -> bool:
+        """Return whether the copying has stood still for too long, as far as calls of this saw."""
+        now_s, state = asyncio.get_running_loop().time(), (self.stage, self.fetch.bytes_done)
+        if state != self._seen:
+            self._seen, self._seen_s = state, now_s
+        return self.stage is Stage.WORKING and now_s - self._seen_s > STALL_LIMIT_S
 
 
 class FileOrders:
@@ -72,6 +85,7 @@ class FileOrders:
         offers: FileOffers,
         fetcher: FileFetcher,
         images: ImageCopies,
+        resting: RestingVms,
         may_use: Callable[[str, PoolFile], bool],
         precedence: Precedence,
     ) -> None:
@@ -84,6 +98,7 @@ class FileOrders:
         self._offers = offers
         self._fetcher = fetcher
         self._images = images
+        self._resting = resting
         self._may_use = may_use
         self._works: dict[str, _Work] = {}
         self._ended: dict[str, None] = {}
@@ -104,7 +119,9 @@ class FileOrders:
             case FetchFiles():
                 return pack(await self._fetch(order))
             case EndFileFetch():
-                return pack(await self._end(order))
+                return pack(await self.end(order))
+            case InspectFiles():
+                return pack(await self._inspect(order))
 
     async def close(self) -> None:
         """Stop working; no copy outlives this."""
@@ -131,6 +148,11 @@ class FileOrders:
             work.task = asyncio.create_task(self._run(work))
         work.fetch.order = order
         await asyncio.wait({work.task}, timeout=ANSWER_WITHIN_S)
+        if work.has_stalled():
+            stalled = HypervisorError(
+                f"nothing was copied for {STALL_LIMIT_S:.0f} s: check whether the pools answer"
+            )
+            return FileWork(stage=Stage.FAILED, problem=problem_of(stalled))
         return FileWork(
             stage=work.stage,
             bytes_done=work.fetch.bytes_done,
@@ -138,7 +160,18 @@ class FileOrders:
             problem=work.problem,
         )
 
-    async def _end(self, order: EndFileFetch) -> FileWork:
+    async def _inspect(self, order: InspectFiles) -> FileWork:
+        if order.for_move:
+            await self._precedence.interrupt(order.vm, _COPIED)
+        try:
+            return FileWork(stage=Stage.DONE, resting=await self._resting.inspect(order))
+        except HypervisorUnavailable:
+            raise
+        except NovacronError as error:
+            return FileWork(stage=Stage.FAILED, problem=problem_of(error))
+
+    async def end(self, order: EndFileFetch) -> FileWork:
+        """Carry out this order; WORKING until nothing is written any more."""
         self._ended[order.work] = None
         if len(self._ended) > ENDED_KEPT_MAX:
             del self._ended[next(iter(self._ended))]
@@ -155,6 +188,8 @@ class FileOrders:
                 await self._delete(order.vm, order.delete)
             except StateConflict as error:
                 return FileWork(stage=Stage.FAILED, problem=problem_of(error))
+            if order.generation:
+                await self._fence.record_rest(order.vm, order.generation)
             await self._fence.end_fetch(order.work)
         return FileWork(stage=Stage.DONE)
 

@@ -179,6 +179,10 @@ class GuestDisks(Protocol):
         """
         ...
 
+    async def stamp(self, file: PoolFile) -> str:
+        """Return what changes whenever a file is written to: its time and its length."""
+        ...
+
     async def flush(self) -> None:
         """Make all fetched files survive a loss of power. This flushes the whole node."""
         ...

@@ -25,6 +25,9 @@ from shared.spec_parts import Firmware
 from shared.virtualization import KvmFinding
 from shared.vm_properties import written_files
 
+# The firmware writes several variables in a row, and a part of them may not boot.
+UEFI_QUIET_S = 2.0
+
 
 class UefiVariables(Struct, frozen=True):
     """The file with a guest's UEFI variables, as it was written last."""

@@ -287,6 +287,9 @@ class LibvirtDisks:
             for fetch in local:
                 await fetch.give_way([disk.paths[0] for disk in disks])
 
+    async def stamp(self, file: PoolFile) -> str:
+        return await self._pools.call(file.pool, partial(storage.stamp, file=file))
+
     async def flush(self) -> None:
         await asyncio.to_thread(os.sync)  # libvirt has no call for it
 

@@ -18,6 +18,7 @@ from lxml import etree
 from msgspec import Struct
 
 from agent.libvirt.streams import download, upload
+from shared.attachments import PoolFile
 from shared.errors import DiskMissing, FieldError, HypervisorError, PoolAtWork
 from shared.inventory import PoolFacts
 from shared.protocol import DestinationQuestion
@@ -124,6 +125,15 @@ def free_bytes(connection: libvirt.virConnect, pool: str) -> int:
     found = find_pool(connection, pool)
     refresh(found)
     return int(found.info()[3])
+
+
+def stamp(connection: libvirt.virConnect, file: PoolFile) -> str:
+    """Return when a file was last written to, and its length. Raises DiskMissing."""
+    volume = find_volume(find_pool(connection, file.pool), file.name)
+    if volume is None:
+        raise DiskMissing(f"pool {file.pool!r} has no volume {file.name!r} here")
+    root = etree.fromstring(volume.XMLDesc(0))
+    return f"{root.findtext('./target/timestamps/mtime')} {root.findtext('./physical')}"
 
 
 def create(pool: libvirt.virStoragePool, xml: str) -> bool:

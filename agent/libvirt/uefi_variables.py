@@ -14,14 +14,12 @@ from pathlib import Path
 import libvirt
 from lxml import etree
 
-from agent.hypervisor.port import UefiVariables
+from agent.hypervisor.port import UEFI_QUIET_S, UefiVariables
 from agent.libvirt import storage
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.streams import download
 from shared.clock import Clock
 
-# The firmware writes several variables in a row, and a part of them may not boot.
-QUIET_S = 2.0
 # Half a MiB each: a fraction of a second.
 READ_MAX = 20
 _TEMPORARY_POOL = "novacron-uefi"
@@ -61,7 +59,7 @@ def _read_changed(
             if volume is None:
                 continue
             written_at = _written_at(volume)
-            if written_at == seen_at or now - written_at < QUIET_S:
+            if written_at == seen_at or now - written_at < UEFI_QUIET_S:
                 continue
             pieces: list[bytes] = []
             download(connection, volume, 0, 0, pieces.append)

@@ -44,6 +44,7 @@ class MigrationDestination:
         self._relays = relays
         self._node = node
         self._files = files
+        self._cleaned: dict[str, int] = {}
         self._images = images
         self._targets: dict[str, tuple[int, MigrationTarget]] = {}
 
@@ -105,9 +106,11 @@ class MigrationDestination:
             raise StateConflict("a newer generation of this VM is here and uses these disks")
         if not await self._destroy_unstarted(desired, order):
             return False
-        if self._has_begun(desired, order):
+        # This order stays the last one for its VM, while a later migration may bring files.
+        if self._has_begun(desired, order) and self._cleaned.get(desired.vm_id) != order.generation:
             await delete_copies(self._hypervisor, desired, order)
             await delete_seed(self._hypervisor, desired, order.generation)
+            self._cleaned[desired.vm_id] = order.generation
         await self._hypervisor.delete_console_log(desired.domain_name)
         return True
 

@@ -37,6 +37,7 @@ from shared.errors import (
     PoolAtWork,
     StateConflict,
 )
+from shared.file_orders import EndFileFetch, FileWork
 from shared.migration import EndState, MigrationFigures, MigrationStage
 from shared.model import Problem
 from shared.problems import problem_of
@@ -51,6 +52,7 @@ from shared.protocol import (
     MigrationTarget,
 )
 from shared.tracing import bound
+from shared.vault import Stage
 from shared.vm_properties import arrives_paused, moves_by_file, written_files
 
 log = logging.getLogger(__name__)
@@ -60,7 +62,10 @@ MERGE_PATIENCE_S = 10.0
 
 
 class Migrations:
-    """``wake(vm_id)`` has a VM looked at again; ``progress`` receives a transfer's progress."""
+    """``wake(vm_id)`` has a VM looked at again; ``progress`` receives a transfer's progress.
+
+    ``end_fetch`` deletes the copies of a stopped VM that has not come.
+    """
 
     def __init__(
         self,
@@ -72,6 +77,7 @@ class Migrations:
         changes: DiskChanges,
         files: FileFetches,
         images: ImageDisks,
+        end_fetch: Callable[[EndFileFetch], Awaitable[FileWork]],
         wake: Callable[[str], None],
         progress: Callable[[MigrationProgress], None],
     ) -> None:
@@ -81,6 +87,7 @@ class Migrations:
         self._disks = disks
         self._changes = changes
         self._files = files
+        self._end_fetch = end_fetch
         self._destination = MigrationDestination(hypervisor, fence, relays, node, files, images)
         self._offers = FileOffers(relays, node.relay_address)
         self._offered: dict[str, str] = {}
@@ -384,6 +391,11 @@ class Migrations:
         return await self._report(desired, order)
 
     async def _clean(self, desired: Desired, order: MigrationOrder) -> MigrationReport:
+        if order.fetch:
+            ending = EndFileFetch(work=order.fetch, vm=desired.vm_id, delete=order.left_files)
+            if (await self._end_fetch(ending)).stage is Stage.WORKING:
+                raise PoolAtWork(f"copies of the files of {desired.name} are still written to")
+            return await self._report(desired, order, settled=True)
         try:
             settled = await self._destination.clean(desired, order)
         except StateConflict as conflict:

@@ -25,7 +25,7 @@ from agent.simulated.guest import FOREIGN_SPEC, SimulatedDomain, active, check_g
 from agent.simulated.images import Call
 from agent.simulated.storage import SimulatedStorage
 from shared.attachments import PoolFile
-from shared.errors import DomainNotFound, HypervisorError, HypervisorUnavailable
+from shared.errors import DiskMissing, DomainNotFound, HypervisorError, HypervisorUnavailable
 from shared.file_orders import FileCopy
 from shared.model import ObservedPower
 from shared.units import GIB, MIB
@@ -283,6 +283,16 @@ class SimulatedDisks:
             await asyncio.sleep(max(0.0, self._fabric.times.fetch_s - limited_s))
             await self._call("end_fetch", name, partial(self._end_fetch, uri, file))
             on_progress(number * GIB, len(files) * GIB)
+
+    async def stamp(self, file: PoolFile) -> str:
+        def look() -> str:
+            if file.name not in self._storage.pool(file.pool):
+                raise DiskMissing(f"pool {file.pool!r} has no volume {file.name!r} here")
+            content = self._storage.content(file.pool, file.name)
+            size_gib = self._storage.pool(file.pool)[file.name]
+            return f"{size_gib} {sorted(content.blocks.items())} {sorted(content.checkpoints)}"
+
+        return await self._call("stamp", file.name, look)
 
     async def flush(self) -> None:
         await self._call("flush_files", "", self._storage.unflushed.clear)

@@ -14,6 +14,7 @@ from agent.migration.migrations import Migrations
 from agent.migration_order import AS_DESTINATION
 from agent.storage.disk_changes import DiskChanges
 from shared.migration import EndState
+from shared.model import ObservedPower
 from shared.protocol import OtherDomain, Sighting
 from shared.states import RUNNING_POWERS
 from shared.tracing import bound
@@ -36,7 +37,16 @@ async def describe_domains(
                 files = await changes.files_of_guest(domain.name, domain.generation)
             report = replace(report, disks=files)
         reports += [] if report is None else [report]
+    defined = {report.vm_id for report in reports}
+    reports += [_resting(facts) for facts in fence.resting_vms() if facts.vm_id not in defined]
     return tuple(reports), tuple(others)
+
+
+def _resting(facts: VmFacts) -> Sighting:
+    """Return the report on a VM that has its files here, and a domain only from its next start."""
+    return Sighting(
+        vm_id=facts.vm_id, generation=facts.rests, end=EndState.DOWN, power=ObservedPower.STOPPED
+    )
 
 
 async def _describe(

@@ -21,6 +21,7 @@ from agent.guest.uefi_variables import put_uefi_variables
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.inventory import NodeFacts
 from agent.migration.migrations import Migrations
+from agent.migration_order import may_have_written
 from agent.node_health import NodeHealth
 from agent.storage.disk_changes import DISKS_PERIOD_S
 from agent.storage.disks import Disks
@@ -50,7 +51,6 @@ from shared.protocol import Desired, Intent, MigrationReport, Survey, VmReport
 from shared.retry import Backoff
 from shared.states import RUNNING_POWERS
 from shared.tracing import bound
-from shared.vm_properties import all_files
 
 log = logging.getLogger(__name__)
 
@@ -172,9 +172,7 @@ class VmReconciler:
     def may_use(self, vm_id: str, file: PoolFile) -> bool:
         """Return whether a VM's guest may have written to a volume."""
         desired = self._desired.get(vm_id)
-        if desired is None or not (desired.permitted or desired.has_run):
-            return False
-        return file in all_files(vm_id, desired.spec, desired.disks)
+        return desired is not None and may_have_written(desired, file)
 
     async def check_move(self, vm_id: str) -> tuple[FieldError, ...]:
         """Return the changes that others made to a VM's domain and that keep it from moving."""

@@ -113,7 +113,7 @@ ROUTES: tuple[Route, ...] = (
     post(
         f"{_ACTIONS}/migrate",
         migrations.migrate_vm,
-        "Migrate a running VM live to another node",
+        "Migrate a VM to another node: live if it runs, else with copies of its files",
         plan=migrations.plan_migration,
     ),
     post(

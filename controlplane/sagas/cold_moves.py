@@ -45,7 +45,7 @@ async def move_cold(context: StepContext) -> Outcome:
         raise StepFailed(problem("superseded", "the VM has started meanwhile: migrate it again"))
     if why := reason_to_stay(vm, source, context.parts.clock.now()):
         raise StepFailed(problem("migration_blocked", f"{vm.name!r} cannot leave its node: {why}"))
-    chosen = await _choose(context, vm, source, journal.requested)
+    chosen = await choose_cold(context, vm, source, journal.requested)
     try:
         blockers = await _blockers(context, vm, chosen)
     except (NodeUnreachable, Overloaded) as error:
@@ -57,7 +57,7 @@ async def move_cold(context: StepContext) -> Outcome:
     return Done(_rebound(context, vm.id, source.id, chosen))
 
 
-async def _choose(context: StepContext, vm: Vm, source: Node, wanted: str | None) -> str:
+async def choose_cold(context: StepContext, vm: Vm, source: Node, wanted: str | None) -> str:
     """Return the best node, or the one that was asked for. Raises StepFailed if none fits."""
     snapshot, rules = context.parts.capacity.current().without(vm), PlacementRules(context.state)
     request = cold_request(vm, source)

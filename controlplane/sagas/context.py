@@ -221,10 +221,21 @@ class Step(Struct, frozen=True, kw_only=True):
 
 
 class Saga(Struct, frozen=True, kw_only=True):
-    """A workflow: its steps in order; ``kind`` is the kind of its operation."""
+    """A workflow: its steps in order; ``kind`` is the kind of its operation.
+
+    Some operations of that kind may take the steps of a ``variant``.
+    """
 
     kind: str
     steps: tuple[Step, ...]
+    variant: tuple[Callable[[Operation], bool], Saga] | None = None
+
+    def with_variant(self, applies: Callable[[Operation], bool], other: Saga) -> Saga:
+        return Saga(kind=self.kind, steps=self.steps, variant=(applies, other))
+
+    def of(self, operation: Operation) -> Saga:
+        """Return the workflow that an operation takes."""
+        return self.variant[1] if self.variant and self.variant[0](operation) else self
 
     def step(self, name: str) -> Step:
         return next(step for step in self.steps if step.name == name)

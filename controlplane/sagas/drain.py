@@ -1,4 +1,4 @@
-"""Empties a node: cordons it, migrates running VMs away and binds stopped ones to other nodes.
+"""Empties a node: cordons it, migrates its VMs, and rebinds stopped ones without local disks.
 
 Level-triggered: each pass reads which VMs are still on the node and takes their next action, no
 matter who started earlier ones. The node is drained only when nothing of any VM is left on it.
@@ -22,6 +22,7 @@ from controlplane.commands.node.drains import (
     uncordon_again,
 )
 from controlplane.commands.sagas import is_past_return, unchanged
+from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.commands.vm.migrations import MOTIONLESS, MOVABLE_PHASES
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.context import (
@@ -61,10 +62,13 @@ from shared.problems import problem
 from shared.states import vm_phase
 from shared.vm_properties import (
     LOCATED,
+    PLACED,
     backup_tie,
     condition,
     device_tie,
+    disks_change,
     migration_blocker,
+    stopped_move_of,
 )
 
 # Parameters.
@@ -117,9 +121,9 @@ async def _evacuate(context: StepContext) -> Outcome:
     if ends := _new_ends(context, node, vms):
         return Writes(note_ends(ends))
     planner, now = context.parts.capacity.planner(), _now(context)
-    rules = PlacementRules(context.state)
+    rules, copies = PlacementRules(context.state), has_level(context.state, STORAGE_LEVEL)
     at_rest = await context.parts.offload(
-        lambda: [action_at_rest(node, vm, planner, now, rules.applied) for vm in vms]
+        lambda: [action_at_rest(node, vm, planner, now, rules.applied, copies=copies) for vm in vms]
     )
     chosen = chosen_alone = [
         (vm, _choose_action(context, node, vm, action))
@@ -238,6 +242,8 @@ def _choose_action(
         located = condition(vm, LOCATED)
         delay = _migration_delay(context, vm.status.migration)
         return DrainAction(DrainActionKind.WAIT, delay if located is None else located.message)
+    if stopped_move_of(vm) is not None:
+        return DrainAction(DrainActionKind.WAIT, "" if here else "its disks are being copied here")
     if not here:
         return DrainAction(
             DrainActionKind.WAIT,
@@ -251,16 +257,25 @@ def _choose_action(
 
 
 def action_at_rest(
-    node: Node, vm: Vm, planner: Planner, now: datetime, ruled: Ruled = unruled
+    node: Node,
+    vm: Vm,
+    planner: Planner,
+    now: datetime,
+    ruled: Ruled = unruled,
+    *,
+    copies: bool = False,
 ) -> DrainAction | None:
-    """Return the action for a VM that does not run on the node; None for one to migrate."""
+    """Return the action for a VM that does not run on the node; None for one to migrate.
+
+    ``copies``: the cluster can copy the disks of stopped VMs.
+    """
     elsewhere = vm.status.node != node.id or vm.status.unproven is not None
     if elsewhere or vm.status.migration is not None or vm.deleting:
         return DrainAction(DrainActionKind.WAIT)
     if tie := migration_blocker(vm):
         return DrainAction(DrainActionKind.STAY, tie)
     if vm_phase(vm) in MOVABLE_PHASES:
-        return _stay_with_device(node, vm) if vm.spec.devices else None
+        return _stay_with_device(node, vm, copies=copies) if vm.spec.devices else None
     attempt = vm.status.attempt
     if attempt is not None and attempt.state is not AttemptState.ENDED:
         return DrainAction(DrainActionKind.WAIT, f"it is {vm_phase(vm).value}")
@@ -279,6 +294,9 @@ def action_at_rest(
         return DrainAction(DrainActionKind.STAY, f"it is {vm_phase(vm).value}, and {tie}")
     shared = node.shared_pools
     local = [disk.name for disk in vm.spec.disks if disk.pool not in shared]
+    if local and copies and _rests_for_long(vm, now):
+        is_busy = disks_change(vm) or vm.status.backup is not None
+        return DrainAction(DrainActionKind.WAIT, "its disks are in use") if is_busy else None
     if local:
         return _action_with_local_disk(vm, local[0], now)
     if not vm.spec.disks:
@@ -291,19 +309,27 @@ def action_at_rest(
     return DrainAction(DrainActionKind.RELEASE, new_node=new_node)
 
 
-def _stay_with_device(node: Node, vm: Vm) -> DrainAction:
+def _stay_with_device(node: Node, vm: Vm, *, copies: bool) -> DrainAction:
     shared = node.shared_pools
     is_local = any(disk.pool not in shared for disk in vm.spec.disks)
     remedy = (
         "its disks are only here, too: shut it down before work on the node"
-        if is_local
+        if is_local and not copies
         else "stop it, and drain again"
     )
     return DrainAction(DrainActionKind.STAY, f"{device_tie(vm)}; {remedy}")
 
 
+def _rests_for_long(vm: Vm, now: datetime) -> bool:
+    """Return whether no start is about to end the copying of a VM's disks."""
+    if vm.spec.power is Power.STOPPED:
+        return True
+    placed = condition(vm, PLACED)
+    return placed is not None and not placed.status and now >= placed.since + RESTART_GRACE
+
+
 def _action_with_local_disk(vm: Vm, disk: str, now: datetime) -> DrainAction:
-    """Wait for a while for a VM that should run: with a local disk, only a running VM can leave."""
+    """Wait for a while for a VM that should run: one that keeps starting can only leave live."""
     has = f"it is {vm_phase(vm).value} and has its disk {disk} on this node"
     if vm.spec.devices:
         return DrainAction(
@@ -346,6 +372,8 @@ def _is_moving_away(context: StepContext, node: Node, vm: Vm) -> bool:
     starting more would gain nothing.
     """
     claim = vm.status.migration
+    if stopped_move_of(vm) is not None:
+        return vm.status.node == node.id
     if claim is None or vm.status.node != node.id or claim.stage in MOTIONLESS:
         return False
     return claim.destination is None or not _is_away(context, claim.destination)

@@ -86,7 +86,7 @@ class SagaEngine:
         if stored is None or stored.record.state in OPERATION_ENDS:
             return False
         operation = stored.record
-        saga = self._sagas[operation.kind]
+        saga = self._sagas[operation.kind].of(operation)
         if self._is_overdue(operation):
             await self._parts.submit(GiveUpSaga(operation_id=operation_id))
             return True

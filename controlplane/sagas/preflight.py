@@ -12,6 +12,8 @@ from msgspec.structs import replace
 from controlplane.scheduler.moves import copied_disks, runs_under
 from shared.codec import pack, unpack
 from shared.errors import FieldError
+from shared.file_orders import FileWork, InspectFiles, RestingFiles
+from shared.free_vms import disks_with_files, unshared_disks
 from shared.model import Node, Vm
 from shared.protocol import (
     DestinationCheck,
@@ -20,6 +22,7 @@ from shared.protocol import (
     QueryKind,
     SourceCheck,
 )
+from shared.vm_properties import may_have_run
 
 Ask = Callable[[str, Query], Awaitable[bytes]]
 
@@ -68,6 +71,42 @@ async def arrival_blockers(
     query = _query(query_id, vm, QueryKind.MIGRATION_DESTINATION, pack(question))
     answer = unpack(await ask(destination.id, query), DestinationCheck)
     return tuple(_located(destination.name, answer.blockers))
+
+
+async def stopped_blockers(
+    ask: Ask, query_id: str, vm: Vm, source: Node, destination: Node, *, for_move: bool = False
+) -> tuple[RestingFiles, tuple[FieldError, ...]]:
+    """Return the files of a stopped VM, and every reason of both nodes against copying them.
+
+    Raises NodeUnreachable, Overloaded, HypervisorUnavailable.
+    """
+    found, blockers = await resting_files(ask, query_id, vm, source, for_move=for_move)
+    if may_have_run(vm):
+        copied = unshared_disks(vm, source)
+        blockers += await arrival_blockers(ask, query_id, vm, destination, copied)
+    over_images = {file.pool for file in found.files if file.image is not None}
+    for pool in sorted(over_images & destination.shared_pools):
+        why = (
+            f"it shares pool {pool!r}, where no disk can lie over one node's copy of an image: "
+            "choose another node"
+        )
+        blockers += (FieldError(f"/nodes/{destination.name}", "pool_shared", why),)
+    return found, blockers
+
+
+async def resting_files(
+    ask: Ask, query_id: str, vm: Vm, source: Node, *, for_move: bool
+) -> tuple[RestingFiles, tuple[FieldError, ...]]:
+    """Return the files of a stopped VM, or its node's reason against copying them."""
+    disks = disks_with_files(vm, source)
+    order = InspectFiles(vm=vm.id, state=vm.disks, disks=disks, for_move=for_move)
+    query = _query(query_id, vm, QueryKind.FILES, pack(order))
+    work = unpack(await ask(source.id, query), FileWork)
+    if work.problem is not None:
+        refusal = FieldError(f"/nodes/{source.name}", work.problem.code, work.problem.detail)
+        return RestingFiles(), (refusal,)
+    assert work.resting is not None, "it has either failed or found them"
+    return work.resting, ()
 
 
 def _query(query_id: str, vm: Vm, kind: QueryKind, payload: bytes = b"") -> Query:

@@ -12,12 +12,14 @@ from controlplane.sagas.move_disk import MOVING_DISK
 from controlplane.sagas.power_test import POWER_TESTING
 from controlplane.sagas.restore import RESTORING, RESTORING_VOLUME
 from controlplane.sagas.standby_start import STARTING_FROM_STANDBY
+from controlplane.sagas.stopped_moves import STOPPED_MIGRATION, is_stopped_move
 from controlplane.sagas.verify import VERIFYING
 
 SAGAS: dict[str, Saga] = {
     saga.kind: saga
     for saga in (
-        *(MIGRATION, MOVING_DISK, DRAINING, FENCING, POWER_TESTING),
+        MIGRATION.with_variant(is_stopped_move, STOPPED_MIGRATION),
+        *(MOVING_DISK, DRAINING, FENCING, POWER_TESTING),
         *(BACKING_UP, RESTORING, RESTORING_VOLUME, VERIFYING),
         STARTING_FROM_STANDBY,
         CLONING,

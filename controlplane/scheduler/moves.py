@@ -19,7 +19,7 @@ from controlplane.scheduler.request import (
     unruled,
 )
 from controlplane.scheduler.snapshot import Snapshot
-from shared.model import Node, Vm
+from shared.model import AttemptState, Node, Vm
 from shared.node_power import NodeLoss
 from shared.vm_properties import data_elsewhere, follows_backup, may_have_disks, switches_pool
 
@@ -85,7 +85,7 @@ def needs_standby(vm: Vm, lost: Node) -> bool:
 def cold_request(vm: Vm, node: Node, *, stays: bool = False) -> PlacementRequest:
     """Return the request of ``vm``, which does not run, for a start on another node than ``node``.
 
-    Its disks in shared pools are there already; those that no guest has written to are made anew.
+    Its disks in shared pools are there already; the others are copied, or made anew.
     With ``stays`` it is asked of ``node`` what it would say to the VM if that came from elsewhere.
     """
     source = "" if stays else node.id
@@ -100,6 +100,13 @@ def cold_request(vm: Vm, node: Node, *, stays: bool = False) -> PlacementRequest
         disks_gib={} if stays else disks_by_pool(vm, made),
         move=Move(source=source, cold=True, shared_gib=disks_by_pool(vm, found)),
     )
+
+
+def leaving_request(vm: Vm, source: Node) -> PlacementRequest:
+    """Return the request of ``vm`` for its migration from ``source``, live if it runs."""
+    attempt = vm.status.attempt
+    rests = attempt is None or attempt.state is AttemptState.ENDED
+    return (cold_request if rests else move_request)(vm, source)
 
 
 def loss_blocker(vm: Vm, lost: Node) -> str:
@@ -142,7 +149,7 @@ def plan_moves(
     """Plan a node for each of ``vms`` from ``source``, counting the ones planned before."""
     planned = []
     for vm in vms:
-        request = ruled(vm, move_request(vm, source))
+        request = ruled(vm, leaving_request(vm, source))
         without = snapshot.without(vm)
         decision = plan(without, request)
         planned.append((vm, decision))

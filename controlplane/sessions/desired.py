@@ -18,6 +18,7 @@ from shared.protocol import Desired, Intent, MigrationOrder, MigrationRole
 from shared.units import KIB
 from shared.vm_properties import (
     attempt_generation,
+    cleanups_of,
     disks_change,
     is_watched,
     ports_of,
@@ -79,7 +80,7 @@ def _desired_of(
     if claim is not None and claim.generation and claim.source == node.id:
         order = _order(vm, claim, MigrationRole.SOURCE, name_of)
         return _part(versioned, node, term, Intent.LEAVE, claim.source_generation, order)
-    here = [each for each in vm.status.leftovers if each.node == node.id]
+    here = [each for each in cleanups_of(vm) if each.node == node.id]
     if not here:
         return None
     # Newest first: older leftovers can be removed only after the newest domain is gone.
@@ -209,6 +210,8 @@ def _sweep(vm: Vm, left: Leftover) -> MigrationOrder:
         peer="",
         copied=left.disks,
         purge=vm.deleting,
+        fetch=left.fetch,
+        left_files=left.files,
     )
 
 

@@ -124,12 +124,10 @@ async def test_a_guest_finds_every_file_of_its_disk_on_its_new_node(world: Migra
     assert content.below == {ROOT_1: ROOT, ROOT_2: ROOT_1}
 
 
-@pytest.mark.parametrize("within", [False, True], ids=["from another node", "within one node"])
-async def test_copies_under_other_names_lie_over_each_other(
-    world: MigrationWorld, within: bool
+async def test_copies_within_a_node_lie_over_each_other_under_their_new_names(
+    world: MigrationWorld,
 ) -> None:
-    source = world.one.driver
-    destination = source if within else world.two.driver
+    source = destination = world.one.driver
     await source.ensure_volume("default", ROOT, 1)
     await disks_of(source).create_overlay(replace(DISK, files=(ROOT, ROOT_1)))
     lower, upper = (PoolFile(pool="default", name=name) for name in ("a.qcow2", "b.qcow2"))
@@ -137,12 +135,16 @@ async def test_copies_under_other_names_lie_over_each_other(
         FileCopy(original=LOWEST.original, copy=lower),
         FileCopy(original=MIDDLE.original, copy=upper, below=lower.name, original_below=ROOT),
     )
-    uri = None if within else world.open_way_back()
-    await disks_of(destination).fetch(uri, files, lambda *_: None, 1000)
+    await disks_of(destination).fetch(None, files, lambda *_: None)
     await disks_of(destination).flush()
     content = await disks_of(destination).content("default")
     assert content.below[upper.name] == lower.name
     assert content.sizes_bytes[lower.name] == content.sizes_bytes[upper.name] == GIB
+
+    before = await disks_of(source).stamp(upper)
+    assert await disks_of(source).stamp(upper) == before
+    await disks_of(source).resize_volume("default", upper.name, 2)
+    assert await disks_of(source).stamp(upper) != before
 
 
 async def test_a_file_that_is_not_there_or_not_as_said_is_not_fetched(

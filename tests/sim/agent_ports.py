@@ -7,7 +7,7 @@ of libvirtd goes on without it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
 from typing import Any, TypeVar
 
 from agent.append_log import AppendLog
@@ -21,6 +21,7 @@ from agent.hypervisor.port import (
     MigrationEnd,
     MigrationParameters,
     Transfer,
+    UefiVariables,
 )
 from agent.relay.port import Relays, RelayTarget
 from agent.simulated.driver import SimulatedDriver
@@ -191,6 +192,12 @@ class ProcessHypervisor:
         await self._calls.slow_act(
             lambda driver: driver.ensure_volume(pool, volume, size_gib, make=make)
         )
+
+    async def uefi_variables(self, seen: Mapping[str, float]) -> dict[str, UefiVariables]:
+        return await self._calls.quick(lambda driver: driver.uefi_variables(seen))
+
+    async def put_uefi_variables(self, name: str, content: bytes) -> None:
+        await self._calls.act(lambda driver: driver.put_uefi_variables(name, content))
 
     async def delete_volume(self, pool: str, volume: str) -> None:
         async def delete(driver: Hypervisor) -> None:

@@ -119,6 +119,9 @@ class ProcessDisks:
             lambda driver: driver.disks.fetch(uri, files, on_progress, mib_per_s)
         )
 
+    async def stamp(self, file: PoolFile) -> str:
+        return await self._calls.quick(lambda driver: driver.disks.stamp(file))
+
     async def flush(self) -> None:
         await self._calls.act(lambda driver: driver.disks.flush())
 

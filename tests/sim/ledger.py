@@ -246,6 +246,12 @@ class WrongCopy(Struct, frozen=True):
     complaint: str
 
 
+class WrongArrival(Struct, frozen=True):
+    """A stopped VM was bound to a node that lacks some of its data."""
+
+    complaint: str
+
+
 class Died(Struct, frozen=True):
     """A process ended, or a callback failed, by an error of its own."""
 
@@ -279,6 +285,7 @@ SimEvent = (
     | WrongClone
     | LostWrites
     | WrongCopy
+    | WrongArrival
     | Died
 )
 Attempts = tuple[str, int]
@@ -534,6 +541,10 @@ class Ledger:
                 if (vm_id, node) == (vm.id, left.node) and generation < left.generation:
                     self.stoppable[vm.id, generation] = None
             self.removable[vm.id, left.node] = None
+            is_at_rest = vm.status.attempt is None and vm.status.node in self.names
+            if left.disks and not left.arrival and is_at_rest and vm.status.node is not None:
+                # It has left that node at rest, with copies of its files.
+                self.seats.setdefault(vm.id, {})[self.names[vm.status.node]] = None
         claim = vm.status.migration
         if claim is not None:
             self.movable[vm.id, claim.source_generation] = None

@@ -40,6 +40,7 @@ from tests.sim.process import adopt_by_context
 from tests.sim.restarts import Restarts
 from tests.sim.sizes import sizes
 from tests.sim.standbys import Standbys
+from tests.sim.stopped_moves import StoppedMoves
 from tests.sim.teams import Teams, TeamSettings, recounts
 from tests.sim.trace import Tell, Trace
 from tests.sim.upgrade import EVERY, Upgrade
@@ -71,8 +72,8 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     """The amount of operations, of faults, of nodes that lose power for long, and of teams.
 
     ``restarts`` VMs are started again while their node cannot do that. ``moves``: there are mostly
-    migrations, and half of the faults are theirs. ``clones`` and ``disk_moves`` come only beside
-    ``backups``, for which guests write.
+    migrations, and half of the faults are theirs. ``clones``, ``disk_moves`` and ``stopped_moves``
+    come only beside ``backups``, for which guests write.
     So do ``standbys``, and only in the seeds with one of these remainders of 3: they make a seed
     half as long again.
     """
@@ -85,6 +86,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     clones: bool = True
     disk_moves: bool = True
     standbys: tuple[int, ...] = (1,)
+    stopped_moves: bool = True
     restarts: int = 3
     moves: bool = False
     duration_s: float = 600.0
@@ -139,6 +141,7 @@ class _Run:
         self._clones: Clones | None = None
         self._moved: MovedDisks | None = None
         self._standbys: Standbys | None = None
+        self._stopped_moves: StoppedMoves | None = None
         self._restarts: Restarts | None = None
 
     async def main(self) -> Outcome:
@@ -237,6 +240,10 @@ class _Run:
                 self._standbys = Standbys(cluster, self._judge.ledger, self._seed)
                 self._standbys.client.outcomes = workload.client.outcomes
                 tasks.create_task(self._standbys.run(self._settings.duration_s))
+            if cluster.settings.backups and self._settings.stopped_moves:
+                self._stopped_moves = StoppedMoves(cluster, self._judge.ledger, self._seed)
+                self._stopped_moves.client.outcomes = workload.client.outcomes
+                tasks.create_task(self._stopped_moves.run(self._settings.duration_s))
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
             elif self._settings.teams.tenants:  # until an upgrade's end there is one tenant
@@ -324,6 +331,9 @@ class _Run:
         if self._moved is not None and self._violation is None:
             for lost in self._moved.faults(event):
                 self._observe(lost)
+        if self._stopped_moves is not None and self._violation is None:
+            for arrival in self._stopped_moves.faults(event):
+                self._observe(arrival)
         if self._aim is not None:
             self._aim.take(event)
         if self._faults is not None:

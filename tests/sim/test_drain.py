@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.sagas.drain import QUIET_BEFORE_REPORT, RETRY_FIRST
 from controlplane.services.history.operations import cancel_operation, get_operation
 from controlplane.services.node.drains import drain_node, plan_drain
@@ -346,7 +347,7 @@ def test_a_guest_that_never_stays_up_does_not_hold_a_drain_until_its_deadline() 
     run(story)
 
 
-def test_a_drain_empties_a_node_and_tells_beforehand() -> None:
+def test_a_drain_empties_a_node_and_tells_beforehand_below_the_level_of_storage() -> None:
     async def story(bench: Bench) -> None:
         await bench.start()
         node_name = await bench.where()
@@ -375,7 +376,7 @@ def test_a_drain_empties_a_node_and_tells_beforehand() -> None:
         assert (await get_node(context, ADMIN, node_name)).allocated.vms == 0
         await bench.settled()
 
-    run(story)
+    run(story, schema_level=STORAGE_LEVEL - 1)
 
 
 def test_a_drain_whose_destination_is_gone_moves_the_rest_and_can_be_cancelled() -> None:

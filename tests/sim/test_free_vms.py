@@ -10,7 +10,6 @@ from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder, MigrateOrder
 from controlplane.services.vm.migrations import plan_migration
 from controlplane.services.vm.vms import act_on_vm
-from shared.errors import StateConflict
 from shared.free_vms import FAILED_STARTS_MAX
 from shared.model import DiskSpec, NodeState, OperationState
 from shared.states import VmAction
@@ -99,14 +98,8 @@ def test_a_stopped_vm_is_moved_at_once_and_starts_there() -> None:
     run(story)
 
 
-def test_a_stopped_vm_is_not_moved_away_from_its_disk_nor_to_a_cordoned_node() -> None:
+def test_a_stopped_vm_is_not_moved_to_a_cordoned_node() -> None:
     async def story(bench: Bench) -> None:
-        await bench.start(disks=LOCAL)
-        await act(bench, VmAction.STOP)
-        with pytest.raises(StateConflict, match="its disk root is only there"):
-            await bench.migrate()
-
-    async def cordoned(bench: Bench) -> None:
         await bench.start(disks=SHARED)
         old = node_of(bench)
         await act(bench, VmAction.STOP)
@@ -120,4 +113,3 @@ def test_a_stopped_vm_is_not_moved_away_from_its_disk_nor_to_a_cordoned_node() -
         assert node_of(bench) is old
 
     run(story)
-    run(cordoned)

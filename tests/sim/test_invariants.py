@@ -70,6 +70,7 @@ from tests.sim.ledger import (
     StillRuns,
     ToldGone,
     Viewed,
+    WrongArrival,
     WrongBackup,
     WrongClone,
     WrongCopy,
@@ -300,6 +301,7 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
     "nothing_acknowledged_is_lost": ((Acknowledged("op-a", "vm-a"),), gone(3, VM)),
     "clone_is_its_original": ((), WrongClone("disk root differs")),
     "moved_disk_keeps_its_data": ((), LostWrites("disk root lacks a block")),
+    "owner_has_the_files": ((), WrongArrival("disk root differs")),
     "backup_is_the_disk": ((), WrongBackup("disk root differs")),
     "backup_has_the_disks_alone": (
         (commit(3, BACKED_UP),),

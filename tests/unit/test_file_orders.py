@@ -7,8 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from agent.files.offers import EXPIRY_PERIOD_S, OFFER_LIMIT_S, FileOffers
-from agent.files.orders import FileOrders
+from agent.files.offers import EXPIRY_PERIOD_S, OFFER_LIMIT_S
 from shared.attachments import PoolFile
 from shared.codec import pack, unpack
 from shared.file_orders import (
@@ -24,6 +23,7 @@ from shared.file_orders import (
 from shared.protocol import Query, QueryKind
 from shared.vault import Stage
 from tests.unit.agent_world import VM, Node
+from tests.unit.core_world import desired
 from tests.unit.migration_pair import VOLUME, Pair, pair
 
 pytestmark = pytest.mark.virtual_clock
@@ -36,19 +36,8 @@ END = EndFileFetch(work=WORK, vm=VM, delete=(FILE.copy,))
 class Orders:
     """The part of a node's present agent that answers the orders."""
 
-    def __init__(self, node: Node, *, is_used: bool = False) -> None:
-        vms = node.vms
-        self.offers = FileOffers(node.relays, node.name)
-        self.part = FileOrders(
-            node.driver,
-            node.driver.restores,
-            vms.fence,
-            self.offers,
-            vms.fetcher,
-            vms.images,
-            lambda *_: is_used,
-            vms.disks.changes.precedence,
-        )
+    def __init__(self, node: Node) -> None:
+        self.offers, self.part = node.vms.offers, node.vms.file_orders
 
     async def give(self, order: FileOrder) -> FileWork:
         query = Query(id="q", kind=QueryKind.FILES, vm_id=VM, domain_name="", payload=pack(order))
@@ -133,7 +122,8 @@ async def test_file_that_was_there_before_is_neither_replaced_nor_deleted() -> N
 async def test_copy_that_a_guest_may_have_used_is_not_deleted() -> None:
     async with pair() as it:
         await Orders(it.two).finish(await offered(it))
-        assert (await Orders(it.two, is_used=True).finish(END)).stage is Stage.FAILED
+        it.two.agent.take(desired(spec=it.spec, has_run=True, permitted=False))
+        assert (await Orders(it.two).finish(END)).stage is Stage.FAILED
         assert VOLUME in it.two.state.pools["default"]
 
 

@@ -36,7 +36,7 @@ from shared.problems import problem
 from shared.protocol import DestinationCheck, Query
 from shared.spec_parts import Firmware, HaSpec
 from shared.states import VmAction
-from shared.vm_properties import AS_RECORDED, PLACED, condition, may_run_elsewhere
+from shared.vm_properties import AS_RECORDED, PLACED, condition, may_run_elsewhere, stopped_move_of
 from tests.unit.core_world import BORN, INVENTORY, LEADER, USER, no_check
 from tests.unit.loss_world import DATA, POOLS, ROOT, LossWorld
 from tests.unit.term_parts import term_parts
@@ -360,8 +360,8 @@ def test_a_start_that_nobody_heard_of_may_have_written_to_its_disks() -> None:
     request = RequestMigration(
         vm_id=vm_id, destination=None, by=USER, steps=MIGRATION.names, no_return=frozenset()
     )
-    assert "its disk root is only there" in str(world.refused(request))
     assert "its disk root is only there" in str(world.refused(world.rebind(vm_id)))
+    assert world.apply(request) == stopped_move_of(world.vm(vm_id)), "its disk is copied"
 
 
 def test_a_move_of_a_stopped_vm_has_one_step_and_no_claim() -> None:

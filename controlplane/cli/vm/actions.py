@@ -131,7 +131,7 @@ def migrate(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Move VMs to another node: live if they run, else if their disks are shared."""
+    """Move VMs to another node: live if they run, else with copies of their files."""
 
     body: Document = {} if destination is None else {"destination": destination}
     if with_group:  # replicas of 0.4 do not know the field

@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.node.nodes import put_cordon
-from controlplane.commands.operations import put_vm
+from controlplane.commands.operations import open_operation_id, put_vm
 from controlplane.commands.sagas import (
     CancelOperation,
     Effect,
@@ -21,7 +21,7 @@ from controlplane.commands.sagas import (
 )
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.free_vms import left_node
-from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.migrations import MIGRATE, RequestMigration
 from shared.errors import StateConflict
 from shared.migration import DrainJournal, DrainTry, Unanswered, VmLeft
 from shared.model import AttemptState, Node, Operation, OperationState, Vm
@@ -145,9 +145,9 @@ def move_vm(
         journal = journal_of(operation)
         before = {each.vm: each.count for each in journal.tries}
         tries = tuple(
-            DrainTry(vm=each, operation=claim.operation, count=before.get(each, 0) + 1, at=now)
+            DrainTry(vm=each, operation=child, count=before.get(each, 0) + 1, at=now)
             for each in (vm_id, *request.companions)
-            if (claim := transaction.vm(each).status.migration) is not None
+            if (child := open_operation_id(transaction, MIGRATE, transaction.vm(each))) is not None
         )
         moved = {each.vm for each in tries}
         others = tuple(each for each in journal.tries if each.vm not in moved)

@@ -47,6 +47,7 @@ from shared.vm_properties import (
     disks_change,
     files_of,
     may_have_run,
+    migration_of,
     next_file,
     reverts_disks,
     with_volume_files,
@@ -337,7 +338,7 @@ def check_changeable(transaction: Transaction, vm: Vm) -> None:
         )
     if why := data_elsewhere(vm):
         raise StateConflict(f"the disks of {vm.name!r} cannot be changed now: {why}")
-    if vm.status.migration is not None:
+    if migration_of(vm) is not None:
         raise StateConflict(f"{vm.name!r} is being migrated: wait until the migration has ended")
     # A node that is away for long may have nothing left but the VM's definition.
     if at := [left.node for left in vm.status.leftovers if left.disks or not left.empty]:

@@ -72,6 +72,15 @@ def rebind(
         fault=None,
         locked_since=None,
     )
+    note_rebound(transaction, vm, node, new_node, why, by)
+    if vm.spec.power is not Power.STOPPED:
+        status = with_condition(status, placed)
+    put_vm(transaction, replace(vm, status=status))
+
+
+def note_rebound(
+    transaction: Transaction, vm: Vm, node: Node, new_node: Node, why: str, by: Author
+) -> None:
     transaction.event(
         "vm.rebound",
         vm.id,
@@ -83,9 +92,6 @@ def rebind(
         new_node_name=new_node.name,
         why=why,
     )
-    if vm.spec.power is not Power.STOPPED:
-        status = with_condition(status, placed)
-    put_vm(transaction, replace(vm, status=status))
 
 
 def reason_to_stay(vm: Vm, node: Node, now: datetime) -> str:

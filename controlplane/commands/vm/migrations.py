@@ -16,16 +16,25 @@ from msgspec.structs import replace
 from controlplane.commands.operations import open_operation_id, put_vm, vm_gone_from_node
 from controlplane.commands.sagas import Effect, open_saga, saga_steps
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_level, require_level
 from controlplane.commands.vm.conditions import with_condition, without_condition
+from shared.backup_work import BackupClaim
 from shared.errors import StateConflict
-from shared.free_vms import is_at_rest, local_disks, tie_to_node
+from shared.free_vms import (
+    is_at_rest,
+    is_proven_stopped,
+    local_disks,
+    tie_beside_disks,
+    tie_to_node,
+    unshared_disks,
+)
 from shared.migration import (
     Leftover,
     MigrationClaim,
     MigrationFigures,
     MigrationJournal,
     MigrationStage,
+    StoppedMove,
 )
 from shared.model import (
     Attempt,
@@ -35,6 +44,7 @@ from shared.model import (
     ObservedPower,
     Operation,
     OperationState,
+    Power,
     Vm,
     VmPhase,
     VmStatus,
@@ -52,6 +62,7 @@ from shared.vm_properties import (
 )
 
 MIGRATE = "vm.migrate"
+STOPPED_STEPS = ("admit", "transfer", "switch", "finalize")
 MOVABLE_PHASES = frozenset({VmPhase.RUNNING, VmPhase.PAUSED})
 # Covers the longest transfer that its own limits allow, after a queue; it ends only sagas that wait
 # for a node that never returns.
@@ -79,7 +90,7 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
     ``companions`` are the VMs that must run together with this one and move with it, each with its
     new node: all of them are requested, or none. Their operations have this one as their parent, if
     it has none itself. A VM that does not run needs no claim, and the first step alone: that binds
-    it to another node.
+    it to another node. If its disks have to be copied, it takes STOPPED_STEPS.
     """
 
     vm_id: str
@@ -114,9 +125,11 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
         companions: tuple[str, ...],
     ) -> str:
         vm = transaction.vm(vm_id)
-        # A drain has a way of its own for those that have just ended.
-        is_cold = not (parent or companions) and vm.status.node is not None and is_at_rest(vm)
-        (_check_free if is_cold else check_movable)(transaction, vm)
+        is_cold = not companions and _moves_at_rest(transaction, vm, in_drain=parent is not None)
+        stopped = _check_free(transaction, vm) if is_cold else None
+        if not is_cold:
+            check_movable(transaction, vm)
+        steps = self.steps if not is_cold else self.steps[:1] if stopped is None else STOPPED_STEPS
         assert vm.status.node is not None, "what moves is bound"
         if destination is not None and transaction.node(destination).id == vm.status.node:
             there = transaction.node(destination).name
@@ -127,13 +140,13 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
             target=vm.id,
             tenant=vm.tenant,
             state=OperationState.RUNNING,
-            steps=saga_steps(self.steps[:1] if is_cold else self.steps, self.no_return),
+            steps=saga_steps(steps, self.no_return),
             by=self.by.principal,
             created_at=transaction.now,
             updated_at=transaction.now,
             deadline_at=transaction.now + MIGRATION_DEADLINE,
             saga=MigrationJournal(
-                source=vm.status.node, requested=destination, companions=companions
+                source=vm.status.node, requested=destination, companions=companions, stopped=stopped
             ),
             parent=parent,
             trace=self.by.trace,
@@ -141,7 +154,10 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
         open_saga(transaction, operation)
         transaction.audit(MIGRATE, vm.id, self.by, vm.tenant)
         _event(transaction, "vm.migrate_requested", vm, self.by.principal, operation=operation.id)
-        if not is_cold:
+        if stopped is not None:
+            hold = BackupClaim(operation=operation.id, migrates=True)
+            put_vm(transaction, replace(vm, status=replace(vm.status, backup=hold)))
+        elif not is_cold:
             claim = MigrationClaim(
                 operation=operation.id,
                 stage=MigrationStage.REQUESTED,
@@ -163,15 +179,36 @@ def _check_companion(transaction: Transaction, vm_id: str, vm: Vm) -> None:
         ) from conflict
 
 
-def _check_free(transaction: Transaction, vm: Vm) -> None:
-    """Raise StateConflict unless a VM that does not run may leave its node."""
+def _moves_at_rest(transaction: Transaction, vm: Vm, *, in_drain: bool) -> bool:
+    """Return whether a VM moves without running.
+
+    A drain has a way of its own for those without local disks, also if they have just ended.
+    """
+    if vm.status.node is None or not is_at_rest(vm):
+        return False
+    is_local = bool(unshared_disks(vm, transaction.node(vm.status.node)))
+    return not in_drain or (is_local and has_level(transaction, STORAGE_LEVEL))
+
+
+def _check_free(transaction: Transaction, vm: Vm) -> StoppedMove | None:
+    """Return how a VM that does not run is copied; None if its node has nothing of it to copy.
+
+    Raises StateConflict unless it may leave its node, and UpgradeUnfinished.
+    """
     if known := open_operation_id(transaction, MIGRATE, vm):
         raise StateConflict(f"{vm.name!r} is already being migrated, by {known}")
-    if tie := tie_to_node(vm, transaction.node(vm.status.node or ""), transaction.now):
-        remedy = ""
-        if vm.adoption is None and local_disks(vm, transaction.node(vm.status.node or "")):
-            remedy = ": start it, so that it can migrate with its disks"
-        raise StateConflict(f"{vm.name!r} cannot leave its node: {tie}{remedy}")
+    node = transaction.node(vm.status.node or "")
+    is_copied = bool(local_disks(vm, node))
+    if tie := tie_beside_disks(vm, node) if is_copied else tie_to_node(vm, node, transaction.now):
+        raise StateConflict(f"{vm.name!r} cannot leave its node: {tie}")
+    if not is_copied:
+        return None
+    require_level(transaction, STORAGE_LEVEL, "the migration of a stopped VM with local disks")
+    return StoppedMove(
+        generation=vm.status.generation,
+        was_stopped=vm.spec.power is Power.STOPPED,
+        was_proven=is_proven_stopped(vm),
+    )
 
 
 def check_movable(transaction: Transaction, vm: Vm) -> None:

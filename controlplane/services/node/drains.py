@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.commands.node.drains import DRAIN, RequestDrain
+from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.drain import DRAINING, action_at_rest
 from controlplane.sagas.drain_action import DrainAction, DrainActionKind, grouped, move_together
@@ -52,10 +53,11 @@ async def plan_drain(
     here = [state.vms[vm_id].record for vm_id in state.vm_ids_on(node.id)]
     snapshot = await snapshot_now(context)
     now, rules = context.clock.now(), PlacementRules(state)
+    copies = has_level(state, STORAGE_LEVEL)
 
     def plan_at_rest() -> list[DrainAction | None]:
         planner = Planner(snapshot)
-        return [action_at_rest(node, vm, planner, now, rules.applied) for vm in here]
+        return [action_at_rest(node, vm, planner, now, rules.applied, copies=copies) for vm in here]
 
     at_rest = await context.offload(plan_at_rest)
     chosen = [

@@ -25,6 +25,7 @@ from controlplane.services.schemas.views import (
 )
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import check_new_vm
+from shared.free_vms import is_at_rest
 from shared.model import Node, Power, Vm
 from shared.qemu_faults import MENDED_RELEASES, loses_writes
 from shared.standby_rules import kept_copies
@@ -115,7 +116,7 @@ def with_copy_note(context: Context, vm: Vm, planned: PlannedVm, source: Node) -
     target = context.state.nodes.get(planned.target or "")
     if planned.action != MOVE or target is None or not loses_writes(qemu):
         return planned
-    if not copied_disks(vm, source, target.record):
+    if is_at_rest(vm) or not copied_disks(vm, source, target.record):
         return planned
     message = (
         "the copy of its local disks may lack what the guest writes in the first moment, by a "

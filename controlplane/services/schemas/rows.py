@@ -25,6 +25,7 @@ from shared.vm_properties import (
     addresses_of,
     attempt_generation,
     is_watched,
+    migration_of,
 )
 
 # While one of these is false, the VM is not as its user wants it. A domain that others have changed
@@ -164,7 +165,7 @@ def vm_row(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmRow:
         disk_gib=sum(disk.size_gib for disk in spec.disks),
         addresses=addresses_of(vm),
         flavor=vm.flavor,
-        migration=None if status.migration is None else status.migration.operation,
+        migration=migration_of(vm),
         waits=reason_to_wait(vm, node),
         node_silent_since=None if node is None else node.unheard_since,
         node_off_since=None if node is None or node.off is None else node.off.at,

@@ -42,7 +42,7 @@ from shared.names import Labels
 from shared.placement_policies import PlacementPolicy
 from shared.standby_starts import SalvagedOn, StandbyStart
 from shared.states import OPERATION_ENDS, vm_phase
-from shared.vm_properties import addresses_of, attempt_generation
+from shared.vm_properties import addresses_of, attempt_generation, cleanups_of, migration_of
 
 
 class NicStatusView(Struct, frozen=True, kw_only=True):
@@ -496,8 +496,8 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
             observed_revision=object_revision(epoch, status.observed_revision),
             conditions=status.conditions,
             fault=status.fault,
-            migration=None if status.migration is None else status.migration.operation,
-            left_on=tuple(leftover.node for leftover in status.leftovers),
+            migration=migration_of(vm),
+            left_on=tuple(leftover.node for leftover in cleanups_of(vm)),
             node_silent_since=None if node is None else node.unheard_since,
             node_off_since=None if node is None or node.off is None else node.off.at,
             node_loss=node_loss(vm, node),

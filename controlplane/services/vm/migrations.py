@@ -13,8 +13,8 @@ from controlplane.commands.vm.migrations import MIGRATE, RequestMigration
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.migration_refusals import with_group_hint
-from controlplane.sagas.preflight import arrival_blockers, blockers_of
-from controlplane.scheduler.moves import cold_request, move_request
+from controlplane.sagas.preflight import arrival_blockers, blockers_of, stopped_blockers
+from controlplane.scheduler.moves import leaving_request
 from controlplane.scheduler.place import plan
 from controlplane.scheduler.reasons import ReasonCode
 from controlplane.services.context import Context, Permission, Principal
@@ -36,10 +36,11 @@ from controlplane.services.schemas.views import (
 from controlplane.services.scope import authorize, find_node, find_vm, needs, shown
 from controlplane.services.vm.companions import with_companions
 from controlplane.state import ClusterState
-from shared.errors import NotFound, NovacronError
-from shared.free_vms import is_at_rest
+from shared.errors import FieldError, NotFound, NovacronError
+from shared.free_vms import is_at_rest, local_disks
 from shared.migration import MigrationJournal
 from shared.model import Node, Vm
+from shared.units import GIB
 from shared.vm_properties import may_have_run
 
 
@@ -83,7 +84,7 @@ async def plan_migration(
     assert vm.status.node is not None, "the rehearsal asked for that"
     source = find_node(context, vm.status.node).record
     snapshot, rules = (await snapshot_now(context)).without(vm), PlacementRules(context.state)
-    asked = (cold_request if is_at_rest(vm) else move_request)(vm, source)
+    asked = leaving_request(vm, source)
     decision = await context.offload(lambda: plan(snapshot, rules.applied(vm, asked)))
     wanted = _destination(context, principal, order)
     if wanted is not None:
@@ -94,8 +95,10 @@ async def plan_migration(
         planned = replace(planned, reasons=(*planned.reasons, together))
     target = planned.target or wanted
     if target is not None and target != source.id:
-        blockers = await _blockers(context, principal, vm, source, target)
-        planned = replace(planned, reasons=(*planned.reasons, *blockers))
+        blockers, notes = await _ask_nodes(context, principal, vm, source, target)
+        planned = replace(
+            planned, reasons=(*planned.reasons, *blockers), notes=(*planned.notes, *notes)
+        )
         planned = with_copy_note(context, vm, planned, source)
     return plan_view(MIGRATE, (planned,), revision)
 
@@ -159,25 +162,41 @@ async def _planned_place(
         planned_vm(context, vm, MOVE, None),
         target=target,
         target_name=_node_name(context.state, target),
-        reasons=await _blockers(context, principal, vm, source, target),
+        reasons=(await _ask_nodes(context, principal, vm, source, target))[0],
     )
 
 
-async def _blockers(
+async def _ask_nodes(
     context: Context, principal: Principal, vm: Vm, source: Node, target: str
-) -> tuple[ReasonView, ...]:
-    """Return the two nodes' reasons against a migration; an unreachable node is a reason too."""
+) -> tuple[tuple[ReasonView, ...], tuple[str, ...]]:
+    """Return the two nodes' reasons against a migration, and notes on it.
+
+    An unreachable node is a reason too.
+    """
     destination = find_node(context, target).record
+    notes: tuple[str, ...] = ()
     try:
         if not is_at_rest(vm):
             blockers = await blockers_of(context.ask, principal.request_id, vm, source, destination)
+        elif local_disks(vm, source):
+            found, blockers = await stopped_blockers(
+                context.ask, principal.request_id, vm, source, destination
+            )
+            size = f"{found.size_bytes / GIB:.1f} GiB of its files are copied"
+            notes = (
+                () if blockers else (f"{size}; a start ends that, and the VM stays where it is",)
+            )
         elif may_have_run(vm):
             blockers = await arrival_blockers(context.ask, principal.request_id, vm, destination)
         else:
             blockers = ()
     except NovacronError as error:
         message = str(error) if principal.sees_cell else "a node does not answer: try again"
-        return (ReasonView(code=error.code, message=message),)
+        return (ReasonView(code=error.code, message=message),), ()
+    return _reasons(principal, blockers), notes
+
+
+def _reasons(principal: Principal, blockers: tuple[FieldError, ...]) -> tuple[ReasonView, ...]:
     if not principal.sees_cell:
         counts = Counter(each.code for each in blockers)
         return tuple(

@@ -27,7 +27,7 @@ I20 bounds                nothing_grows_without_bound
 I21 brake                 start_has_no_rival, off_is_proven, off_node_has_no_agent,
                           running_vm_keeps_its_node, false_proof_is_reported,
                           brake_is_respected
-I22 migration             owner_has_the_guest, claim_outlives_the_guest,
+I22 migration             owner_has_the_guest, owner_has_the_files, claim_outlives_the_guest,
                           arrived_guest_is_not_cleaned, last_copy_is_kept
 I23 version skew          all of them, in the seeds that begin with the release before
 I24 liveness              no_process_dies_by_itself; at rest: everything_settles; the loop itself
@@ -105,6 +105,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     moves.start_has_no_rival,
     moves.moves_are_begun_once,
     moves.owner_has_the_guest,
+    moves.owner_has_the_files,
     moves.claim_outlives_the_guest,
     moves.arrived_guest_is_not_cleaned,
     losses.off_is_proven,

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from shared.migration import MigrationClaim, MigrationStage
 from shared.model import AttemptState, Vm
 from shared.node_power import ended_boot
-from tests.sim.ledger import Committed, Ended, Ledger, SetOut, SimEvent
+from tests.sim.ledger import Committed, Ended, Ledger, SetOut, SimEvent, WrongArrival
 
 
 def moves_are_begun_once(before: Ledger, event: SimEvent) -> Iterator[str]:
@@ -33,6 +33,12 @@ def owner_has_the_guest(before: Ledger, event: SimEvent) -> Iterator[str]:
         where = before.seen.get((vm.id, attempt.generation))
         if node is None or where != node.name:
             yield f"{vm.id} is given to {attempt.node} as {attempt.generation}, it is not there"
+
+
+def owner_has_the_files(before: Ledger, event: SimEvent) -> Iterator[str]:
+    """I22: A stopped VM changes its owner only when the new one has all its data, flushed."""
+    if isinstance(event, WrongArrival):
+        yield event.complaint
 
 
 def claim_outlives_the_guest(before: Ledger, event: SimEvent) -> Iterator[str]:

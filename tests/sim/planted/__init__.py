@@ -38,6 +38,7 @@ from tests.sim.planted import (
     standby_starts,
     tenants,
 )
+from tests.sim.planted.stopped_moves import copies_are_not_flushed, old_files_go_before_the_commit
 from tests.sim.power import DeviceFault
 from tests.sim.simulation import SimulationSettings, simulate
 from tests.sim.teams import TeamSettings
@@ -90,8 +91,10 @@ BACKUPS = SimulationSettings(
     clones=False,
     disk_moves=False,
     standbys=(),
+    stopped_moves=False,
     restarts=0,
 )
+STOPPED_MOVES = replace(BACKUPS, stopped_moves=True, operations=12, duration_s=150.0)
 CLONES = replace(BACKUPS, clones=True, operations=12, duration_s=150.0)
 DISK_MOVES = replace(BACKUPS, disk_moves=True, operations=12, duration_s=150.0)
 STANDBYS = replace(
@@ -212,6 +215,8 @@ PLANTED: tuple[PlantedBug, ...] = (
         first=28,
         among=STANDBYS,
     ),
+    PlantedBug(copies_are_not_flushed, moves.owner_has_the_files, among=STOPPED_MOVES),
+    PlantedBug(old_files_go_before_the_commit, guests.erased_was_deleted, among=STOPPED_MOVES),
     PlantedBug(free_vms.old_node_is_not_awaited, guests.single_runner, among=RESTARTS),
     PlantedBug(free_vms.refused_starts_are_ends, guests.single_runner, among=RESTARTS),
 )

@@ -1718,7 +1718,7 @@ export interface MigrationFigures {
 /**
  * The request and the decisions of a migration; nodes are ids. `companions` are VMs that must
  * run together with this one and are moved in the same request: until they follow, they may be
- * apart.
+ * apart. `stopped`: the files of a stopped VM are copied.
  */
 export interface MigrationJournal {
   type: "migration";
@@ -1728,6 +1728,7 @@ export interface MigrationJournal {
   generation: number;
   figures: MigrationFigures | null;
   companions: string[];
+  stopped: StoppedMove | null;
 }
 
 export interface MigrationList {
@@ -1793,6 +1794,17 @@ export interface MigrationView {
   parent: string | null;
   created_at: string;
   updated_at: string;
+}
+
+/**
+ * A file of a stopped VM. Its backing file is `below`, in the same pool, or the node's copy of
+ * `image`; it has none where neither is set.
+ */
+export interface MovedFile {
+  pool: string;
+  name: string;
+  below: string | null;
+  image: string | null;
 }
 
 export interface NetworkList {
@@ -3275,6 +3287,19 @@ export interface StandbyVmView {
 
 /** `running` is written before a step's first side effect, `undoing` before its undo's. */
 export type StepState = "done" | "failed" | "pending" | "running" | "undoing" | "undone" | "unknown";
+
+/**
+ * The copying of a VM that does not run; a start changes its highest `generation`. When it was
+ * asked for, the VM `was_stopped` by its user, and `was_proven` stopped. `stamp` stands for the
+ * times of the `files` before they were copied.
+ */
+export interface StoppedMove {
+  generation: number;
+  was_stopped: boolean;
+  was_proven: boolean;
+  files: MovedFile[];
+  stamp: string;
+}
 
 /** The changes that etcd accepts, as this replica last saw it, at most 10 s ago. */
 export interface StoreView {

@@ -1,4 +1,4 @@
-/** Moves a running VM to another node: the best one is chosen already. */
+/** Moves a VM to another node: the best one is chosen already. */
 
 import { h, useRef, useState } from "../../vendor/ui.js";
 import { ApiProblem, newKey, send } from "../core/api.js";
@@ -92,7 +92,9 @@ export function MigrateDialog({ vm, close }) {
       h(
         "p",
         { class: "quiet" },
-        "The VM runs on while its memory is copied, and pauses for a moment at the end.",
+        vm.phase === "Stopped"
+          ? "It stays stopped. Its old node deletes its files only once the new one has them all."
+          : "The VM runs on while its memory is copied, and pauses for a moment at the end.",
       ),
   );
 }

@@ -1,0 +1,160 @@
+"""Writes the changes of a migration that copies the files of a stopped VM to another node.
+
+From before the first byte, the copies are a pending cleanup on that node: that reserves their room,
+and has them deleted as soon as the claim ends in any other way than by ``arrive``. The functions
+are effects of the steps in ``controlplane/sagas/stopped_moves.py``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from controlplane.commands.operations import put_vm
+from controlplane.commands.restored import check_recovered
+from controlplane.commands.sagas import Effect
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.vm.conditions import without_condition
+from controlplane.commands.vm.free_vms import NodeCheck, left_node, note_rebound
+from controlplane.commands.vm.migrations import MigrationLimits, no_slot
+from shared.attachments import PoolFile
+from shared.errors import StateConflict
+from shared.file_orders import RestingFiles
+from shared.free_vms import is_at_rest, unshared_disks
+from shared.migration import (
+    Leftover,
+    MigrationClaim,
+    MigrationFigures,
+    MigrationJournal,
+    MigrationStage,
+    StoppedMove,
+)
+from shared.model import Operation, Power, Vm
+from shared.vm_properties import PLACED, may_have_run, stopped_move_of
+
+
+def journals_of(operation: Operation) -> tuple[MigrationJournal, StoppedMove]:
+    journal = operation.saga
+    assert isinstance(journal, MigrationJournal), "a migration's journal"
+    assert journal.stopped is not None, "it moves a stopped VM"
+    return journal, journal.stopped
+
+
+def why_superseded(vm: Vm, operation: Operation) -> str:
+    """Return why copies of a VM's files may lack its newest data; empty if the record knows of
+    nothing.
+    """
+    journal, move = journals_of(operation)
+    if stopped_move_of(vm) != operation.id or vm.status.node != journal.source:
+        return "the VM has left its node meanwhile"
+    starts = move.was_stopped and vm.spec.power is not Power.STOPPED
+    if starts or vm.status.generation != move.generation or not is_at_rest(vm):
+        return "the VM was started meanwhile, and stays where it was: migrate it again"
+    return ""
+
+
+def as_claims(vms: Iterable[Vm]) -> list[MigrationClaim]:
+    """Return the copying of stopped VMs among ``vms`` as migrations that hold a slot."""
+    return [
+        MigrationClaim(
+            operation=left.fetch,
+            stage=MigrationStage.TRANSFER,
+            source=vm.status.node or "",
+            source_generation=0,
+            destination=left.node,
+        )
+        for vm in vms
+        for left in vm.status.leftovers
+        if left.fetch and left.fetch == stopped_move_of(vm)
+    ]
+
+
+def begin_copy(
+    destination: str, found: RestingFiles, check: NodeCheck, limits: MigrationLimits
+) -> Effect:
+    """Book slots and room for copies of the files ``found``. Raises StateConflict without them."""
+
+    def effect(transaction: Transaction, operation: Operation) -> Operation:
+        vm, (journal, move) = _claimed(transaction, operation), journals_of(operation)
+        check_recovered(transaction, vm)
+        check(transaction, vm, destination)
+        near = {x.id: x for end in (journal.source, destination) for x in transaction.vms_on(end)}
+        if full := no_slot(
+            [*transaction.claims(), *as_claims(near.values())],
+            journal.source,
+            destination,
+            limits,
+            lambda node_id: transaction.node(node_id).unheard_since is None,
+        ):
+            raise StateConflict(full)
+        # It tells this cleanup from earlier ones on that node, and after a restore of the cluster
+        # the new node from the old one.
+        generation = vm.status.generation + 1
+        copies = Leftover(
+            node=destination,
+            generation=generation,
+            disks=unshared_disks(vm, transaction.node(journal.source)),
+            empty=True,
+            arrival=True,
+            fetch=operation.id,
+            files=tuple(PoolFile(pool=file.pool, name=file.name) for file in found.files),
+        )
+        status = replace(
+            vm.status,
+            generation=generation,
+            has_run=may_have_run(vm),
+            leftovers=(*vm.status.leftovers, copies),
+        )
+        put_vm(transaction, replace(vm, status=status))
+        move = replace(move, generation=generation, files=found.files, stamp=found.stamp)
+        saga = replace(journal, destination=destination, generation=generation, stopped=move)
+        return replace(operation, saga=saga)
+
+    return effect
+
+
+def arrive(uefi_variables: bytes, copied_bytes: int) -> Effect:
+    """Bind the VM to the node that has its copies; its old files become a pending cleanup."""
+
+    def effect(transaction: Transaction, operation: Operation) -> Operation:
+        vm, (journal, move) = _claimed(transaction, operation), journals_of(operation)
+        copies = next((x for x in vm.status.leftovers if x.fetch == operation.id), None)
+        if copies is None or transaction.node(copies.node).is_off:
+            raise StateConflict(f"the new node of {vm.name!r} is lost")
+        source, destination = transaction.node(journal.source), transaction.node(copies.node)
+        others = tuple(left for left in vm.status.leftovers if left is not copies)
+        free = replace(
+            without_condition(vm.status, PLACED),  # Its start asks for room there.
+            backup=None,
+            leftovers=others,
+            rests_on=source.id if move.was_proven else "",
+        )
+        status = left_node(transaction, replace(vm, status=free), source, destination.id)
+        old = replace(status.leftovers[-1], disks=copies.disks)
+        status = replace(status, leftovers=(*others, old), crashes=0, not_before=None, fault=None)
+        why = "its migration has copied its disks"
+        note_rebound(transaction, vm, source, destination, why, Author(operation.by))
+        variables = uefi_variables or vm.uefi_variables
+        put_vm(transaction, replace(vm, status=status, uefi_variables=variables))
+        took_ms = int((transaction.now - operation.created_at).total_seconds() * 1000)
+        figures = MigrationFigures(total_ms=max(took_ms, 0), transferred_bytes=copied_bytes)
+        saga = replace(journal, figures=figures, stopped=replace(move, files=()))
+        return replace(operation, saga=saga)
+
+    return effect
+
+
+def end_claim(transaction: Transaction, operation: Operation) -> Operation:
+    """Let the VM stay where it was; from then on its copies are deleted."""
+    vm, (journal, move) = transaction.find(Vm, operation.target), journals_of(operation)
+    if vm is not None and stopped_move_of(vm) == operation.id:
+        put_vm(transaction, replace(vm, status=replace(vm.status, backup=None)))
+    return replace(operation, saga=replace(journal, stopped=replace(move, files=())))
+
+
+def _claimed(transaction: Transaction, operation: Operation) -> Vm:
+    vm = transaction.vm(operation.target)
+    if why := why_superseded(vm, operation):
+        raise StateConflict(why)
+    return vm

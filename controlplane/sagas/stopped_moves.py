@@ -1,0 +1,281 @@
+"""Moves a stopped VM with local disks: copies its files, then binds it to their node.
+
+Until that one commit the record names the old node alone, so a start or any failure only costs the
+copies. The old node deletes its files afterwards, as a pending cleanup.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from datetime import timedelta
+from functools import wraps
+
+from controlplane.commands.sagas import unchanged
+from controlplane.commands.vm.migrations import MIGRATE, no_slot
+from controlplane.commands.vm.stopped_moves import (
+    arrive,
+    as_claims,
+    begin_copy,
+    end_claim,
+    journals_of,
+    why_superseded,
+)
+from controlplane.sagas.cold_moves import choose_cold
+from controlplane.sagas.context import (
+    Act,
+    Done,
+    Outcome,
+    Saga,
+    Step,
+    StepContext,
+    StepFailed,
+    Waits,
+    Writes,
+)
+from controlplane.sagas.file_work import copy_files, order_files
+from controlplane.sagas.migration_losses import node_lost
+from controlplane.sagas.preflight import resting_files, stopped_blockers
+from controlplane.sagas.vault_work import look_again
+from shared.attachments import PoolFile
+from shared.errors import FieldError, NovacronError
+from shared.file_orders import (
+    EndFileFetch,
+    FetchFiles,
+    FileCopy,
+    FileOrder,
+    FileWork,
+    WithdrawFiles,
+)
+from shared.migration import MigrationJournal, MovedFile
+from shared.model import Node, Operation, Vm
+from shared.problems import problem
+from shared.vault import Stage
+from shared.vm_properties import may_run_elsewhere, stopped_move_of
+
+# An agent or a libvirtd that restarts is back within this.
+AWAY_LIMIT = timedelta(seconds=120)
+# A node deletes files within seconds; one that is away does so later.
+CLEANUP_LIMIT = timedelta(seconds=30)
+
+
+def is_stopped_move(operation: Operation) -> bool:
+    """Return whether a migration copies the files of a stopped VM."""
+    return isinstance(operation.saga, MigrationJournal) and operation.saga.stopped is not None
+
+
+def _patient(action: Callable[[StepContext, Vm], Awaitable[Outcome]]) -> Act:
+    """Return an action that runs while the VM rests, and waits a while for nodes that are away."""
+
+    @wraps(action)
+    async def act(context: StepContext) -> Outcome:
+        vm = _resting(context)
+        try:
+            return await action(context, vm)
+        except StepFailed:
+            _resting(context)  # A start is the better reason.
+            raise
+        except NovacronError as error:
+            if not error.retryable:
+                raise
+            if _is_given_up(context):
+                detail = f"a node does not answer, so {vm.name!r} stays where it was: {error}"
+                raise StepFailed(problem("node_unreachable", detail)) from error
+            return await look_again(str(error))
+
+    return act
+
+
+# Actions and undos, in the order of the steps.
+
+
+@_patient
+async def _admit(context: StepContext, vm: Vm) -> Outcome:
+    """Choose a node, ask both nodes for their reasons against the move, and book slots and room."""
+    journal, _ = journals_of(context.operation)
+    source = _node(context, journal.source)
+    if may_run_elsewhere(vm):
+        if not context.is_over_limit(AWAY_LIMIT):
+            return Waits("an earlier node has yet to clean up")
+        why = f"{vm.name!r} cannot leave its node: an earlier node may still run it"
+        raise StepFailed(problem("migration_blocked", why))
+    try:
+        chosen = _node(context, await choose_cold(context, vm, source, journal.requested))
+    except StepFailed:
+        if unconnected := context.unconnected():
+            return Waits(f"{unconnected} may still connect")
+        raise
+    if full := _no_slot(context, source.id, chosen.id):
+        return await look_again(full)
+    ask, query_id = context.nodes.ask, context.operation.id
+    found, blockers = await stopped_blockers(ask, query_id, vm, source, chosen, for_move=True)
+    if blockers:
+        raise StepFailed(problem("migration_blocked", f"{vm.name!r} cannot migrate", blockers))
+    parts = context.parts
+    return Done(begin_copy(chosen.id, found, parts.capacity.check_cold, parts.limits))
+
+
+async def _undo_admit(context: StepContext) -> Outcome:
+    return Done(end_claim)
+
+
+@_patient
+async def _transfer(context: StepContext, vm: Vm) -> Outcome:
+    """Wait until the new node has all files, compared and flushed."""
+    if (await _copy(context, vm)).stage is Stage.DONE:
+        return Done(unchanged)
+    return await look_again("the files are being copied")
+
+
+async def _undo_transfer(context: StepContext) -> Outcome:
+    """Free the VM, and wait a while until the new node has deleted its copies."""
+    operation, (journal, _) = context.operation, journals_of(context.operation)
+    vm = context.state.find(Vm, operation.target)
+    if vm is not None and stopped_move_of(vm) == operation.id:
+        return Writes(end_claim)
+    if _cleans_up(context, vm, journal.destination):
+        return Waits("the destination deletes its copies")
+    await _tell(context, journal.source, WithdrawFiles(work=operation.id, vm=operation.target))
+    return Done(unchanged)
+
+
+@_patient
+async def _switch(context: StepContext, vm: Vm) -> Outcome:
+    """Bind the VM to the new node, if it still has the copies of unchanged originals."""
+    journal, move = journals_of(context.operation)
+    work = await _copy(context, vm)
+    if work.stage is not Stage.DONE:
+        return await look_again("the files are being copied again")
+    source, ask = _node(context, journal.source), context.nodes.ask
+    found, blockers = await resting_files(ask, context.operation.id, vm, source, for_move=True)
+    if not blockers and found.stamp != move.stamp:
+        why = "its files were written to while they were copied, perhaps after virsh start"
+        blockers = (FieldError(f"/nodes/{source.name}", "files_changed", why),)
+    if blockers:
+        detail = f"{vm.name!r} has changed on its node, and stays there: migrate it again"
+        raise StepFailed(problem("superseded", detail, blockers))
+    return Done(arrive(found.uefi_variables, work.bytes_total))
+
+
+async def _finalize(context: StepContext) -> Outcome:
+    """End the work on both nodes, and wait a while until the old one has deleted its files."""
+    operation, (journal, _) = context.operation, journals_of(context.operation)
+    assert journal.destination is not None, "it was admitted"
+    keep = EndFileFetch(work=operation.id, vm=operation.target, generation=journal.generation)
+    has_ended = await _tell(context, journal.destination, keep)
+    if not has_ended and not context.is_over_limit(CLEANUP_LIMIT):
+        return await look_again("the destination does not answer")
+    if _cleans_up(context, context.state.find(Vm, operation.target), journal.source):
+        return Waits("the source deletes its files")
+    await _tell(context, journal.source, WithdrawFiles(work=operation.id, vm=operation.target))
+    return Done(unchanged)
+
+
+# The workflow.
+
+STOPPED_MIGRATION = Saga(
+    kind=MIGRATE,
+    steps=(
+        # Guards against VMs placed on the destination since it was chosen: the transaction checks
+        # room and slots again.
+        Step(name="admit", action=_admit, undo=_undo_admit),
+        # Guards against a destination that is away during the undo: its copies are a pending
+        # cleanup from the start.
+        Step(name="transfer", action=_transfer, undo=_undo_transfer),
+        # Guards against starts: the transaction checks the record for those of users, and the old
+        # node its files' times for those of other tools.
+        Step(
+            name="switch",
+            action=_switch,
+            why="the VM may have started on its new node",
+            no_return=True,
+        ),
+        # Guards against a source that is away: its cleanup stays recorded in the VM.
+        Step(
+            name="finalize", action=_finalize, why="the source's files are deleted sooner or later"
+        ),
+    ),
+)
+
+# Helpers of several steps.
+
+
+def _resting(context: StepContext) -> Vm:
+    """Return the VM. Raises StepFailed once it has started, or one of the two nodes is lost."""
+    vm, (journal, _) = (
+        context.state.find(Vm, context.operation.target),
+        journals_of(context.operation),
+    )
+    if vm is None:
+        raise StepFailed(problem("superseded", "the VM is gone"))
+    for node in _ends(context):
+        if node.is_off:
+            raise StepFailed(node_lost(node, "the VM stays where it was"))
+    if why := why_superseded(vm, context.operation):
+        raise StepFailed(problem("superseded", why))
+    if journal.destination and all(x.fetch != context.operation.id for x in vm.status.leftovers):
+        raise StepFailed(problem("node_lost", "the copies were lost with their node"))
+    return vm
+
+
+def _is_given_up(context: StepContext) -> bool:
+    """Return whether a node has not answered for too long; in a long copy, since it fell silent."""
+    if not context.is_over_limit(AWAY_LIMIT):
+        return False
+    if context.operation.phase != "transfer":
+        return True
+    now = context.parts.clock.now()
+    return any(now - (node.unheard_since or now) > AWAY_LIMIT for node in _ends(context))
+
+
+async def _copy(context: StepContext, vm: Vm) -> FileWork:
+    journal, move = journals_of(context.operation)
+    assert journal.destination is not None, "it was admitted"
+    order = FetchFiles(work=context.operation.id, vm=vm.id, files=tuple(map(_copy_of, move.files)))
+    work = await copy_files(context, journal.source, journal.destination, order)
+    context.report_progress(work.bytes_done, work.bytes_total)
+    return work
+
+
+def _copy_of(moved: MovedFile) -> FileCopy:
+    file, below = PoolFile(pool=moved.pool, name=moved.name), moved.below
+    return FileCopy(original=file, copy=file, below=below, original_below=below, image=moved.image)
+
+
+def _no_slot(context: StepContext, source: str, destination: str) -> str:
+    state = context.state
+    live = (state.vms[vm_id].record.status.migration for vm_id in state.claimed_vm_ids())
+    moves = (state.operations[each].record for each in state.saga_ids())
+    vms = (state.find(Vm, each.target) for each in moves if is_stopped_move(each))
+    return no_slot(
+        [*filter(None, live), *as_claims({vm.id: vm for vm in vms if vm}.values())],
+        source,
+        destination,
+        context.parts.limits,
+        lambda node_id: (node := state.find(Node, node_id)) is not None and not node.unheard_since,
+    )
+
+
+def _cleans_up(context: StepContext, vm: Vm | None, node_id: str | None) -> bool:
+    """Return whether a node has files of the VM to delete, and is worth waiting for."""
+    has_files = vm is not None and any(left.node == node_id for left in vm.status.leftovers)
+    return has_files and not context.is_off(node_id) and not context.is_over_limit(CLEANUP_LIMIT)
+
+
+async def _tell(context: StepContext, node_id: str, order: FileOrder) -> bool:
+    """Give an order that no file depends on; return whether it was carried out."""
+    try:
+        return (await order_files(context, node_id, order)).stage is Stage.DONE
+    except NovacronError:
+        return False
+
+
+def _ends(context: StepContext) -> list[Node]:
+    journal, _ = journals_of(context.operation)
+    return [_node(context, each) for each in (journal.source, journal.destination) if each]
+
+
+def _node(context: StepContext, node_id: str) -> Node:
+    node = context.state.find(Node, node_id)
+    if node is None:
+        raise StepFailed(problem("not_found", f"node {node_id} no longer exists"))
+    return node

@@ -1,0 +1,34 @@
+"""Planted bugs of migrations of stopped VMs."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+from typing import Any
+from unittest.mock import patch
+
+from agent.files.fetcher import FileFetcher
+from agent.files.resting import RestingVms
+from shared.file_orders import InspectFiles, RestingFiles
+
+
+def copies_are_not_flushed() -> AbstractContextManager[Any]:
+    """A node calls its copies done while a loss of power would still damage them."""
+
+    async def flush(*_: Any) -> None:
+        pass
+
+    return patch.object(FileFetcher, "flush", flush)
+
+
+def old_files_go_before_the_commit() -> AbstractContextManager[Any]:
+    """The old node deletes its files as soon as it has found them unchanged."""
+    inspect, stamps = RestingVms.inspect, set()
+
+    async def and_delete(self: RestingVms, order: InspectFiles) -> RestingFiles:
+        found = await inspect(self, order)
+        for file in found.files if found.stamp in stamps else ():
+            await self._hypervisor.delete_volume(file.pool, file.name)
+        stamps.add(found.stamp)
+        return found
+
+    return patch.object(RestingVms, "inspect", and_delete)
