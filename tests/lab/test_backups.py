@@ -23,6 +23,8 @@ from tests.lab.clone_cell import Original
 from tests.lab.moving_disk import MovingDisk
 from tests.lab.novacron import Novacron
 from tests.lab.obeying_guest import DISK, USED_MIB, checksum_of
+from tests.lab.stopped_cell import NAME as RESTER
+from tests.lab.stopped_cell import Rester
 from tests.lab.strikes import qemu_pid
 
 pytestmark = pytest.mark.lab
@@ -152,6 +154,33 @@ def test_clone_of_a_writing_guest_has_both_disks_of_one_moment_and_is_as_thin(
             for vm_id in (cloned.target, original.id)
         ]
         assert 0 < taken[0] <= taken[1]
+
+
+def test_stopped_vm_moves_with_all_its_files_and_its_next_backup_is_an_increment(
+    cell: BackupCell, tmp_path: Path
+) -> None:
+    (tmp_path / "image").write_bytes(bytes(MIB) + os.urandom(4 * MIB))
+    rester = Rester(cell.lab, tmp_path / "image")
+    with contextlib.closing(rester.api):
+        home, away = rester.home(), rester.away()
+        read = "dd if=/dev/vda bs=1M skip=1 count=4 2>/dev/null | md5sum"
+        of_image = rester.guest().run(read)
+        cell.back_up(RESTER)
+        rester.blocks.wait_for_more()
+        rester.act("stop")
+        before = {name: file.stat() for name, file in rester.files(home).items()}
+
+        rester.act("migrate")
+
+        assert (rester.home(), rester.files(home)) == (away, {})
+        assert rester.files(away).keys() == before.keys()
+        for name, file in rester.files(away).items():
+            assert file.stat().st_size == before[name].st_size
+            assert file.stat().st_blocks * 512 <= before[name].st_blocks * 512 + MIB
+        rester.act("start")
+        rester.blocks.check(rester.guest())
+        assert rester.guest().run(read) == of_image
+        assert cell.back_up(RESTER).mode is BackupMode.INCREMENTAL
 
 
 @pytest.mark.long
