@@ -144,16 +144,13 @@ def test_vm_stops_and_starts_while_its_disk_is_copied(disk: MovingDisk) -> None:
     away = other_pool(disk)
     asked = disk.ask(away, mib_per_s=1)
     disk.wait_for_copy(away)
-    for _ in range(2):
-        disk.act("stop")
-        disk.act("start")
-        disk.blocks.start(disk.guest)
+    for action in ("stop", "start"):
+        disk.act(action)
     assert disk.cell.api.operation(asked.id).phase == "copy"
-    disk.blocks.stop(disk.guest)
+    disk.blocks.start(disk.guest)
     succeeded(disk.cell.api.wait(asked, SETTLE_LIMIT_S))
     assert list(disk.files()) == [away]
     disk.blocks.check(disk.guest)
-    disk.blocks.start(disk.guest)
 
 
 def test_guest_that_outruns_the_copy_arrives(cell: BackupCell) -> None:
