@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Collection, Mapping
+from typing import Any
 
 import libvirt
 import libvirt_qemu
@@ -34,7 +35,6 @@ SWITCH_LIMIT_S = 10.0
 # No guest stands still for longer so that its copy can begin.
 BEGIN_LIMIT_S = 3.0
 _LOOK_PERIOD_S = 0.02
-_VERSION = '{"execute": "query-version"}'
 
 
 def begin(domain: libvirt.virDomain, target: str, path: str, mode: CopyMode = WHOLE_COPY) -> None:
@@ -117,8 +117,7 @@ def _give_up(domain: libvirt.virDomain, target: str) -> None:
 
 def _qemu_version(domain: libvirt.virDomain) -> str:
     """Return the release in which a guest runs: the node may have got a newer one since."""
-    answer = json.loads(libvirt_qemu.qemuMonitorCommand(domain, _VERSION, 0))
-    numbers = answer["return"]["qemu"]
+    numbers = _ask(domain, "query-version")["qemu"]
     return f"{numbers['major']}.{numbers['minor']}.{numbers['micro']}"
 
 
@@ -179,6 +178,39 @@ def end(domain: libvirt.virDomain, target: str) -> None:
     """End the copy of a disk, which stays as it is; does nothing if there is none."""
     if find(domain, target) is not None:
         domain.blockJobAbort(target, 0)
+
+
+def copy_marks(domain: libvirt.virDomain, path: str) -> None:
+    """Give the copy of a helper's disk the marks of changes that the disk has.
+
+    libvirt does that only in a switch, and not for a disk that is only read. It would not notice
+    that a lower file lacks them, and increments would lack those changes.
+    """
+    nodes = [each for each in _ask(domain, "query-named-block-nodes") if each["drv"] == "qcow2"]
+    (copy,) = (each["node-name"] for each in nodes if each["file"] == path)
+    marks: dict[str, dict[str, dict[str, Any]]] = {}  # by name and node
+    for node in nodes:
+        for mark in node.get("dirty-bitmaps", ()):
+            if mark["persistent"]:
+                marks.setdefault(mark["name"], {})[node["node-name"]] = mark
+    for name, parts in marks.items():
+        # One that is not whole stays so: it marks nothing any more.
+        is_whole = all(m["recording"] and not m.get("inconsistent") for m in parts.values())
+        new = {"persistent": True, "disabled": not is_whole}
+        new["granularity"] = next(iter(parts.values()))["granularity"]
+        _ask(domain, "block-dirty-bitmap-add", node=copy, name=name, **new)
+        if is_whole:
+            originals = [{"node": node, "name": name} for node in parts]
+            _ask(domain, "block-dirty-bitmap-merge", node=copy, target=name, bitmaps=originals)
+
+
+def _ask(domain: libvirt.virDomain, command: str, **arguments: object) -> Any:
+    """Return QEMU's answer to a command for which libvirt has no call. Raises HypervisorError."""
+    asked = json.dumps({"execute": command, "arguments": arguments})
+    answer = json.loads(libvirt_qemu.qemuMonitorCommand(domain, asked, 0))
+    if "error" in answer:
+        raise HypervisorError(f"QEMU refuses {command}: {answer['error'].get('desc')}")
+    return answer["return"]
 
 
 def backing_of(domain: libvirt.virDomain, target: str) -> Backing:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections.abc import Callable
 from functools import partial
 
 import libvirt
@@ -72,9 +73,7 @@ class LibvirtRestores:
             with running_helper(connection, helper_name(file), disk) as domain:
                 make(int(domain.blockInfo(HELPER_TARGET)[0]))
                 disk_copies.begin(domain, HELPER_TARGET, path, CopyMode(mib_per_s=mib_per_s))
-                # Only in a switch does libvirt take a disk's checkpoints along: without those of a
-                # lower file, an increment would lack changes.
-                wait_for_copy(domain, report, switches=isinstance(source, PoolFile))
+                wait_for_copy(domain, report, partial(disk_copies.copy_marks, domain, path))
 
         await self._run(work, copying)
         await self._grow(file, size_gib)
@@ -144,9 +143,11 @@ def helper_name(file: PoolFile) -> str:
     return f"{HELPER_PREFIX}fetch-{short_name(file)}"
 
 
-def wait_for_copy(domain: libvirt.virDomain, report: OnProgress, *, switches: bool = False) -> None:
-    """Return once a helper's copy is complete; ``report`` may raise. ``switches``: the helper goes
-    on in the copy.
+def wait_for_copy(
+    domain: libvirt.virDomain, report: OnProgress, before_end: Callable[[], None] = lambda: None
+) -> None:
+    """Return once a helper's copy is complete; ``report`` may raise. ``before_end`` is called
+    while QEMU still has the complete copy open.
 
     Raises HypervisorError if it is not, and never will be.
     """
@@ -156,11 +157,9 @@ def wait_for_copy(domain: libvirt.virDomain, report: OnProgress, *, switches: bo
             raise HypervisorError("QEMU could not read or write all of the disk")
         report(info["cur"], info["end"])
         if info["end"] and info["cur"] == info["end"]:
+            before_end()
             # QEMU flushes the copy before it ends the job.
-            if switches:
-                disk_copies.switch(domain, HELPER_TARGET)
-            else:
-                domain.blockJobAbort(HELPER_TARGET, 0)
+            domain.blockJobAbort(HELPER_TARGET, 0)
             return
         time.sleep(_LOOK_PERIOD_S)
 

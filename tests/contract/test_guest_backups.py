@@ -12,9 +12,10 @@ from typing import Any
 import libvirt
 import pytest
 from msgspec import Struct
+from msgspec.structs import replace
 
 from agent.hypervisor.backups import BackupSource, OpenDisks
-from agent.hypervisor.disk_plan import Merge, WantedDisk
+from agent.hypervisor.disk_plan import CopyMode, Merge, WantedDisk
 from agent.hypervisor.port import MigrationEnd
 from agent.libvirt import backups
 from agent.libvirt.driver import LibvirtDriver
@@ -264,6 +265,41 @@ async def test_the_next_agent_ends_the_backups_of_one_that_died(node: Node) -> N
         opened = await node.begin(4, 3, generation=0)
         assert node.disks.marked(opened, "root") == set(), "the checkpoints are still there"
         await node.end()
+
+
+async def test_changes_stay_marked_in_copies_of_a_disk(node: Node) -> None:
+    """libvirt takes a checkpoint for whole even if a lower file has lost it."""
+    driver = node.driver
+    names = [ROOT, *(ROOT.replace(".qcow2", f"+{number}.qcow2") for number in range(1, 5))]
+    root, overlay, lower, upper, whole = (PoolFile(pool="default", name=name) for name in names)
+    await node.begin(1)
+    await node.end(1)
+    node.write(2, 2)
+    await driver.disks.switch_to_overlays(NAME, 1, {"vda": overlay}, quiesced=False)
+    node.write(3, 3)
+
+    await driver.restores.copy(root, lower, 1, lambda done, total: None)
+    await driver.disks.begin_copy(NAME, 1, "vda", upper, CopyMode(shallow=True, below=lower.name))
+    node.write(4, 4)
+
+    async def is_complete() -> bool:
+        found = await driver.disks.copy_of(NAME, 1, "vda")
+        return found is not None and found.has_all
+
+    await until(is_complete, "the file is copied")
+    await driver.disks.switch_to_copy(NAME, 1, "vda")
+    node.write(5, 5)
+    opened = await node.begin(2, 1, disks=(replace(DISK, files=(lower.name, upper.name)),))
+    assert node.disks.marked(opened, "root") == {2, 3, 4, 5}
+    await node.end(1)
+
+    await driver.stop(NAME, 1)
+    await driver.restores.copy(upper, whole, 1, lambda done, total: None)
+    await driver.disks.redefine(NAME, (upper,), whole)
+    opened = await node.begin(3, 1, generation=0, disks=(replace(DISK, files=(whole.name,)),))
+    assert node.disks.marked(opened, "root") == {2, 3, 4, 5}
+    assert node.disks.read(opened, "root") == {2: 2, 3: 3, 4: 4, 5: 5}
+    await node.end()
 
 
 @pytest.mark.libvirt
