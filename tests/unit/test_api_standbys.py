@@ -16,7 +16,7 @@ from controlplane.services.schemas.requests import ObjectKind
 from controlplane.telemetry.standby_coverage import PERIOD, StandbyWatch
 from shared.identity import Role, Tenant
 from shared.model import DEFAULT_TENANT
-from shared.node_power import NodeLoss
+from shared.node_power import NodeLoss, NodePower, PowerDevice
 from shared.sharing import pool_id
 from shared.standby_starts import StandbyJournal
 from shared.standby_words import span, stamp
@@ -235,6 +235,23 @@ async def test_plan_of_confirm_off_says_which_vms_lose_how_much_and_changes_noth
     ]
     assert "older than 4 intervals" in vms[1]["notes"][0]
     assert "novacron standby start patient" in vms[2]["notes"][0]
+
+
+async def test_plan_of_fencing_names_the_losses_and_begins_no_operation() -> None:
+    world = await world_with("web-1")
+    add_standby(world, "gold", labels=GOLD, on_node_loss=NodeLoss.RESTART)
+    keep_copies(world, "web-1", "n2", 100)
+    node = world.state.nodes[node_id(world, "n1")].record
+    power = NodePower(devices=(PowerDevice(agent="fence_ipmilan", address="192.0.2.9"),))
+    world.state.put(replace(node, power=power), world.state.revision)
+    for name in ("n1", "n2"):
+        silence(world, name)
+
+    (vm,) = (await call(world, "POST", "nodes/n1/actions/fence?dry_run=true"))["vms"]
+
+    assert (vm["action"], int(vm["missing_s"])) == ("wait", 100)
+    assert vm["notes"][0].startswith("the node of its newest copy does not answer")
+    assert not world.state.operation_ids_on(node.id)
 
 
 async def test_vm_starts_from_the_copy_of_a_time_only_once_its_node_is_proven_off() -> None:

@@ -192,8 +192,8 @@ function Why({ row, hold, fencing, hasLeft }) {
   return h(
     "p",
     null,
-    "None of them could start on another node: they are stopped, or their disks are only here. They " +
-      "wait until it is back.",
+    "None of them would start on another node by itself: they are stopped, or their disks are only " +
+      "here. They wait until it is back. Those with a standby can start from a copy once it is off.",
   );
 }
 
