@@ -218,6 +218,9 @@ def _with_disks(
     if vm.disks.move is not None:
         # The copies of a disk that was moving may still be there, under the next numbers.
         vm = replace(vm, disks=replace(vm.disks, change=max(vm.disks.change, vm.disks.move.change)))
+    if vm.disks.move is not None:
+        # The old node deletes the copies of that move by their names, if it returns.
+        vm = replace(vm, disks=replace(vm.disks, change=max(vm.disks.change, vm.disks.move.change)))
     number = vm.disks.change + 1
     state = DiskState(change=number, rewound=number, discarded=(*confirmed.other_files, *detached))
     state = with_new_overlays(vm, state, below)
