@@ -59,6 +59,24 @@ def test_a_vm_moves_by_three_clicks(site: SimulatedSite, open_page: Open) -> Non
     expect(row).to_contain_text("Running")
 
 
+def test_stopped_vm_moves_with_its_local_disk(site: SimulatedSite, open_page: Open) -> None:
+    with site.client() as client:
+        client.post("/vms/web-1/actions/stop").raise_for_status()
+        page = open_at(site, open_page, "/vms")
+        row = page.locator(".grid-row", has=page.get_by_role("link", name="web-1", exact=True))
+        expect(row).to_contain_text("Stopped", timeout=MOVES_MS)
+        before = row.locator("[data-column=node]").inner_text()
+
+        row.locator("[data-column=memory]").click()
+        page.keyboard.press("m")
+        expect(page.get_by_role("dialog")).to_contain_text("GiB of its files are copied")
+        page.get_by_role("button", name="Move to n").click()
+
+        expect(row.locator("[data-column=node]")).not_to_contain_text(before, timeout=MOVES_MS)
+        client.post("/vms/web-1/actions/start").raise_for_status()
+    expect(row).to_contain_text("Running", timeout=MOVES_MS)
+
+
 def test_a_node_is_emptied_but_for_one_vm(site: SimulatedSite, open_page: Open) -> None:
     page = open_at(site, open_page, "/nodes/n2")
     page.get_by_role("button", name="Drain").click()
@@ -79,7 +97,7 @@ def test_a_node_is_emptied_but_for_one_vm(site: SimulatedSite, open_page: Open) 
     assert barriers(page) == {}
     dialog.get_by_role("button", name="Plan again").click()
     dialog.get_by_role("button", name="Shut it down").click()
-    expect(dialog).to_contain_text("it is Stopped", timeout=MOVES_MS)
+    expect(dialog.get_by_role("button", name="Shut it down")).to_have_count(0, timeout=MOVES_MS)
     expect(dialog.get_by_label("Reason")).to_have_value("new memory")
     dialog.get_by_role("button", name="Drain", exact=True).click()
     safe = dialog.get_by_text("Nothing runs on n2: it is safe to switch it off.")

@@ -20,7 +20,7 @@ const WORDS = {
   precheck: "checking both nodes",
   claim: "reserving its place",
   prepare: "preparing the new node",
-  transfer: "copying memory and disks",
+  transfer: "copying it to the new node",
   switch: "switching over",
   finalize: "clearing up",
   cordon: "closing the node to new VMs",
