@@ -10,6 +10,7 @@ from controlplane.services.cluster.capacity import get_capacity
 from controlplane.services.node.lost_nodes import remove_lost_node
 from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.requests import MigrateOrder, NewSnapshot
+from controlplane.services.standby.standbys import STANDBYS
 from controlplane.services.standby.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.vm.disks import take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
@@ -134,6 +135,19 @@ def test_vm_waits_by_default_and_starts_from_the_copy_that_its_owner_chooses() -
         assert bench.data() == copied
         old.boot()
         await bench.settled()
+
+    run(story)
+
+
+def test_copies_outlive_their_standby_while_the_node_of_their_vm_is_away() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect()
+        copied = bench.data()
+        await bench.lose_node()
+        await delete_item(bench.cluster.context(), ADMIN, STANDBYS, "shops")
+        await asyncio.sleep(30)
+        await bench.start_from()
+        assert bench.data() == copied
 
     run(story)
 

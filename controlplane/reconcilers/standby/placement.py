@@ -91,7 +91,9 @@ class PlaceStandbys:
         standby = None if vm is None else standby_of(standbys.get(vm.tenant, ()), vm)
         if vm is None or node is None or standby is None or why_without_copies(vm, node):
             standby = None
-            if live := [each for each in series if not each.deleting]:
+            live = [each for each in series if not each.deleting]
+            # The copies may be all that is left of a VM whose node does not answer.
+            if live and (node is None or node.unheard_since is None):
                 seen = tuple(standbys.get(live[0].tenant, ()))
                 await submit(RetireSeries(vm_id=vm_id, seen=seen))
         elif not node.is_off and vm.status.migration is None:
