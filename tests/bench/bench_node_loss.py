@@ -29,6 +29,7 @@ from tests.lab.loss_cell import (
     crash,
     crash_beside_a_person,
     crash_with_leader,
+    crash_with_standbys,
     cut,
     silence_all,
     silence_most,
@@ -54,12 +55,14 @@ class Fault(Struct, frozen=True, kw_only=True):
     """A way to lose a node. ``locks``: disk locks keep two nodes from running guests on one disk.
 
     ``gate_s`` is the limit of the time that 95 % of the losses may take; 0 where there is none.
+    ``standbys``: the VMs have local disks, and start from their standbys.
     """
 
     name: str
     strike: Callable[[LossCell], float]
     runs: int
     locks: bool = False
+    standbys: bool = False
     gate_s: float = 0.0
 
 
@@ -71,6 +74,7 @@ EVERY = (
     Fault(name="most_silent", strike=silence_most, runs=3),
     Fault(name="all_silent", strike=silence_all, runs=3),
     Fault(name="cut_with_locks", strike=cut, runs=20, locks=True),
+    Fault(name="from_a_standby", strike=crash_with_standbys, runs=20, standbys=True, gate_s=GATE_S),
 )
 
 
@@ -79,13 +83,14 @@ def run() -> list[BenchResult]:
     faults = [fault for fault in EVERY if not FAULTS or fault.name in FAULTS.split(",")]
     with tempfile.TemporaryDirectory(prefix="novacron-losses-") as scratch:
         notes = Path(RESUME or Path(scratch) / "losses")
-        for locks in (False, True):
-            _lose([fault for fault in faults if fault.locks is locks], notes, Path(scratch), locks)
+        for kind in dict.fromkeys((fault.locks, fault.standbys) for fault in faults):
+            alike = [fault for fault in faults if (fault.locks, fault.standbys) == kind]
+            _lose(alike, notes, Path(scratch))
         losses = _read(notes)
     return [result for fault in faults for result in _held(fault, losses)]
 
 
-def _lose(faults: Sequence[Fault], notes: Path, scratch: Path, locks: bool) -> None:
+def _lose(faults: Sequence[Fault], notes: Path, scratch: Path) -> None:
     """Do what is left of these faults by turns, in one cell."""
     left = [
         (fault, number)
@@ -96,9 +101,9 @@ def _lose(faults: Sequence[Fault], notes: Path, scratch: Path, locks: bool) -> N
         return
     left.sort(key=lambda each: each[1])
     with ExitStack() as stack:
-        plan = LabPlan(nodes=5, replicas=3, members=3, disk_leases=locks)
+        plan = LabPlan(nodes=5, replicas=3, members=3, disk_leases=faults[0].locks)
         cell = stack.enter_context(LossCell(scratch, plan))
-        cell.fill()
+        cell.fill(standbys=faults[0].standbys)
         for fault, number in left:
             cell.settle()
             since, off = cell.trial.witness.now(), cell.count_off()

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.bench import bench_clones, bench_disk_moves
+from tests.bench import bench_clones, bench_disk_moves, bench_standbys
 from tests.bench.result import BenchResult
 
-PARTS: tuple[Callable[[], list[BenchResult]], ...] = (bench_disk_moves.run, bench_clones.run)
+PARTS: tuple[Callable[[], list[BenchResult]], ...] = (
+    bench_disk_moves.run,
+    bench_clones.run,
+    bench_standbys.run,
+)
 
 
 def run() -> list[BenchResult]:

@@ -10,16 +10,19 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack, closing
+from datetime import UTC, datetime
 from pathlib import Path
 from types import TracebackType
 
+from controlplane.cli.answers.standby import VmCopiesView
 from controlplane.cli.answers.vm import VmView
+from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.vm.state import node_of
 from tests.lab import network
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.layout import LabError
-from tests.lab.losses import SHARED, wait_silent, with_disks
+from tests.lab.losses import LOCAL, SHARED, wait_silent, with_disks
 from tests.lab.nodes import LightNode
 from tests.lab.novacron import Novacron
 from tests.lab.power import PASSWORD, USER, Controllers
@@ -36,6 +39,7 @@ RETURN_LIMIT_S = 300.0
 LEADER_AWAY_S = 12.0
 # Twice as long as a single node would be left silent.
 MANY_SILENT_S = 60.0
+STANDBY_EVERY = "30s"
 
 
 class LossCell:
@@ -76,14 +80,19 @@ class LossCell:
             "node", "power", "set", node, "--device", device, "--password-file", str(file)
         )
 
-    def fill(self) -> None:
-        """Give every node its device, and the cell a VM on the shared pool for each node."""
+    def fill(self, *, standbys: bool = False) -> None:
+        """Give every node its device, and the cell a VM for each node: on the shared pool, or with
+        ``standbys`` on a local one, with a standby that restarts it.
+        """
         for node in self.lab.nodes:
             self.give_device(node.name)
         names = [f"ledger-{number}" for number in range(len(self.lab.nodes))]
-        bodies = [with_disks(name, SHARED, cmdline=QUIET) for name in names]
+        bodies = [with_disks(name, LOCAL if standbys else SHARED, cmdline=QUIET) for name in names]
         for accepted in [self.trial.api.create_vm(body) for body in bodies]:
             assert self.trial.api.wait(accepted).state == "succeeded"
+        for name in names if standbys else ():
+            options = ("--every", STANDBY_EVERY, "--on-node-loss", "restart")
+            self.novacron("standby", "create", name, "--vm", name, *options)
 
     def settle(self) -> None:
         """Return once every node is ready, every VM runs, and nothing of one is left elsewhere."""
@@ -95,6 +104,22 @@ class LossCell:
             )
 
         self._until(is_calm, "the cell to come to rest", RETURN_LIMIT_S)
+
+    def await_standbys(self) -> None:
+        """Return once every VM has a copy that is newer than this call, and no salvaged volume."""
+        now = datetime.now(UTC)
+
+        def is_protected(vm: VmView) -> bool:
+            seen = self.trial.api.client.get_as(VmCopiesView, path_of("vms", vm.name, "standby"))
+            for volume in (each for each in seen.salvaged if not each.waits):
+                self.novacron("volume", "unprotect", volume.name)
+                self.novacron("volume", "rm", volume.name, "--yes")
+            return not seen.salvaged and any(copy.at and copy.at > now for copy in seen.copies)
+
+        def are_protected() -> bool:
+            return all(map(is_protected, self.trial.api.vms()))
+
+        self._until(are_protected, "every VM to have a copy", RETURN_LIMIT_S)
 
     def busiest(self) -> tuple[str, list[VmView]]:
         """Return the node with the most VMs, and these."""
@@ -144,6 +169,12 @@ def crash(cell: LossCell) -> float:
     since = time.monotonic()
     cell.lab.pull_plug(node)
     return cell.wait_elsewhere(vms, since)
+
+
+def crash_with_standbys(cell: LossCell) -> float:
+    """End a machine whose VMs have local disks, and standbys."""
+    cell.await_standbys()
+    return crash(cell)
 
 
 def crash_beside_a_person(cell: LossCell) -> float:

@@ -59,6 +59,7 @@ class NumberedBlocks:
         self._vm_id = vm_id
         self._disks = disks
         self._written = 0
+        self._skipped: dict[Path, int] = {}
 
     def start(self, guest: ObeyingGuest) -> None:
         """Return once the guest writes, behind the last block that all its disks have."""
@@ -84,11 +85,19 @@ class NumberedBlocks:
 
     def written(self) -> int:
         """Return the highest number that the guest has called written, on any node."""
-        for node in self._lab.nodes:
-            log = node.inside(POOLS[CONSOLE_POOL]) / f"{self._vm_id}.log"
-            said = _SAID.findall(log.read_bytes()) if log.exists() else []
+        for log in self._logs():
+            said = _SAID.findall(log.read_bytes()[self._skipped.get(log, 0) :])
             self._written = max([self._written, *map(int, said)])
         return self._written
+
+    def forget(self) -> None:
+        """Count anew from now on, since the VM has gone back to earlier disks."""
+        self._skipped = {log: log.stat().st_size for log in self._logs()}
+        self._written = 0
+
+    def _logs(self) -> list[Path]:
+        logs = (node.inside(POOLS[CONSOLE_POOL]) / f"{self._vm_id}.log" for node in self._lab.nodes)
+        return [log for log in logs if log.exists()]
 
     def wait_for_more(self, count: int = 3) -> int:
         """Return the highest number, once the guest has written so many more. Raises LabError."""
@@ -120,11 +129,26 @@ def blocks_of(guest: ObeyingGuest, disk: str = "vda") -> set[int]:
     return set(map(int, _BLOCK.findall(guest.run(f"{read} | tr -d '\\000'"))))
 
 
-def blocks_in(file: Path, scratch: Path) -> set[int]:
-    """Return the numbers in a file that no guest uses; its backing files must be within reach."""
+def blocks_in(file: Path, scratch: Path, inside: tuple[str, ...] = ()) -> set[int]:
+    """Return the numbers in a file that no guest uses; its backing files must be within reach.
+
+    ``inside`` is a command that runs another one on the file's node.
+    """
     part = scratch / "blocks"
     copy = (f"bs={MIB}", f"skip={FIRST_MIB}", f"count={FIRST_MIB + SIZE_MIB}")
-    run("qemu-img", "dd", "-f", "qcow2", "-O", "raw", *copy, f"if={file}", f"of={part}")
+    run(
+        *inside,
+        "qemu-img",
+        "dd",
+        "-U",
+        "-f",
+        "qcow2",
+        "-O",
+        "raw",
+        *copy,
+        f"if={file}",
+        f"of={part}",
+    )
     return set(map(int, _BLOCK.findall(part.read_bytes().decode("latin-1"))))
 
 
