@@ -192,7 +192,21 @@ def test_move_loses_nothing_whoever_dies_in_a_step(
     wait_until(lambda: list(disk.files()) == [disk.pool], "the other pool to be empty")
 
 
+def test_pool_that_hangs_keeps_no_vm_from_stopping_and_starting(cell: BackupCell) -> None:
+    with writing(cell) as disk:
+        asked = disk.ask(FAST, mib_per_s=1)
+        disk.wait_for_copy(FAST)
+        with files_hang(Path(FAST_DIR), namespaces_of(disk)):
+            disk.blocks.wait_for_more(100)
+            disk.act("stop")
+            disk.act("start")
+            assert cancel(disk, asked).state == "cancelled"
+            disk.blocks.check(disk.guest)
+        wait_until(lambda: FAST not in disk.files(), "the copy to go", limit_s=SETTLE_LIMIT_S)
+
+
 def test_pool_that_fills_fails_the_move_and_not_the_guest(cell: BackupCell) -> None:
+    """The last test: from here on, the agent takes the pool for one that is not mounted."""
     with writing(cell) as disk:
         inside, place = namespaces_of(disk), FAST_DIR
         run(*inside, "mount", "-t", "tmpfs", "-o", "size=4G,mode=0777", "small", place)
@@ -209,19 +223,6 @@ def test_pool_that_fills_fails_the_move_and_not_the_guest(cell: BackupCell) -> N
         assert disk.pool == "default"
         disk.blocks.wait_for_more()
         disk.blocks.check(disk.guest)
-
-
-def test_pool_that_hangs_keeps_no_vm_from_stopping_and_starting(cell: BackupCell) -> None:
-    with writing(cell) as disk:
-        asked = disk.ask(FAST, mib_per_s=1)
-        disk.wait_for_copy(FAST)
-        with files_hang(Path(FAST_DIR), namespaces_of(disk)):
-            disk.blocks.wait_for_more(100)
-            disk.act("stop")
-            disk.act("start")
-            assert cancel(disk, asked).state == "cancelled"
-            disk.blocks.check(disk.guest)
-        wait_until(lambda: FAST not in disk.files(), "the copy to go", limit_s=SETTLE_LIMIT_S)
 
 
 def other_pool(disk: MovingDisk) -> str:
