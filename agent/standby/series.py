@@ -210,6 +210,12 @@ class SeriesKeeper:
         )
         chains, needed = [], set[PoolFile]()
         for disk in order.disks:
+            if not files_of_series(order.series, pools[disk.pool]):
+                # No proof that the copy is lost, for which the leader would strike it.
+                raise HypervisorError(
+                    f"pool {disk.pool!r} of the standby's node has no file of any copy: mount its "
+                    "file system there"
+                )
             chain = chain_of_copy(copy_file(order.series, disk.name, order.copy), pools[disk.pool])
             if not chain:
                 raise DiskMissing(f"the standby's node lacks this copy of disk {disk.name!r}")

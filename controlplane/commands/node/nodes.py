@@ -15,11 +15,12 @@ from shared.admission import Admission
 from shared.errors import StateConflict, Unauthenticated
 from shared.inventory import Inventory
 from shared.migration import DrainJournal
-from shared.model import Node, NodeState
+from shared.model import Node, NodeState, Vm
 from shared.node_faults import NodeFault, ReportedFault
 from shared.node_power import PowerTestJournal, ended_boot
 from shared.problems import named
 from shared.restores import NodeRecovery
+from shared.standbys import StandbySeries
 
 WAS_NOT_OFF = (
     "it was recorded as off, but it has been running all the time: another machine may have been "
@@ -206,6 +207,12 @@ class RemoveNode(Struct, frozen=True, kw_only=True, tag="remove_node"):
                 f"node {node.name!r} has not reported its VMs since the restore: wait until it "
                 f"has, or confirm that it is off (novacron node confirm-off {node.name})"
             )
+        if not node.is_off and (waiting := _copied_from_silent_nodes(transaction, node)):
+            raise StateConflict(
+                f"the copies on node {node.name!r} may be all that is left of "
+                f"{named('VMs', waiting)}, whose own nodes do not answer: wait for these nodes, or "
+                "start the VMs from the copies (novacron standby start)"
+            )
         reassign_volumes(transaction, node, self.by)
         transaction.event("node.removed", node.id, self.by, name=node.name)
         transaction.audit("node.removed", node.id, self.by)
@@ -214,6 +221,18 @@ class RemoveNode(Struct, frozen=True, kw_only=True, tag="remove_node"):
         transaction.delete(Node, node.id)
         forget_share(transaction, node.id)
         return node.id
+
+
+def _copied_from_silent_nodes(transaction: Transaction, node: Node) -> list[str]:
+    """Return the names of the VMs of which a node has copies, and whose own node is away."""
+    series = (each for each in transaction.all_of(StandbySeries) if each.node == node.id)
+    vms = (transaction.find(Vm, each.vm) for each in series if each.copies)
+    return sorted(
+        vm.name
+        for vm in vms
+        if vm is not None and (own := transaction.find(Node, vm.status.node or "")) is not None
+        if own.state is not NodeState.READY
+    )
 
 
 def _recorded(

@@ -36,7 +36,8 @@ class _OldDisk(Struct, kw_only=True):
 class NoteSalvaged(Struct, frozen=True, kw_only=True):
     """Records the files of a salvaged volume, which can be attached from now on.
 
-    Without ``files`` its node has none of them, and the volume goes.
+    Without ``files`` its node finds none of them. The volume then waits on, since the pool may not
+    be mounted yet, unless a person has deleted it, or its disk is in another pool.
     """
 
     volume_id: str
@@ -47,7 +48,8 @@ class NoteSalvaged(Struct, frozen=True, kw_only=True):
         if volume is None or volume.salvage is None or not volume.salvage.tops:
             return
         if not self.files:
-            forget_volume(transaction, volume, BY)
+            if volume.deleting or _is_in_other_pool(transaction, volume, volume.salvage):
+                forget_volume(transaction, volume, BY)
             return
         others = tuple(each for each in volume.salvage.other_files if each not in self.files)
         salvage = replace(volume.salvage, tops=(), other_files=others)
@@ -90,6 +92,17 @@ def salvage_disks(
         )
         made.append(SalvagedOn(volume=make_named(transaction, volume, by), node=node_id))
     return tuple(made)
+
+
+def _is_in_other_pool(transaction: Transaction, volume: Volume, salvage: Salvage) -> bool:
+    """Return whether a disk that was changing its pool has been salvaged at its other end."""
+    vm = transaction.find(Vm, salvage.vm)
+    others = (transaction.find(Volume, each.volume) for each in vm.status.salvaged) if vm else ()
+    return any(
+        (each.created_at, each.salvage.disk) == (volume.created_at, salvage.disk)
+        for each in others
+        if each is not None and each.salvage is not None and not each.salvage.tops
+    )
 
 
 def _old_disks(vm: Vm, replaced: set[tuple[str, str | None]]) -> list[_OldDisk]:

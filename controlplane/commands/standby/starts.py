@@ -120,6 +120,8 @@ def why_no_start(vm: Vm, node: Node) -> str:
     """Return why a VM cannot start from any copy at present; empty if it can. ``node`` is its."""
     if vm.deleting:
         return "it is being deleted"
+    if vm.status.unproven is not None:
+        return "it is unknown on which node it runs since the cluster was restored"
     if not node.is_off:
         return (
             "its node is not proven off, so its guest may still run there: if the machine is off, "
@@ -215,9 +217,6 @@ def _with_disks(
     detached = (
         PoolFile(pool=pools[c.disk], name=name) for c in chains.values() for name in c.files
     )
-    if vm.disks.move is not None:
-        # The copies of a disk that was moving may still be there, under the next numbers.
-        vm = replace(vm, disks=replace(vm.disks, change=max(vm.disks.change, vm.disks.move.change)))
     if vm.disks.move is not None:
         # The old node deletes the copies of that move by their names, if it returns.
         vm = replace(vm, disks=replace(vm.disks, change=max(vm.disks.change, vm.disks.move.change)))

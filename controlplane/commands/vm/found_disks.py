@@ -28,12 +28,32 @@ Found = tuple[tuple[str, ...], ...]
 
 def follow_guest(transaction: Transaction, vm: Vm, found: Found) -> Vm:
     """Return a VM with the disks in its record that its guest uses."""
-    vm = _with_files(transaction, vm, found)
+    vm = _with_files(transaction, _in_pools_of_copies(transaction, vm, found), found)
     for files in found:
         volume = transaction.find(Volume, disk_of_file(files[-1])) if files else None
         if volume is not None and all(disk.volume != volume.id for disk in vm.spec.disks):
             vm = _with_volume(transaction, vm, volume, files)
     return vm
+
+
+def _in_pools_of_copies(transaction: Transaction, vm: Vm, found: Found) -> Vm:
+    """Return a VM with the pools of its standby's copies, if it has started from one since."""
+    recorded = {name for each in vm.disks.files for name in each.files}
+    lowest = [files[0] for files in found if files and files[0] not in recorded]
+    pools = {
+        (disk.name, disk.volume): disk.pool
+        for series in transaction.standby_series_of(vm.id)
+        if any(name.startswith(f"{series.id}.") for name in lowest)
+        for disk in series.disks
+    }
+    disks = tuple(replace(d, pool=pools.get((d.name, d.volume), d.pool)) for d in vm.spec.disks)
+    if disks == vm.spec.disks:
+        return vm
+    for disk in disks:
+        volume = transaction.find(Volume, disk.volume or "")
+        if volume is not None and volume.pool != disk.pool:
+            transaction.put(replace(volume, pool=disk.pool, updated_at=transaction.now))
+    return replace(vm, spec=replace(vm.spec, disks=disks))
 
 
 def _with_files(transaction: Transaction, vm: Vm, found: Found) -> Vm:

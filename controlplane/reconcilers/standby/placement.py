@@ -36,6 +36,7 @@ from shared.standby_rules import (
     why_without_copies,
 )
 from shared.standbys import Standby, StandbySeries, gib_by_pool
+from shared.vm_properties import disks_change
 
 log = logging.getLogger(__name__)
 
@@ -66,8 +67,11 @@ class PlaceStandbys:
             return
         self._searched = {vm_id: until for vm_id, until in self._searched.items() if until > now}
         standbys: dict[str, list[Standby]] = defaultdict(list)
+        # By their VM, or else by their tenant: each of a thousand VMs may have its own.
+        candidates: dict[str, list[Standby]] = defaultdict(list)
         for stored in state.all_of(Standby):
             standbys[stored.record.tenant].append(stored.record)
+            candidates[stored.record.vm or stored.record.tenant].append(stored.record)
         if not self._round:
             covered = {vm_id for tenant in standbys for vm_id in state.vm_ids_of(tenant)}
             copied = {stored.record.vm for stored in state.all_of(StandbySeries)}
@@ -75,11 +79,13 @@ class PlaceStandbys:
         for _ in range(min(LOOKS_MAX, len(self._round))):
             vm_id = self._round.popleft()
             try:
-                await self._look_at(vm_id, standbys)
+                await self._look_at(vm_id, standbys, candidates)
             except (Conflict, NotFound) as changed:
                 log.info("the standby of %s is looked at again: %s", vm_id, changed)
 
-    async def _look_at(self, vm_id: str, standbys: dict[str, list[Standby]]) -> None:
+    async def _look_at(
+        self, vm_id: str, standbys: dict[str, list[Standby]], candidates: dict[str, list[Standby]]
+    ) -> None:
         state, submit = self._term.state, self._term.applier.submit
         for each in state.standby_series_of(vm_id):
             if each.node and each.node not in state.nodes:
@@ -88,12 +94,14 @@ class PlaceStandbys:
         if vm is not None and vm.status.unproven is not None:
             return
         node = None if vm is None else state.find(Node, vm.status.node or "")
-        standby = None if vm is None else standby_of(standbys.get(vm.tenant, ()), vm)
+        standby = None if vm is None else standby_of(candidates[vm.id] or candidates[vm.tenant], vm)
         if vm is None or node is None or standby is None or why_without_copies(vm, node):
             standby = None
             live = [each for each in series if not each.deleting]
-            # The copies may be all that is left of a VM whose node does not answer.
-            if live and (node is None or node.unheard_since is None):
+            # The copies may be all that is left of a VM whose node does not answer, or dies before
+            # a disk has reached the shared pool that the record names.
+            is_changing = vm is not None and disks_change(vm)
+            if live and not is_changing and (node is None or node.unheard_since is None):
                 seen = tuple(standbys.get(live[0].tenant, ()))
                 await submit(RetireSeries(vm_id=vm_id, seen=seen))
         elif not node.is_off and vm.status.migration is None:

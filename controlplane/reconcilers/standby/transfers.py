@@ -41,6 +41,8 @@ PERIOD_S = 1.0
 TRANSFERS_OF_NODE_MAX = 3
 # Whole copies take hours, and must leave room for the others.
 WHOLE_OF_NODE_MAX = 1
+# In one period. A new leader tidies every series, and must leave the nodes time for other queries.
+TIDIED_OF_NODE_MAX = 4
 RETRY_FIRST = timedelta(seconds=5)
 # A whole copy that fails near its end costs both nodes much.
 RETRY_CAP = timedelta(minutes=15)
@@ -73,8 +75,9 @@ class TransferCopies:
         """Work until cancelled. Raises LeadershipLost."""
         async with asyncio.TaskGroup() as tasks:
             while True:
+                tidied: Counter[str] = Counter()
                 for series in self._waiting():
-                    if (work := self._work_on(series)) is not None:
+                    if (work := self._work_on(series, tidied)) is not None:
                         self._known[series.id].is_busy = True
                         tasks.create_task(self._run(series, work))
                 await asyncio.sleep(PERIOD_S)
@@ -95,12 +98,16 @@ class TransferCopies:
         )
         return sorted(free, key=lambda s: (s.copies[-1].at if s.copies else s.created_at, s.id))
 
-    def _work_on(self, series: StandbySeries) -> Coroutine[None, None, None] | None:
-        if series.deleting:
-            return self._delete(series)
+    def _work_on(
+        self, series: StandbySeries, tidied: Counter[str]
+    ) -> Coroutine[None, None, None] | None:
+        """Return the next work on a series; ``tidied`` counts this period's series by node."""
         known = self._known[series.id]
-        if not known.is_tidy and not known.is_broken and self._may_tidy(series):
-            return self._tidy(series.id)
+        if series.deleting or (not (known.is_tidy or known.is_broken) and self._may_tidy(series)):
+            tidied[series.node] += 1
+            if tidied[series.node] > TIDIED_OF_NODE_MAX:
+                return None
+            return self._delete(series) if series.deleting else self._tidy(series.id)
         transfer = self._due_transfer(series)
         if transfer is None:
             return None

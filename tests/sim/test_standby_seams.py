@@ -1,0 +1,178 @@
+"""Standbys beside other things: restores of the cluster, moves, and pools that are not mounted."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from agent.standby.series import SeriesKeeper
+from controlplane.reconcilers.standby.transfers import TIDIED_OF_NODE_MAX
+from controlplane.services.node.nodes import remove_node
+from controlplane.services.standby.standbys import NewStandby, create_standby
+from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
+from shared.errors import StateConflict
+from shared.model import DiskSpec, Power
+from shared.standby_orders import KeepCopies, StandbyWork
+from shared.vm_properties import switches_pool
+from tests.sim.bench import ADMIN
+from tests.sim.disaster import Disaster
+from tests.sim.node import SHARED_POOL, SimNode
+from tests.sim.standby_bench import LOCAL, StandbyBench, run
+from tests.sim.test_node_loss import RESTART_LIMIT_S, confirm
+from tests.sim.test_standby_starts import MIXED, delete_salvaged
+from tests.sim.virtual_loop import true_time_s
+
+
+@contextmanager
+def unmounted(node: SimNode) -> Iterator[None]:
+    """Have a node's local pool be an empty directory."""
+    volumes = node.state.storage.pools["default"]
+    hidden = dict(volumes)
+    volumes.clear()
+    yield
+    volumes.update(hidden)
+
+
+@pytest.mark.parametrize("disks", [LOCAL, MIXED], ids=["local", "local and shared"])
+def test_restore_follows_a_vm_that_has_started_from_its_standby_since(
+    disks: tuple[DiskSpec, ...],
+) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(disks, on_node_loss="restart")
+        disaster = Disaster(bench)
+        backup = await disaster.back_up()
+        old = await bench.lose_node()
+        await bench.until_running_beside(old, RESTART_LIMIT_S)
+        old.boot()
+        await bench.settled()
+        bench.witness.write()
+        newest, started = bench.data(), bench.vm.spec.disks
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+        assert (bench.vm.spec.disks, bench.data()) == (started, newest)
+        await bench.next_copy()
+        await asyncio.sleep(20)
+        assert bench.data() == newest
+
+    run(story)
+
+
+def test_no_vm_starts_from_a_copy_while_a_restore_cannot_locate_it() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(on_node_loss="restart")
+        disaster, old, files = Disaster(bench), bench.node, bench.files_of_standbys()
+        backup = await disaster.back_up()
+        old.lose_power()
+        await disaster.strike(backup)
+        await asyncio.sleep(60)
+        await confirm(bench, old)
+        await disaster.until_recovered()
+        with pytest.raises(StateConflict, match="since the cluster was restored"):
+            await bench.start_from()
+        assert bench.files_of_standbys() == files
+
+    run(story)
+
+
+def test_copies_stay_when_the_node_dies_while_the_disk_changes_to_a_shared_pool() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect()
+        copied, order = bench.data(), DiskMoveOrder(pool=SHARED_POOL)
+        await move_disk(bench.cluster.context(), ADMIN, "web-1", "root", order)
+        await bench.until(lambda: switches_pool(bench.vm), look_s=0.0002)
+        old = await bench.lose_node()
+        await bench.start_from()
+        assert bench.data() == copied
+        old.boot()
+        await bench.settled()
+
+    run(story)
+
+
+def test_salvaged_volume_waits_for_a_pool_that_is_not_mounted_yet() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(on_node_loss="restart")
+        bench.witness.write()
+        newest = bench.data()
+        old = await bench.lose_node()
+        await bench.until_running_beside(old, RESTART_LIMIT_S)
+        with unmounted(old):
+            old.boot()
+            await asyncio.sleep(60)
+        assert bench.vm.status.salvaged
+        await bench.settled()
+        assert bench.salvaged_data() == newest
+
+    run(story)
+
+
+def test_salvaged_volume_can_be_deleted_when_its_node_has_returned_without_its_files() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(on_node_loss="restart")
+        old = await bench.lose_node()
+        await bench.until_running_beside(old, RESTART_LIMIT_S)
+        old.state.storage.pools["default"].clear()
+        old.boot()
+        await asyncio.sleep(60)
+        await delete_salvaged(bench)
+        assert not bench.ledger.volumes
+
+    run(story)
+
+
+def test_copies_are_not_struck_while_their_pool_is_not_mounted() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(on_node_loss="restart")
+        copied = bench.data()
+        with unmounted(bench.keeper):
+            old = await bench.lose_node()
+            await asyncio.sleep(200)
+            assert bench.copies
+        await bench.until_running_beside(old, 200)
+        assert bench.data() == copied
+
+    run(story)
+
+
+def test_node_is_not_removed_with_the_copies_of_a_vm_whose_own_node_is_away() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect()
+        keeper, context = bench.keeper, bench.cluster.context()
+        old = await bench.lose_node()
+        with pytest.raises(StateConflict, match="may be all that is left"):
+            await remove_node(context, ADMIN, keeper.name)
+        old.boot()
+        await bench.settled()
+        await remove_node(context, ADMIN, keeper.name)
+
+    run(story)
+
+
+def test_new_leader_has_a_node_tidy_a_few_series_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    first_asked_s: dict[str, int] = {}
+    keep, count = SeriesKeeper.keep, TIDIED_OF_NODE_MAX + 2
+
+    async def noted(keeper: SeriesKeeper, order: KeepCopies) -> StandbyWork:
+        first_asked_s.setdefault(order.series, int(2 * true_time_s()))
+        return await keep(keeper, order)
+
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin()
+        await bench.add_standby(every_s=600)
+        for name in (f"db-{number}" for number in range(count - 1)):
+            await bench.create_on(bench.node.name, name, ("default",), Power.STOPPED)
+            await create_standby(bench.cluster.context(), ADMIN, NewStandby(name=name, vm=name))
+        await bench.until(lambda: len(bench.copies) == count)
+        await asyncio.sleep(10)
+        monkeypatch.setattr(SeriesKeeper, "keep", noted)
+        for replica in bench.cluster.replicas.values():
+            replica.crash()
+            replica.start()
+        await bench.until(lambda: len(first_asked_s) == count)
+        assert max(Counter(first_asked_s.values()).values()) <= TIDIED_OF_NODE_MAX
+
+    run(story, nodes=2)
