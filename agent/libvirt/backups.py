@@ -27,7 +27,7 @@ from agent.hypervisor.disk_plan import WantedDisk, chain_of_disk
 from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
 from agent.hypervisor.image_pool import KEPT_FREE_BYTES
 from agent.libvirt import checkpoints, storage
-from agent.libvirt.capture_jobs import backup_job
+from agent.libvirt.capture_jobs import STUCK, backup_job, is_stuck
 from agent.libvirt.checkpoints import LiveDisk
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import Work
@@ -350,6 +350,8 @@ def _prepare(domain: libvirt.virDomain, source: BackupSource) -> _Prepared:
 
 def find_disks(domain: libvirt.virDomain, wanted: Iterable[WantedDisk]) -> dict[str, LiveDisk]:
     """Return a domain's disks by their names in the spec. Raises PoolAtWork."""
+    if is_stuck(domain):
+        raise HypervisorError(STUCK)
     live = {(*disk.below, disk.file): disk for disk in checkpoints.read_disks(domain)}
     disks = {}
     for each in wanted:

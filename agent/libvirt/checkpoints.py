@@ -161,6 +161,16 @@ def delete_broken(domain: libvirt.virDomain) -> None:
         log.warning("%s: broken checkpoints may stay on its disks: %s", domain.name(), error)
 
 
+def delete_temporary(domain: libvirt.virDomain, disks: Iterable[LiveDisk]) -> None:
+    """Delete the bitmaps that libvirt makes for the length of a backup, from disks without a job.
+
+    A libvirtd that dies as the backup ends leaves them, and QEMU refuses to make them again.
+    """
+    named = {f"backup-{disk.target}": disk for disk in disks}
+    left = {name: disk for name, disk in named.items() if disk.checkpoints.get(name) is False}
+    _delete(domain, {name: [disk.target] for name, disk in left.items()})
+
+
 def _delete(domain: libvirt.virDomain, targets: Mapping[str, list[str]]) -> None:
     """Delete checkpoints from disks, by name, as far as libvirt can."""
     for name, on in sorted(targets.items()):

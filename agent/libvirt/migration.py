@@ -14,7 +14,7 @@ from typing import Any
 import libvirt
 
 from agent.hypervisor.port import HypervisorFacts, MigrationEnd, MigrationParameters, Transfer
-from agent.libvirt.capture_jobs import is_captured
+from agent.libvirt.capture_jobs import STUCK, is_captured, is_stuck, tells_of_stuck_job
 from agent.libvirt.domain_xml import parse_xml
 from agent.libvirt.domains import check_generation, find_domain, metadata_of
 from agent.libvirt.facts import ARCHITECTURE
@@ -97,7 +97,8 @@ def check_source(
     if not domain.isActive():
         blockers.append(_blocker("not_running", "its domain is not running"))
     elif _operation(domain) is not None and not is_captured(domain):  # the agent ends that one
-        blockers.append(_blocker("job_active", "libvirt runs a job on its domain"))
+        why = STUCK if is_stuck(domain) else "libvirt runs a job on its domain"
+        blockers.append(_blocker("job_active", why))
     if not has_run and _is_untouched_since_arrival(domain, arrived=has_run is False):
         blockers.append(
             _blocker(
@@ -338,6 +339,8 @@ def _job(domain: libvirt.virDomain) -> dict[str, Any] | None:
         # An incoming migration is the only job without statistics.
         if error.get_error_code() == libvirt.VIR_ERR_OPERATION_UNSUPPORTED:
             return {"operation": _IN}
+        if tells_of_stuck_job(error):
+            return {"operation": libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP}
         raise
     return stats if stats.get("type") in _ACTIVE_JOBS else None
 

@@ -151,6 +151,7 @@ def _prepare(domain: libvirt.virDomain, source: CaptureSource) -> dict[str, Disk
         # hide from the next one what the guest has written since.
         raise HypervisorError("this capture has begun before")
     _delete_all_but(domain, (source.base,))
+    checkpoints.delete_temporary(domain, disks.values())
     based = {name: disk for name, disk in disks.items() if name in source.based}
     try:
         why_whole = backups.record_base(domain, based, base)

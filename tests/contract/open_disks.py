@@ -22,8 +22,8 @@ _DEVICE = "/machine/peripheral/virtio-disk{}/virtio-backend"
 
 
 class DiskAccess(Protocol):
-    def write(self, name: str, target: str, block: int, content: int) -> None:
-        """Write a block of a running guest's disk, as the guest would."""
+    def write(self, name: str, target: str, block: int, content: int, blocks: int = 1) -> None:
+        """Write blocks of a running guest's disk, as the guest would."""
         ...
 
     def read(self, opened: OpenDisks, disk: str) -> dict[int, int]: ...
@@ -37,8 +37,9 @@ class SimulatedAccess:
     def __init__(self, state: SimulatedNodeState) -> None:
         self._state = state
 
-    def write(self, name: str, target: str, block: int, content: int) -> None:
-        self._state.storage.write(self._state.domains[name].disks[target], block, content)
+    def write(self, name: str, target: str, block: int, content: int, blocks: int = 1) -> None:
+        for number in range(block, block + blocks):
+            self._state.storage.write(self._state.domains[name].disks[target], number, content)
 
     def read(self, opened: OpenDisks, disk: str) -> dict[int, int]:
         return dict(self._state.fabric.open_disks[opened.sockets[disk]].blocks)

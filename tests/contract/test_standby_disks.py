@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import json
 import subprocess
 
 import pytest
@@ -17,12 +19,16 @@ from shared.model import ObservedPower
 from shared.standby_orders import CapturedDisk
 from shared.units import GIB, MIB
 from tests.contract.hypervisor_worlds import LibvirtWorld, SimulatedWorld
-from tests.contract.open_disks import LibvirtAccess, written_blocks
+from tests.contract.open_disks import written_blocks
 from tests.contract.test_guest_backups import DISK, SPEC, Node, libvirtd, node
 from tests.contract.test_guest_disks import DATA, ROOT
-from tests.contract.test_hypervisor import NAME, definition, power_of, run_guest, until_power
+from tests.contract.test_hypervisor import NAME, definition, power_of, run_guest, until, until_power
 
 __all__ = ["libvirtd", "node"]
+
+only_on_libvirt = pytest.mark.parametrize(
+    "node", [pytest.param("libvirt", marks=pytest.mark.libvirt)], indirect=True
+)
 
 
 def file(name: str) -> PoolFile:
@@ -176,8 +182,7 @@ async def test_capture_that_was_ended_is_not_complete_and_loses_no_marks(node: N
     if isinstance(node.world, SimulatedWorld):
         node.world.state.fabric.times = replace(node.world.state.fabric.times, capture_s=0.5)
     else:
-        assert isinstance(node.world, LibvirtWorld)
-        LibvirtAccess(node.world.process).write(NAME, "vda", 2, 1, blocks=8000)
+        node.disks.write(NAME, "vda", 2, 1, blocks=8000)
     await begin(node, source(2, 1))
     if isinstance(node.world, LibvirtWorld):
         node.world.process.virsh("blockjob", NAME, "vda", "--bandwidth", "1")
@@ -203,3 +208,106 @@ async def test_start_ends_the_capture_of_a_stopped_vm(node: Node) -> None:
     await driver.standbys.end_capture(NAME)
     assert await power_of(driver) is ObservedPower.RUNNING
     assert ROOT in await driver.volumes("default")
+
+
+async def restart_libvirtd(node: Node) -> None:
+    node.world.libvirtd_dies()
+    await asyncio.sleep(0.5)
+    node.world.libvirtd_returns()
+
+    async def answers() -> bool:
+        with contextlib.suppress(HypervisorError):
+            return bool(await node.driver.domains())
+        return False
+
+    await until(answers, "libvirtd answers")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("after_s", [0.0, 0.04, 0.08, 0.12, 0.16, 0.2, 0.25, 0.3, 0.35, 0.4])
+async def test_capture_is_exact_or_fails_when_libvirtd_dies(node: Node, after_s: float) -> None:
+    standbys = node.driver.standbys
+    (first,) = await capture(node, source(1))
+    await lay(node, first, "a")
+    node.disks.write(NAME, "vda", 1, 1, blocks=2000)
+    await standbys.prepare_capture(source(2, 1))
+    second = CapturedDisk(disk="root", file=file(f"{CAPTURE_PREFIX}second"))
+    beginning = asyncio.ensure_future(standbys.begin_capture(source(2, 1), (second,)))
+    await asyncio.sleep(after_s)
+
+    await restart_libvirtd(node)
+
+    expected = dict.fromkeys(range(1, 2001), 1)
+    with contextlib.suppress(HypervisorError):
+        await beginning
+        await complete(node, source(2, 1))
+        assert await shows(node, second.file.name) == expected
+    await standbys.end_capture(NAME)
+    generation = 1
+    if (await node.driver.check_source(NAME, 1)).blockers:  # see the next test
+        await node.driver.stop(NAME, 1)
+        await run_guest(node.driver, definition(generation := 2, disks=SPEC))
+    (third,) = await capture(node, source(3, 1, generation))
+    assert not third.why_whole
+    assert await shows(node, third.file.name) == expected
+
+
+@pytest.mark.long
+@only_on_libvirt
+async def test_bitmap_that_a_dying_libvirtd_has_left_is_deleted(node: Node) -> None:
+    await capture(node, source(1))
+    assert isinstance(node.world, LibvirtWorld)
+    device = "/machine/peripheral/virtio-disk0/virtio-backend"
+    said = node.world.process.virsh("qemu-monitor-command", NAME, '{"execute": "query-block"}')
+    (top,) = (each["inserted"] for each in json.loads(said)["return"] if each["qdev"] == device)
+    bitmap = {"node": top["node-name"], "name": "backup-vda", "disabled": True}
+    add = json.dumps({"execute": "block-dirty-bitmap-add", "arguments": bitmap})
+    assert "error" not in node.world.process.virsh("qemu-monitor-command", NAME, add)
+
+    assert not (await capture(node, source(2, 1)))[0].why_whole
+
+
+@pytest.mark.long
+@only_on_libvirt
+async def test_job_that_libvirt_cannot_end_is_named_with_its_remedy(node: Node) -> None:
+    assert isinstance(node.world, LibvirtWorld)
+    status = node.world.process.root / f"run/libvirt/qemu/{NAME}.xml"
+    job = "<job type='none' async='backup' flags='0x0'/>"
+    status.write_text(status.read_text().replace("<vcpus>", f"{job}<vcpus>", 1))
+
+    await restart_libvirtd(node)
+
+    with pytest.raises(HypervisorError, match="stop the VM and start it again"):
+        await node.driver.standbys.prepare_capture(source(1))
+    (blocker,) = (await node.driver.check_source(NAME, 1)).blockers
+    assert "stop the VM and start it again" in blocker.message
+    assert await node.driver.migration_end(NAME) is not None
+    await node.driver.stop(NAME, 1)
+    await run_guest(node.driver, definition(2, disks=SPEC))
+    await capture(node, source(1, generation=2))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("after_s", [0.1, 0.3, 0.5, 0.7, 1.0])
+async def test_merge_changes_no_copy_when_libvirtd_dies(node: Node, after_s: float) -> None:
+    standbys, below = node.driver.standbys, None
+    for number, name in enumerate("abc", start=1):
+        node.disks.write(NAME, "vda", number, number, blocks=4000 if name == "b" else 1)
+        (captured,) = await capture(node, source(number, number - 1))
+        await lay(node, captured, name, below)
+        below = name
+    expected = await shows(node, "c")
+    merging = asyncio.ensure_future(standbys.merge("default", "a", "b", "c"))
+    await asyncio.sleep(after_s)
+
+    await restart_libvirtd(node)
+
+    with contextlib.suppress(HypervisorError):
+        await merging
+    await standbys.end_merge(file("a"))
+    assert await standbys.other_uses([file(name) for name in "abc"]) == ()
+    assert await shows(node, "c") == expected
+    if (await node.driver.disks.content("default")).below["c"] == "b":
+        await standbys.merge("default", "a", "b", "c")
+    await node.driver.delete_volume("default", "b")
+    assert await shows(node, "c") == expected
