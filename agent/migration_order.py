@@ -115,9 +115,18 @@ async def delete_copies(
 async def _inherited_files(disks: GuestDisks, files: list[PoolFile]) -> list[PoolFile]:
     """Return the files below these that came from a standby or were salvaged, lowest first."""
     pools = {pool: await disks.content(pool) for pool in sorted({file.pool for file in files})}
-    return [
+    below = [
         PoolFile(pool=file.pool, name=name)
         for file in files
         for name in chain_of(file.name, pools[file.pool])
         if is_inherited(name, file.name)
     ]
+    # A copy that was merged just now is in no chain, and would keep the file below it.
+    merged = [
+        copy
+        for file in below
+        for name, lower in sorted(pools[file.pool].below.items())
+        if lower == file.name and name.startswith("standby-series-")
+        if (copy := PoolFile(pool=file.pool, name=name)) not in below
+    ]
+    return [*merged, *below]

@@ -317,10 +317,10 @@ def names_volume(file: str) -> bool:
 def is_inherited(file: str, top: str) -> bool:
     """Return whether a file below ``top`` belongs to the same disk, despite its name.
 
-    That is a copy from a standby, or the file of a VM that a volume was salvaged from; never the
+    That is a copy from a standby, or the file of a disk that a volume was salvaged from; never the
     copy of an image, or a file of another tool.
     """
-    is_salvaged = file.startswith("vm-") and names_volume(top)
+    is_salvaged = file.startswith(("vm-", "volume-")) and names_volume(top)
     return file.endswith(".qcow2") and (is_salvaged or file.startswith("standby-series-"))
 
 

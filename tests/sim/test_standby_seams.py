@@ -12,8 +12,12 @@ import pytest
 from agent.standby.series import SeriesKeeper
 from controlplane.reconcilers.standby.transfers import TIDIED_OF_NODE_MAX
 from controlplane.services.node.nodes import remove_node
+from controlplane.services.schemas.requests import MigrateOrder, NewSnapshot
 from controlplane.services.standby.standbys import NewStandby, create_standby
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
+from controlplane.services.vm.disks import take_snapshot
+from controlplane.services.vm.migrations import migrate_vm
+from controlplane.services.vm.volumes import AttachOrder, attach_volume
 from shared.errors import StateConflict
 from shared.model import DiskSpec, Power
 from shared.standby_orders import KeepCopies, StandbyWork
@@ -23,7 +27,7 @@ from tests.sim.disaster import Disaster
 from tests.sim.node import SHARED_POOL, SimNode
 from tests.sim.standby_bench import LOCAL, StandbyBench, run
 from tests.sim.test_node_loss import RESTART_LIMIT_S, confirm
-from tests.sim.test_standby_starts import MIXED, delete_salvaged
+from tests.sim.test_standby_starts import MIXED, attach_new_volume, delete_salvaged
 from tests.sim.virtual_loop import true_time_s
 
 
@@ -148,6 +152,45 @@ def test_node_is_not_removed_with_the_copies_of_a_vm_whose_own_node_is_away() ->
         old.boot()
         await bench.settled()
         await remove_node(context, ADMIN, keeper.name)
+
+    run(story)
+
+
+def test_vm_that_migrates_right_after_its_start_leaves_no_file_of_its_copies() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(on_node_loss="restart")
+        bench.witness.write()
+        await bench.next_copy()
+        old = await bench.lose_node()
+        await bench.until_running_beside(old, RESTART_LIMIT_S)
+        await bench.succeeds(migrate_vm(bench.cluster.context(), ADMIN, "web-1", MigrateOrder()))
+        old.boot()
+        await bench.settled()
+
+    run(story)
+
+
+def test_salvaged_volumes_migrate_with_another_vm_and_leave_no_file() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin()
+        await attach_new_volume(bench, "data")
+        bench.witness.write()
+        context = bench.cluster.context()
+        await bench.succeeds(take_snapshot(context, ADMIN, "web-1", NewSnapshot(name="s")))
+        await bench.add_standby(on_node_loss="restart")
+        await bench.next_copy()
+        old = await bench.lose_node()
+        await bench.until_running_beside(old, RESTART_LIMIT_S)
+        old.boot()
+        await bench.settled()
+        await bench.create_on(old.name, "rescue", ("default",), Power.RUNNING)
+        for each in bench.vm.status.salvaged:
+            await bench.succeeds(
+                attach_volume(context, ADMIN, each.volume, AttachOrder(vm="rescue"))
+            )
+        await asyncio.sleep(20)
+        await bench.succeeds(migrate_vm(context, ADMIN, "rescue", MigrateOrder()))
+        assert not [name for name in old.found().volumes if not name.startswith("standby-series-")]
 
     run(story)
 

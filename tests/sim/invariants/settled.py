@@ -18,6 +18,7 @@ from shared.standbys import copy_file
 from shared.vm_properties import (
     LOCATED,
     PLACED,
+    all_files,
     attempt_generation,
     condition,
     is_deleted,
@@ -120,8 +121,10 @@ def nothing_is_left_over(ledger: Ledger, found: Found) -> Iterator[str]:
     for vm_id in found.defined:
         if vm_id not in here:
             yield f"{found.node} has a stray domain of {vm_id}"
-    vms = (ledger.vms[vm_id] for vm_id in here)
+    vms = [ledger.vms[vm_id] for vm_id in here]
     wanted = {file.name for vm in vms for file in own_files(vm.id, vm.spec, vm.disks)}
+    # An attached volume may lie over the files of a copy.
+    wanted |= {file.name for vm in vms for file in all_files(vm.id, vm.spec, vm.disks)}
     wanted |= _salvaged_files(ledger, found) | _files_of_copies(ledger, found)
     for volume in found.volumes:
         if volume not in wanted and not names_volume(volume):

@@ -30,7 +30,8 @@ def missing_minutes_are_kept(before: Ledger, event: SimEvent) -> Iterator[str]:
     if not isinstance(event, Erased) or not event.volume:
         return
     for volume in before.volumes.values():
-        if volume.salvage is None or volume.deleting:
+        # The files of an attached one are merged and moved like those of any disk.
+        if volume.salvage is None or volume.deleting or volume.vm is not None:
             continue
         is_there = event.shared or before.names.get(volume.node or "") == event.node
         if is_there and event.volume in (*volume.salvage.tops[:1], *volume.files):
