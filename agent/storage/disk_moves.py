@@ -32,7 +32,7 @@ from agent.hypervisor.restores import DiskRestores
 from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_obstacles import check_jobs, merged_by_others
 from agent.storage.move_copying import CopyFiles, MoveCopying
-from agent.storage.move_plan import copies_of, missed_moves, plan_copies
+from agent.storage.move_plan import copies_of, missed_moves, originals_of, plan_copies
 from shared.attachments import PoolFile
 from shared.codec import pack, unpack
 from shared.disk_move_queries import AskFileSizes, MoveQuestion, MoveState
@@ -136,9 +136,21 @@ class DiskMoves:
                 for disk in await self._disks.attached(domain.name, domain.generation):
                     if disk.files[-1] == move.files[-1].original:
                         await self._end_copy(domain.name, domain.generation, disk.target, move)
-            if kept := await self._delete_unused(copies_of(move)):
-                log.warning("%s: copies of disk %s stay: %s", desired.name, move.disk, kept[0])
+            await self._delete_for_good(desired, copies_of(move))
             await self._fence.end_move(vm_id, move.operation)
+
+    async def leave(self, desired: Desired) -> None:
+        """Delete what moves have left here of a VM that is gone. Raises HypervisorError."""
+        await self.delete_abandoned(desired)
+        order, move = desired.migration, desired.disks.move
+        # It was deleted during the switch, while this node was off: its record names the copies.
+        if order and order.purge and move and move.switching and move.disk in order.copied:
+            await self._delete_for_good(desired, originals_of(move))
+
+    async def before_stop(self, vm_id: str) -> None:
+        """Give up the copy of a running guest's file: ``virsh start`` uses no generation."""
+        if (copying := self._copying.get(vm_id)) is not None:
+            await copying.discard_last()
 
     async def before_start(self, desired: Desired) -> None:
         """Settle in which pool a guest starts. Raises HypervisorError."""
@@ -216,8 +228,7 @@ class DiskMoves:
         if copying is not None:
             await copying.discard_last()
         if following.is_complete_name(desired.vm_id, moved.new.name):
-            old = tuple(PoolFile(pool=move.source, name=name) for name in move.names)
-            await self._disks.redefine(desired.domain_name, old, moved.new)
+            await self._disks.redefine(desired.domain_name, originals_of(move), moved.new)
         else:
             why = f"disk {move.disk!r} stays in pool {move.source!r}: its copy is not the newest"
             self._changes.refuse(desired, problem("move_interrupted", why, retryable=True))
@@ -314,6 +325,19 @@ class DiskMoves:
         """Delete what earlier attempts have left of copies. Raises HypervisorError."""
         if kept := await self._delete_unused(files):
             raise HypervisorError(f"a copy of the disk is in use: {kept[0]}")
+
+    async def _delete_for_good(self, desired: Desired, files: tuple[PoolFile, ...]) -> None:
+        """Delete files of one pool, unless others need them or the node no longer has the pool."""
+        try:
+            kept = await self._delete_unused(files)
+        except HypervisorUnavailable:
+            raise
+        except HypervisorError as error:
+            if any(pool.name == files[0].pool for pool in (await self._hypervisor.facts()).pools):
+                raise
+            kept = (str(error),)
+        if kept:
+            log.warning("%s: files of a disk's move stay: %s", desired.name, kept[0])
 
     async def _delete_unused(self, files: tuple[PoolFile, ...]) -> tuple[str, ...]:
         """Delete copies, the upper ones first, until others need one; return why they do."""

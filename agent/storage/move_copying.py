@@ -218,6 +218,7 @@ class MoveCopying:
             raise HypervisorUnavailable(str(error)) from error
 
     async def _copy_lower_files(self) -> None:
+        await self._delete((self.plan[-1].file.copy,))  # an earlier agent's lies over them
         await self._copy_at_rest(self.plan[:-1])
         self.has_lower_files = True
 

@@ -60,6 +60,10 @@ def plan_copies(desired: Desired, move: DiskMove, source: PoolVolumes) -> tuple[
     return tuple(planned)
 
 
+def originals_of(move: DiskMove) -> tuple[PoolFile, ...]:
+    return tuple(PoolFile(pool=move.source, name=each.original) for each in move.files)
+
+
 def copies_of(move: DiskMove) -> tuple[PoolFile, ...]:
     return tuple(PoolFile(pool=move.pool, name=each.copy) for each in move.files)
 

@@ -436,7 +436,13 @@ class VmReconciler:
         report = self._reports.answer(desired, desired.generation, domain)
         left = desired.intent is Intent.LEAVE and part.settled
         if left:
-            await self._disks.moves.delete_abandoned(desired)
+            try:
+                await self._disks.moves.leave(desired)
+            except HypervisorError as error:
+                # Only files are left, so the VM may start elsewhere.
+                part = replace(part, settled=False, fault=problem_of(error))
+                self._report(replace(report, migration=part))
+                raise
         if left and self._desired.get(desired.vm_id) is desired:
             # The report must outlive the VM's facts: this node does not work on the VM any more.
             self._drop(desired.vm_id)
@@ -469,6 +475,7 @@ class VmReconciler:
         elif action is Action.ASK_TO_SHUT_DOWN:
             await self._power_requests.ask_to_shut_down(desired)
         elif action is Action.STOP:
+            await self._disks.moves.before_stop(desired.vm_id)
             await self._hypervisor.stop(name, generation)
         elif action is Action.REVOKE:
             await self._fence.use_generation(desired.vm_id, generation)

@@ -45,7 +45,14 @@ from shared.node_power import ended_boot
 from shared.problems import problem
 from shared.restores import NodeRecovery, Restored, Unproven
 from shared.states import OPERATION_TRANSITIONS, OperationEvent, advance
-from shared.vm_properties import is_watched, may_have_run, nodes_of, reverts_disks, switches_pool
+from shared.vm_properties import (
+    is_watched,
+    may_have_run,
+    nodes_of,
+    reverts_disks,
+    stopped_move_of,
+    switches_pool,
+)
 from shared.volumes import Volume
 
 # An epoch is the time of its restore, in seconds since 1970. In no second does a VM get more
@@ -182,7 +189,7 @@ class _Work:
         Migrations and cleanups must first wait for the nodes' reports. A VM that is being deleted
         keeps its pending cleanups.
         """
-        status, claim = vm.status, vm.status.backup
+        status, claim = vm.status, None if stopped_move_of(vm) else vm.status.backup
         # etcd's keys of operations come before those of VMs.
         follows = claim is not None and claim.operation in self._following
         if follows and vm.disks.lazy and vm.disks_before is None:

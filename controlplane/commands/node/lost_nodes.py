@@ -22,6 +22,7 @@ from controlplane.commands.vm.lost_deletions import (
     delete_without_nodes,
     on_another_node,
 )
+from controlplane.commands.vm.moved_disks import with_lost_switch
 from controlplane.commands.vm.releases import released
 from shared.errors import StateConflict
 from shared.migration import Leftover
@@ -142,7 +143,9 @@ def _check_removable(transaction: Transaction, node: Node) -> None:
             f"the disks of {named('VMs', following)} were being copied from a backup, and only "
             f"node {node.name!r} knows how far: restore the backup as a new VM, and delete this one"
         )
-    if switching := [vm.name for vm in vms if _moves(vm, node) and switches_pool(vm)]:
+    # A VM cannot be deleted while one of its volumes switches, so that must not be the way out.
+    undecided = (vm for vm in vms if switches_pool(vm) and not _switches_volume(vm))
+    if switching := [vm.name for vm in undecided if _moves(vm, node)]:
         raise StateConflict(
             f"disks of {named('VMs', switching)} were changing their pools, and only node "
             f"{node.name!r} knows whether they have: bring it back, or delete these VMs"
@@ -192,6 +195,12 @@ def _has_copies(transaction: Transaction, vm: Vm, node: Node) -> bool:
     return is_lost_with(vm, node) and bool(kept_copies(series))
 
 
+def _switches_volume(vm: Vm) -> bool:
+    move = vm.disks.move
+    volumes = {disk.name for disk in vm.spec.disks if disk.volume is not None}
+    return move is not None and move.switching and move.disk in volumes
+
+
 def _is_moving(vm: Vm, node: Node) -> bool:
     """Return whether a VM's migration still decides; one that waits for the node gives it up."""
     claim = vm.status.migration
@@ -216,6 +225,8 @@ def _clear(transaction: Transaction, vm: Vm, node: Node, by: Author) -> None:
     if vm.status.migration is not None or vm.status.unproven is not None:
         return
     if vm.status.node == node.id:
+        if _switches_volume(vm):
+            vm = with_lost_switch(transaction, vm, node)
         if is_being_released(vm):
             # The node may have released it before it was lost: then its files belong to its domain.
             released(transaction, vm, by)

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from controlplane.commands.transaction import Transaction
 from shared.attachments import DiskFiles
 from shared.disk_moves import DiskMove
-from shared.model import Vm, VmSpec
+from shared.model import Node, Power, Vm, VmSpec
 from shared.vm_properties import files_of
 from shared.volumes import Volume
 
@@ -65,6 +65,21 @@ def with_refused_move(vm: Vm) -> Vm:
         disks=replace(before.state, change=vm.disks.change),
         disks_before=None,
     )
+
+
+def with_lost_switch(transaction: Transaction, vm: Vm, node: Node) -> Vm:
+    """Return a VM whose node never tells whether it has switched, with the files that others see.
+
+    Old files that are still there are the newest: the node deletes them right after the switch. A
+    copy may lack the last writes, so a person decides about the next start.
+    """
+    move = vm.disks.move
+    assert move is not None, "it switches"
+    vm = replace(vm, spec=replace(vm.spec, power=Power.STOPPED))
+    if move.source in node.shared_pools:
+        return with_refused_move(vm)
+    made = with_made_move(transaction, vm, move)
+    return replace(made, disks=replace(made.disks, discarded=()), disks_before=None)
 
 
 def with_missed_moves(transaction: Transaction, vm: Vm, missed: tuple[DiskMove, ...]) -> Vm:
