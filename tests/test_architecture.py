@@ -281,6 +281,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "agent/libvirt/disk_copies.py": "the same",
         "agent/libvirt/restores.py": "the same",
         "agent/libvirt/file_fetch.py": "the same",
+        "agent/libvirt/resting_merges.py": "the same",
         "shared/joining.py": "a command that waits for a control plane, without a loop",
         "agent/relay/": "relay processes have no loop; and the age of their files",
         "shared/relay/": "relay processes have no loop",
