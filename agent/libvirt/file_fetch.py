@@ -147,7 +147,8 @@ class LibvirtFetch:
         work = _copy_by_helper if self._is_local and is_large else _copy
         await self._through(peer, lambda here: work(here, peer, file, below, count, pace), pool)
         # libvirt takes the file for a raw one until it has read it again.
-        await self._check_room(pool)
+        with contextlib.suppress(PoolAtWork):
+            await self._check_room(pool)
 
     async def _path_below(self, file: FileCopy) -> str | None:
         """Return the path of a copy's backing file; None if it has none."""

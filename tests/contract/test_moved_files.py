@@ -18,6 +18,7 @@ from agent.hypervisor.disk_plan import WantedDisk
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.image_pool import ImageDisk
 from agent.hypervisor.port import DomainDefinition, Hypervisor, MigrationEnd
+from agent.libvirt import file_fetch
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver
 from shared.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
@@ -279,3 +280,29 @@ async def test_large_file_is_copied_within_a_node_and_gives_way_to_a_start(
         with pytest.raises(HypervisorError, match="cancelled"):
             await fetching
         await remove_all(driver)
+
+
+@pytest.mark.libvirt
+async def test_fetch_ends_when_its_pool_fills_meanwhile(
+    pair: tuple[LibvirtProcess, LibvirtProcess], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data, copy = pair[0].root / "data", pair[1].pool_dir / ROOT
+    data.write_bytes(random.Random(1).randbytes(24 * MIB))
+    monkeypatch.setattr(file_fetch, "ROOM_PERIOD_S", 0.1)
+    async with libvirt_migration_world(pair) as world:
+        one, two = world.one.driver, world.two.driver
+        await one.ensure_volume("default", ROOT, 1)
+        qemu_img("convert", "-n", "-f", "raw", "-O", "qcow2", data, pair[0].pool_dir / ROOT)
+        slowly = disks_of(two).fetch(world.open_way_back(), (LOWEST,), lambda *_: None, 1)
+        fetching = asyncio.create_task(slowly)
+
+        async def has_begun() -> bool:
+            return copy.exists() and copy.stat().st_blocks * 512 > MIB // 4
+
+        await until(has_begun, "the first bytes")
+        monkeypatch.setattr(file_fetch, "KEPT_FREE_BYTES", 2**62)
+        with pytest.raises(HypervisorError, match="must stay free for guests"):
+            await fetching
+        assert copy.stat().st_blocks * 512 < 24 * MIB
+        for driver in (one, two):
+            await remove_all(driver)

@@ -5,11 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
-from shared.model import DiskSpec
+from shared.model import DiskSpec, Power
 from shared.spec_parts import DiskSource
 from tests.lab.backup_cell import succeeded
 from tests.lab.cluster import Lab
@@ -31,12 +32,13 @@ class Rester:
         self.lab, self.api, self.novacron = lab, lab.api(), Novacron(lab.state())
         self.api.add_image(NAME, content)
         root = DiskSpec(name="root", size_gib=1, source=DiskSource(image=NAME, copy=copy))
-        self.id = succeeded(self.api.wait(self.api.create_vm(obeying_vm(NAME, root)))).target
+        new = obeying_vm(NAME, root)
+        new = replace(new, spec=replace(new.spec, power=Power.STOPPED))
+        self.id = succeeded(self.api.wait(self.api.create_vm(new))).target
         made = self.api.client.post(path_of("volumes"), {"name": VOLUME, "size_gib": 1})
         self._prefixes = (self.id, msgspec.json.decode(made.body)["id"])
-        self.guest().wait_for_agent()
         self.novacron("volume", "attach", VOLUME, NAME)
-        self.guest().run("while [ ! -e /dev/vdb ]; do usleep 20000; done")
+        self.act("start")
         self.blocks = NumberedBlocks(lab, self.id, ("vda", "vdb"))
         self.blocks.start(self.guest())
         self.novacron("vm", "snapshot", "take", NAME, "one")

@@ -156,6 +156,7 @@ def test_clone_of_a_writing_guest_has_both_disks_of_one_moment_and_is_as_thin(
         assert 0 < taken[0] <= taken[1]
 
 
+@pytest.mark.long
 def test_stopped_vm_moves_with_all_its_files_and_its_next_backup_is_an_increment(
     cell: BackupCell, tmp_path: Path
 ) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 from msgspec.structs import replace
 
+from agent.files.orders import STALL_LIMIT_S
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.drains import drain_node, plan_drain
@@ -296,6 +297,17 @@ def test_move_gives_up_on_a_destination_that_stays_away() -> None:
         away.crash_agent()
         await stays(bench, moving, home, "node_unreachable")
         await act(bench, VmAction.START)
+
+    run(story)
+
+
+def test_move_gives_up_on_a_pool_that_hangs() -> None:
+    async def story(bench: Bench) -> None:
+        await original(bench, stopped=True)
+        home, fabric = node(bench), bench.cluster.fabric
+        fabric.times = replace(fabric.times, fetch_s=10 * STALL_LIMIT_S)
+        await stays(bench, await bench.migrate(), home, "hypervisor")
+        assert files(other_node(bench)) == set()
 
     run(story)
 
