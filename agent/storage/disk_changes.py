@@ -46,7 +46,7 @@ from agent.hypervisor.disk_plan import (
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.storage.disk_following import DiskFollowing
-from agent.storage.disk_obstacles import check_jobs, merged_by_others, not_merged
+from agent.storage.disk_obstacles import before_clone, check_jobs, merged_by_others, not_merged
 from agent.storage.image_cache import ImageCopies
 from shared.attachments import PoolFile
 from shared.errors import (
@@ -560,6 +560,8 @@ class DiskChanges:
                     raise DiskElsewhere(merged_by_others(files))
             match step:
                 case CreateOverlay(disk):
+                    if before := before_clone(desired):  # the overlay would hide a newer file
+                        await self.check_newest(before)
                     await self._disks.create_overlay(disk)
                 case Resize(disk):
                     await self._disks.resize_volume(disk.pool, disk.files[-1], disk.size_gib)

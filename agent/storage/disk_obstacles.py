@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from msgspec.structs import replace
+
 from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes
 from shared.errors import HypervisorError
+from shared.protocol import Desired
 from shared.units import GIB
+from shared.vm_properties import written_files
 
 # QEMU's word when AppArmor keeps it from writing to a lower file.
 _DENIED = "Permission denied"
@@ -46,3 +50,13 @@ def check_jobs(attached: tuple[AttachedDisk, ...]) -> None:
                 f"{disk.job} of disk {disk.target} is running, started by another tool "
                 "(virsh domjobinfo, virsh blockjob): try again once it has ended"
             )
+
+
+def before_clone(desired: Desired) -> Desired | None:
+    """Return a VM without the overlays of a clone's snapshot; None if it has no such snapshot."""
+    state = desired.disks
+    if not state.snapshots or not state.snapshots[-1].temporary:
+        return None
+    overlays = written_files(desired.vm_id, desired.spec, state)
+    before = replace(state, files=state.snapshots[-1].files, discarded=overlays)
+    return replace(desired, disks=before)

@@ -210,3 +210,22 @@ def test_stopped_vm_keeps_its_data_through_moves_and_clones_without_a_start() ->
         await bench.settled()
 
     run(story)
+
+
+def test_vm_with_a_newer_file_than_its_restored_record_and_no_domain_is_not_cloned() -> None:
+    async def story(bench: Bench) -> None:
+        it, disaster = await scene(bench), Disaster(bench)
+        await it.act(VmAction.STOP)
+        backup = await disaster.back_up()
+        await snapshot(it)
+        await it.act(VmAction.START)
+        write(it.node, it.vm, {3: 30})
+        await it.act(VmAction.STOP)
+        await it.succeeds(await bench.migrate())
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+        ended = await bench.ended(await clones.clone(bench))
+        assert ended.error is not None
+        assert (ended.error.code, it.vm.disks.snapshots) == ("disks_refused", ())
+
+    run(story)
