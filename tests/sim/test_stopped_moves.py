@@ -18,8 +18,8 @@ from controlplane.services.node.drains import drain_node, plan_drain
 from controlplane.services.schemas.requests import DrainOrder, MigrateOrder, NewSnapshot, NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.disks import revert_vm, take_snapshot
-from controlplane.services.vm.migrations import plan_migration
-from controlplane.services.vm.vms import create_vm, get_vm
+from controlplane.services.vm.migrations import migrate_vm, plan_migration
+from controlplane.services.vm.vms import act_on_vm, create_vm, get_vm
 from controlplane.services.vm.volumes import (
     AttachOrder,
     NewVolume,
@@ -32,11 +32,13 @@ from shared.model import BootSpec, ObservedPower, OperationState, Power, VmPhase
 from shared.spec_parts import Firmware
 from shared.states import VmAction, vm_phase
 from shared.vm_properties import written_files
+from tests.sim import standby_bench
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
 from tests.sim.images import add_image, from_image
 from tests.sim.kept_backups import contents
 from tests.sim.node import SimNode
+from tests.sim.standby_bench import StandbyBench
 from tests.sim.test_clones import (
     BEFORE,
     DISKS,
@@ -356,3 +358,24 @@ def test_stopped_vm_does_not_move_before_the_upgrade_is_finalized() -> None:
             await bench.migrate()
 
     run(story, schema_level=STORAGE_LEVEL - 1)
+
+
+def test_vm_that_started_from_its_standby_moves_with_the_files_of_its_copies() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(on_node_loss="restart")
+        bench.witness.write()
+        await bench.next_copy()
+        old = await bench.lose_node()
+        await bench.until_running_beside(old, 120)
+        home, context = bench.node, bench.cluster.context()
+        await bench.succeeds(act_on_vm(context, ADMIN, NAME, VmAction.STOP))
+        data, (chain,) = bench.data(), bench.vm.disks.files
+        assert not chain.files[0].startswith(bench.vm_id)
+
+        await bench.succeeds(migrate_vm(context, ADMIN, NAME, MigrateOrder()))
+
+        assert (bench.node is not home, bench.data()) == (True, data)
+        assert files(home).isdisjoint(chain.files)
+        await bench.next_copy()
+
+    standby_bench.run(story)
