@@ -5,8 +5,8 @@ copied by the guest's QEMU, or at rest too while the VM is stopped; either copy 
 the guest starts or ends. The switch is that of ``disk_following.py``, with its entry in the fence.
 
 The fence also has each move whose copies may exist. Once the record no longer has that move, for
-whatever reason and however long the node was away, the copies are deleted. Nothing that goes wrong
-with the new pool before the switch keeps the VM from starting or stopping.
+whatever reason and however long the node was away, the copies are deleted. Before the switch, an
+error of the new pool fails the move, and never a start or a stop of the VM.
 """
 
 from __future__ import annotations

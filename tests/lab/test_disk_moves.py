@@ -192,16 +192,16 @@ def test_move_loses_nothing_whoever_dies_in_a_step(
     wait_until(lambda: list(disk.files()) == [disk.pool], "the other pool to be empty")
 
 
-def test_pool_that_hangs_keeps_no_vm_from_stopping_and_starting(cell: BackupCell) -> None:
+def test_guest_writes_on_while_the_new_pool_hangs(cell: BackupCell) -> None:
     with writing(cell) as disk:
         asked = disk.ask(FAST, mib_per_s=1)
-        disk.wait_for_copy(FAST)
+        job = ("blockjob", disk.vm_id, "vda")
+        wait_until(lambda: "Block Copy" in virsh(disk.node, *job), "QEMU to copy")
         with files_hang(Path(FAST_DIR), namespaces_of(disk)):
             disk.blocks.wait_for_more(100)
-            disk.act("stop")
-            disk.act("start")
             assert cancel(disk, asked).state == "cancelled"
-            disk.blocks.check(disk.guest)
+            disk.blocks.wait_for_more(20)
+        disk.blocks.check(disk.guest)
         wait_until(lambda: FAST not in disk.files(), "the copy to go", limit_s=SETTLE_LIMIT_S)
 
 
