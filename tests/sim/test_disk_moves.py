@@ -201,6 +201,23 @@ def test_vm_outlives_its_node_while_its_disk_is_copied_and_the_copy_goes_later()
     run(story)
 
 
+def test_move_with_a_snapshot_begins_again_after_a_reboot() -> None:
+    async def story(bench: Bench) -> None:
+        it = await scene(bench)
+        await it.change(TakeSnapshot(vm_id=it.vm_id, name="one", quiesced=False, by=BY))
+        asked = await it.ask(SHARED_POOL, SLOW)
+        await bench.until(lambda: bool(it.node.state.domains[it.vm_id].copies))
+        earlier = it.node.found().shared_volumes
+        it.node.lose_power()
+        it.node.boot()
+        # libvirt's driver deletes no file that another one lies over.
+        await bench.until(lambda: it.node.found().shared_volumes == earlier[:1], 60)
+        await it.succeeds(asked)
+        await it.is_in(SHARED_POOL)
+
+    run(story)
+
+
 def has_switched(it: Scene) -> bool:
     return it.node.state.domains[it.vm_id].disks["vda"].pool == SHARED_POOL
 
