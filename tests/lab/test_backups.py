@@ -185,6 +185,27 @@ def test_stopped_vm_moves_with_all_its_files_and_its_next_backup_is_an_increment
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("state", ["running", "stopped"])
+def test_backups_of_original_and_clone_are_increments_after_a_clone(
+    history: History, state: str
+) -> None:
+    cell, api = history.cell, history.cell.api
+    history.record(f"before the clone {state}", 14)
+    if state == "stopped":
+        succeeded(api.wait(api.act(NAME, "stop")))
+    succeeded(api.wait(api.act(NAME, "clone", {"name": state})))
+    if state == "stopped":
+        succeeded(api.wait(api.act(NAME, "start")))
+
+    assert_increment(history.record(f"after the clone {state}", 15))
+    cell.guest(state).wait_for_agent()
+    assert cell.back_up(state).mode is BackupMode.FULL
+    cell.guest(state).write(16)
+    assert_increment(cell.back_up(state))
+    succeeded(api.wait(api.delete_vm(state)))
+
+
+@pytest.mark.long
 def test_a_guest_of_a_backup_starts_alone_and_has_its_picture_taken(history: History) -> None:
     cell = history.cell
     backup = history.record("checked", 13)

@@ -1,4 +1,7 @@
-"""A real Debian comes back from its backup as another VM, which one logs in to, with its files."""
+"""A real Debian comes back from its backup as another VM, which one logs in to, with its files.
+
+A clone of it has these files, too, and its own name and host keys.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.debian_guest import BOOT_LIMIT_S, NAME, make_debian_vm
@@ -15,6 +19,7 @@ from tests.lab.remote_shell import RemoteShell
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 FILL = "sudo sh -c 'head -c 20000000 /dev/urandom > /srv/{0}; sync; sha256sum < /srv/{0}'"
+HOST_KEY = "cut -d ' ' -f 2 /etc/ssh/ssh_host_ed25519_key.pub"
 SUMS = "sudo sha256sum /srv/one /srv/two"
 
 
@@ -44,6 +49,14 @@ def test_a_debian_comes_back_with_its_files(tmp_path: Path) -> None:
         assert copy.address != shell.address
         copy.wait_reachable(BOOT_LIMIT_S)
         assert copy.run(SUMS) == expected
+
+        novacron("vm", "clone", "copy", "twin")
+        twin = replace(copy, address=address_of(novacron, "twin"))
+        twin.wait_reachable(BOOT_LIMIT_S)
+        assert twin.run(SUMS) == expected
+        assert twin.run("hostname").strip() == "twin"
+        assert twin.run(HOST_KEY) != copy.run(HOST_KEY)
+        assert twin.run("cat /etc/machine-id") == copy.run("cat /etc/machine-id")
 
 
 def backups(novacron: Novacron) -> list[dict[str, object]]:

@@ -14,20 +14,25 @@ from msgspec.structs import replace
 from agent.hypervisor.disk_plan import AttachedDisk
 from agent.simulated.disks import SimulatedDisks
 from controlplane.services.history.operations import cancel_operation
-from controlplane.services.schemas.requests import GrowOrder, NewSnapshot
+from controlplane.services.schemas.requests import GrowOrder, NewSnapshot, NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disks import delete_snapshot, grow_disk, take_snapshot
-from controlplane.services.vm.vms import act_on_vm
-from shared.model import DiskSpec, OperationState, Vm, VmPhase
+from controlplane.services.vm.vms import act_on_vm, create_vm, delete_vm
+from controlplane.services.vm.volumes import AttachOrder, NewVolume, attach_volume, create_volume
+from shared.errors import StateConflict
+from shared.model import BootSpec, DiskSpec, OperationState, Vm, VmPhase, VmSpec
+from shared.spec_parts import Firmware
 from shared.states import VmAction, vm_phase
 from shared.vm_properties import disks_change
 from tests.sim.bench import ADMIN, Bench, run
+from tests.sim.disaster import Disaster
 from tests.sim.images import add_image, from_image
 from tests.sim.kept_backups import contents, write
 from tests.sim.node import SHARED_POOL, SimNode
+from tests.sim.test_node_loss import lose
 
-NAME = "web-1"
+NAME, KERNEL = "web-1", "tiny-kernel"
 DISKS = (DiskSpec(name="root", size_gib=1), DiskSpec(name="data", size_gib=1, pool=SHARED_POOL))
 BEFORE, LATER = {1: 10, 2: 20}, {1: 99}
 LIMIT_S = 900.0
@@ -257,5 +262,72 @@ def test_clone_arrives_whole_after_an_agent_died_while_it_was_copied(whose: str)
         await succeeds(bench, cloning)
         assert has(bench, "copy", BEFORE)
         await bench.settled()
+
+    run(story)
+
+
+@pytest.mark.parametrize("whose", ["original", "clone"])
+def test_clone_fails_with_a_lost_node_which_deletes_its_files_when_it_returns(whose: str) -> None:
+    async def story(bench: Bench) -> None:
+        await original(bench)
+        lost = node(bench) if whose == "original" else other_node(bench)
+        copy_slowly(bench)
+        cloning = await clone(bench, destination=other_node(bench).name)
+        await asyncio.sleep(SLOW_S / 2)
+        await lose(bench, lost)
+        assert await end_of(bench, cloning) is OperationState.FAILED
+        assert vm(bench).status.backup is None
+        await asyncio.sleep(60)
+        lost.boot()
+        await bench.settled()
+        await bench.until(lambda: not disks_change(vm(bench)), limit_s=10)
+        assert list(bench.places()) == [NAME]
+        assert has(bench, NAME, BEFORE)
+
+    run(story)
+
+
+@pytest.mark.parametrize("stopped", [True, False])
+def test_restored_cluster_drops_the_snapshot_and_never_starts_half_a_clone(stopped: bool) -> None:
+    async def story(bench: Bench) -> None:
+        disaster = Disaster(bench)
+        await original(bench, stopped=stopped)
+        copy_slowly(bench)
+        cloning = await clone(bench, start=False)
+        await until_step(bench, cloning, "copy")
+        backup = await disaster.back_up()
+        await succeeds(bench, cloning)
+        await asyncio.sleep(10)
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+        await bench.until(lambda: not vm(bench).disks.snapshots and not disks_change(vm(bench)))
+        with pytest.raises(StateConflict, match="makes its disks"):
+            await act(bench, VmAction.START, "copy")
+        await succeeds(bench, await delete_vm(bench.cluster.context(), ADMIN, "copy"))
+        if stopped:
+            await act(bench, VmAction.START)
+        await bench.settled()
+        assert has(bench, NAME, BEFORE)
+
+    run(story)
+
+
+def test_clone_has_the_uefi_variables_and_a_disk_of_its_own_for_a_volume() -> None:
+    async def story(bench: Bench) -> None:
+        await bench.cluster.start()
+        await bench.cluster.until_ready()
+        context, boot = bench.cluster.context(), BootSpec(firmware=Firmware.UEFI, kernel=KERNEL)
+        spec = VmSpec(vcpus=1, memory_mib=512, boot=boot, disks=DISKS)
+        await succeeds(bench, await create_vm(context, ADMIN, NewVm(name=NAME, spec=spec)))
+        await create_volume(context, ADMIN, NewVolume(name="orders", size_gib=1))
+        await succeeds(bench, await attach_volume(context, ADMIN, "orders", AttachOrder(vm=NAME)))
+        guest_writes(bench, BEFORE)
+        await act(bench, VmAction.STOP)
+        node(bench).state.uefi_variables[vm(bench).id] = b"a boot entry"
+        await succeeds(bench, await clone(bench, destination=other_node(bench).name))
+        copy = vm(bench, "copy")
+        assert [disk.volume for disk in copy.spec.disks] == [None] * 3
+        assert has(bench, "copy", BEFORE)
+        assert other_node(bench).state.uefi_variables[copy.id].startswith(b"a boot entry")
 
     run(story)
