@@ -10,6 +10,7 @@ from functools import cache
 
 import pytest
 
+from controlplane.commands.clone.clones import CLONE
 from controlplane.sagas.context import Step
 from controlplane.sagas.workflows import SAGAS
 from shared.model import OperationState
@@ -31,6 +32,11 @@ from tests.sim.saga_world import (
 )
 
 STEPS = [(kind, step.name) for kind, saga in SAGAS.items() for step in saga.steps]
+# Those of a clone take a minute together.
+UNDONE_STEPS = [
+    pytest.param(kind, step, marks=[pytest.mark.long] if kind == CLONE else [])
+    for kind, step in STEPS
+]
 FAILURES: dict[str, Wrap] = {"at once": fails_at_once, "after its effect": fails_after_its_effect}
 # The kill comes before the answer of the commit, or when the next step has just begun.
 KILLED_AFTER_S = (0.0, 0.02)
@@ -79,7 +85,7 @@ def test_new_leader_continues_a_saga_after_every_commit(kind: str, after_s: floa
 
 @pytest.mark.parametrize("after_s", KILLED_AFTER_S)
 @each_failure
-@each_step
+@pytest.mark.parametrize(("kind", "step"), UNDONE_STEPS, ids=lambda value: value)
 def test_new_leader_continues_an_undo_after_every_commit(
     kind: str, step: str, failure: str, after_s: float
 ) -> None:
