@@ -34,6 +34,7 @@ from tests.lab.losses import (
 )
 from tests.lab.power import controller_program
 from tests.lab.processes import send
+from tests.lab.standby_vm import StandbyVm
 from tests.lab.state import agent_program
 
 pytestmark = pytest.mark.lab
@@ -50,7 +51,7 @@ SPARED_S = OFF_AFTER_S + 15.0
 
 @pytest.fixture(scope="module")
 def cell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LossCell]:
-    with LossCell(tmp_path_factory.mktemp("loss"), LabPlan(nodes=3)) as cell:
+    with LossCell(tmp_path_factory.mktemp("loss"), LabPlan(nodes=3, guest_agent=True)) as cell:
         cell.give_device(LOST)
         cell.novacron("cluster", "settings", "--set", f"node_loss.off_after_s={OFF_AFTER_S}")
         yield cell
@@ -97,7 +98,11 @@ def cut_with_a_dying_leader(cell: LossCell) -> None:
 def test_vms_run_elsewhere_once_a_person_says_that_their_node_is_off(cell: LossCell) -> None:
     trial, novacron = cell.trial, cell.novacron
     bodies = [with_disks("shared", SHARED), with_disks("local", LOCAL)]
+    protected = StandbyVm(cell, PLAIN)
+    protected.protect("--on-node-loss", "restart", every="5m")
     shared, local = create_on(trial, PLAIN, bodies)
+    (copy,) = trial.eventually(lambda: protected.view().copies, bool, "the standby's first copy")
+    copied = protected.count_of(copy)
     with pytest.raises(LabError, match="is connected, so it is not off"):
         novacron("node", "confirm-off", PLAIN, "--yes")
 
@@ -105,15 +110,21 @@ def test_vms_run_elsewhere_once_a_person_says_that_their_node_is_off(cell: LossC
     wait_silent(trial, PLAIN)
     since = trial.witness.now()
     time.sleep(PATIENCE_S)
-    assert trial.witness.account().never_ran(shared.id, since, trial.witness.now())
+    for vm_id in (shared.id, protected.id):
+        assert trial.witness.account().never_ran(vm_id, since, trial.witness.now())
 
     novacron("node", "confirm-off", PLAIN, "--yes")
     _assert_runs_elsewhere(cell, shared)
     why = "its node n1 is off, and its disk data is only there; it starts when the node returns"
     assert why in novacron("vm", "show", local.name)
     assert trial.witness.account().never_ran(local.id, since, trial.witness.now())
+    old_node, written = trial.lab.node(PLAIN), protected.blocks.written()
+    assert 0 < protected.wait_away_from(old_node) == copied < written
 
     trial.lab.plug_in(PLAIN)
+    salvaged = protected.salvaged_on(old_node)
+    assert all(protected.count_in(old_node, f"{each.id}.qcow2") >= written for each in salvaged)
+    protected.delete(salvaged)
     back = trial.eventually(
         lambda: trial.api.vm(local.name),
         lambda now: (
