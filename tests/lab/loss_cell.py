@@ -107,11 +107,14 @@ class LossCell:
 
     def await_standbys(self) -> None:
         """Return once every VM has a copy that is newer than this call, and no salvaged volume."""
-        now = datetime.now(UTC)
+        now, deleted = datetime.now(UTC), set[str]()
 
         def is_protected(vm: VmView) -> bool:
             seen = self.trial.api.client.get_as(VmCopiesView, path_of("vms", vm.name, "standby"))
             for volume in (each for each in seen.salvaged if not each.waits):
+                if volume.id in deleted:
+                    continue  # it is listed until its files are gone
+                deleted.add(volume.id)
                 self.novacron("volume", "unprotect", volume.name)
                 self.novacron("volume", "rm", volume.name, "--yes")
             return not seen.salvaged and any(copy.at and copy.at > now for copy in seen.copies)
