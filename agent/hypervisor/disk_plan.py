@@ -345,10 +345,12 @@ def merges(state: DiskState, attached: tuple[AttachedDisk, ...]) -> Iterator[Mer
     # The lowest files of a disk that came from a standby, or was salvaged, have other names.
     recorded = {name for chain in chains for name in chain}
     for disk in attached:
+        # Another tool that has put its file on top may still read those below.
+        inherited = recorded if disk.files and disk.files[-1] in recorded else ()
         own = [
             name
             for name in disk.files[:-1]
-            if name in recorded or disk_of_file(name) == disk_of_file(disk.files[-1])
+            if name in inherited or disk_of_file(name) == disk_of_file(disk.files[-1])
         ]
         for lower, upper in pairwise(own):
             if lower not in tops and len(over.get(lower, ())) < 2 and len(over.get(upper, ())) < 2:
