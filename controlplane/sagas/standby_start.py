@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
 from datetime import timedelta
-from random import Random
 
 from controlplane.commands.backup.restores import note
 from controlplane.commands.sagas import unchanged
@@ -29,7 +29,6 @@ from controlplane.sagas.context import (
 from controlplane.sagas.standby_work import ask_standby_node, pools_of
 from controlplane.sagas.vault_work import look_again
 from shared.errors import DiskMissing, NovacronError, StateConflict
-from shared.ids import IdSource
 from shared.model import AttemptState, Node, Power, Vm
 from shared.problems import problem, problem_of
 from shared.standby_orders import ConfirmCopy
@@ -76,7 +75,7 @@ async def _switch(context: StepContext) -> Outcome:
             confirmed = Confirmed(series, work.chains, work.other_files)
             effect = start_from(confirmed, context.parts.capacity.check_standby)
             # The engine would repeat a refused commit until the deadline, and tell no reason.
-            effect(_draft(context), operation)
+            effect(Transaction(context.state, _DraftIds(), context.parts.clock.now()), operation)
             return Done(effect)
     except NovacronError as error:
         if context.is_over_limit(BEGIN_LIMIT if error.retryable else SETTLE_LIMIT):
@@ -119,8 +118,11 @@ STARTING_FROM_STANDBY = Saga(
 )
 
 
-def _draft(context: StepContext) -> Transaction:
-    """Return a transaction that is never committed."""
-    cluster, clock = context.state.cluster(), context.parts.clock
-    assert cluster is not None, "a leader has made the cluster's record"
-    return Transaction(context.state, IdSource(cluster.cell, clock, Random(0)), clock.now())
+class _DraftIds:
+    """Makes the ids of a transaction that is never committed."""
+
+    def __init__(self) -> None:
+        self._numbers = itertools.count()
+
+    def new(self, kind: str) -> str:
+        return f"{kind}-{next(self._numbers)}"

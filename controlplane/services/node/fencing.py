@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.commands.node.fencing import FENCE, RequestFence, journal_of
+from controlplane.commands.transaction import Author
 from controlplane.sagas.fence import FENCING
 from controlplane.sagas.fence_facts import lets_a_vm_run
 from controlplane.services.context import Context, Permission, Principal
@@ -24,15 +25,15 @@ async def fence_node(context: Context, principal: Principal, reference: str) -> 
     UpgradeUnfinished, and what committing raises.
     """
     node = find_node(context, reference).record
-    return await start_operation(context, fence_request(node, principal))
+    return await start_operation(context, fence_request(node, principal.author))
 
 
-def fence_request(node: Node, principal: Principal) -> RequestFence:
+def fence_request(node: Node, by: Author) -> RequestFence:
     return RequestFence(
         node_id=node.id,
         steps=FENCING.names,
         no_return=FENCING.no_return,
-        by=principal.author,
+        by=by,
     )
 
 

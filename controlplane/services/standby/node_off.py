@@ -38,7 +38,7 @@ async def plan_confirm_off(context: Context, principal: Principal, reference: st
 async def plan_fence(context: Context, principal: Principal, reference: str) -> PlanView:
     """Return the node's VMs that have copies elsewhere. Raises what ``fence_node`` raises."""
     node, revision = find_node(context, reference).record, cluster_revision(context.state)
-    await dry_run(context, fence_request(node, principal))
+    await dry_run(context, fence_request(node, principal.author))
     return plan_view(FENCE, tuple(_with_copies(context, node)), revision)
 
 
