@@ -136,11 +136,13 @@ def slows_capture(domain: libvirt.virDomain, bytes_per_s: int) -> bool:
     return False
 
 
-def is_fetching(node: LightNode) -> bool:
+def is_fetching(node: LightNode, sizes: dict[str, int]) -> bool:
+    """Return whether a large increment has grown since the last call, whose ``sizes`` it keeps."""
     for file in node.inside(POOL_DIR).glob("standby-series-*.root.*"):
         with contextlib.suppress(FileNotFoundError):
-            found = file.stat()
-            if MIB < found.st_blocks * 512 < found.st_size // 2 and "bottom" not in file.name:
+            size = file.stat().st_blocks * 512
+            before, sizes[file.name] = sizes.get(file.name, size), size
+            if MUCH_MIB * MIB // 8 < before < size and "bottom" not in file.name:
                 return True
     return False
 
@@ -159,7 +161,7 @@ def reach_step(
     with contextlib.closing(libvirt.open(home.libvirt_uri)) as connection:
         is_reached = {
             "capture": partial(slows_capture, connection.lookupByName(vm.id), bytes_per_s),
-            "fetch": partial(is_fetching, away),
+            "fetch": partial(is_fetching, away, {}),
             "merge": partial(is_merging, away),
         }[step]
         while not is_reached():

@@ -9,7 +9,8 @@ from shared.model import Condition
 from shared.node_power import as_off
 from shared.vm_properties import LOCATED
 from tests.sim.invariants import Found, everything_settles
-from tests.sim.test_invariants import MOVING, NODE, NOW, OPERATION, commit, settled
+from tests.sim.test_invariants import MOVING, NODE, NOW, OPERATION, commit
+from tests.sim.test_invariants_at_rest import settled
 
 
 def test_a_vm_may_wait_for_the_newest_data_of_a_lost_destination() -> None:
