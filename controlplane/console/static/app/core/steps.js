@@ -40,6 +40,7 @@ const WORDS = {
   read: "reading the whole backup",
   boot: "starting a guest of it",
   clean: "deleting that guest",
+  snapshot: "taking a snapshot of the original",
   judge: "recording the result",
 };
 /** What a step means in operations of one kind only. @type {Record<string, string>} */
@@ -47,6 +48,10 @@ const WORDS_OF_KIND = {
   "vm.backup prepare": "preparing the vault",
   "vm.backup transfer": "reading its disks",
   "backup.verify look": "watching the guest",
+  "vm.move_disk copy": "copying its disk",
+  "vm.move_disk finish": "clearing up",
+  "vm.clone copy": "copying the disks of the original",
+  "vm.standby_start switch": "taking the copy over",
 };
 const UNDO = "undo-";
 
