@@ -72,7 +72,9 @@ class StoppedMoves:
         names, nodes = self._ledger.names, self._cluster.nodes
         old, new = (nodes[names[each or ""]].state.storage for each in (source, vm.status.node))
         for file in sorted(all_files(vm.id, vm.spec, vm.disks), key=lambda each: each.name):
-            if not vm.status.has_run or not old.is_whole(file):
+            # A guest may stop between a merge and the deletion of its file.
+            is_merged = (file.pool, file.name) in self._cluster.fabric.merged
+            if not vm.status.has_run or is_merged or not old.is_whole(file):
                 continue  # it is made anew, or was merged
             if not new.is_whole(file) or (file.pool, file.name) in new.unflushed:
                 yield f"{vm.name} is bound to a node where {file.name} is not whole and flushed"

@@ -18,11 +18,11 @@ from tests.sim.simulation import simulate
 from tests.sim.upgrade import EVERY
 
 ROOT = Path(__file__).parents[2]
-# Some 0.8 s each; in parts, so that a failure comes early and a shard takes some of them.
+# In parts, so that a failure comes early and a shard takes some of them.
 PARTS = 10
 SEEDS_PER_PART = 10
 # Beside the lab's tests a seed takes some seconds: the other parts belong to the long suite.
-SHORT_PARTS = 5
+SHORT_PARTS = 3
 # A planted bug is searched for in so many seeds, from one that is known to be near.
 SEARCH_MAX = 60
 BUSY_SEEDS = range(100, 107)
