@@ -38,7 +38,9 @@ async def keep_backup(cluster: SimCluster, vm: Vm, saved: dict[str, Blocks]) -> 
 
 def write(node: SimNode, vm: Vm, blocks: Blocks) -> None:
     """Have a VM's guest write the same blocks to each of its disks."""
-    for file in _written(vm):
+    domain = node.state.domains.get(vm.domain_name)
+    # The record may name files already to which a running guest has yet to switch.
+    for file in domain.disks.values() if domain and domain.is_active() else _written(vm):
         for number, content in blocks.items():
             node.state.storage.write(file, number, content)
 

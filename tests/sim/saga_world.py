@@ -23,6 +23,7 @@ from controlplane.commands.clone.clones import CLONE
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.node.fencing import FENCE
 from controlplane.commands.node.power_test import POWER_TEST
+from controlplane.commands.standby.starts import STANDBY_START
 from controlplane.commands.vm.disk_moves import MOVE_DISK
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.sagas.context import Act, Done, Outcome, Step, StepContext, StepFailed
@@ -33,7 +34,7 @@ from controlplane.services.backup.verification import verify_backup
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.drains import drain_node
 from controlplane.services.node.fencing import fence_node
-from controlplane.services.node.nodes import set_cordon
+from controlplane.services.node.nodes import confirm_off, set_cordon
 from controlplane.services.node.power import test_power
 from controlplane.services.schemas.backups import (
     NewBackup,
@@ -42,6 +43,8 @@ from controlplane.services.schemas.backups import (
     VerifyOrder,
 )
 from controlplane.services.schemas.requests import CordonOrder, DrainOrder, MigrateOrder, NewVm
+from controlplane.services.standby.standbys import NewStandby, create_standby
+from controlplane.services.standby.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.migrations import migrate_vm
@@ -64,7 +67,7 @@ from tests.sim.backups import TARGETS, add_vault
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.invariants import Judge, Violation, everything_settles
 from tests.sim.kept_backups import keep_backup, write
-from tests.sim.ledger import Committed, SimEvent
+from tests.sim.ledger import Committed, SaidOff, SimEvent
 from tests.sim.node import SHARED_POOL
 from tests.sim.power import GivePower
 from tests.sim.process import adopt_by_context, outside
@@ -359,6 +362,27 @@ async def _verify(world: SagaWorld, target: str) -> None:
     await verify_backup(world.cluster.context(), ADMIN, target, VerifyOrder(boot=True))
 
 
+async def _lost_with_a_standby(world: SagaWorld) -> str:
+    """Return a VM whose node is proven off, and of which the other one has a copy."""
+    vm_id, context = await world.vm("web", "default"), world.cluster.context()
+    await world.cordon(world.away, cordoned=False)
+    await create_standby(context, ADMIN, NewStandby(name="web", vm=vm_id))
+    await world.until(lambda: any(each.copies for each in world.ledger.series.values()))
+    await world.cordon(world.away, cordoned=True)
+    home, node_id = world.cluster.nodes[world.home], world.ledger.vms[vm_id].status.node or ""
+    home.is_gone = True
+    home.lose_power()
+    await world.until(lambda: world.ledger.nodes[node_id].state is NodeState.SILENT)
+    world.cluster.observe(SaidOff(home.name, home.libvirtd.boot_id))
+    await confirm_off(context, ADMIN, home.name)
+    await world.until(lambda: not world.complaints(), tell=world.complaints)
+    return vm_id
+
+
+async def _start_from_standby(world: SagaWorld, target: str) -> None:
+    await start_from_standby(world.cluster.context(), ADMIN, target, StandbyStartOrder())
+
+
 SETUPS: dict[str, Setup] = {
     MIGRATE: Setup(_one_vm, _migrate, back=("web",)),
     CLONE: Setup(_one_disk, _clone, back=("web",)),
@@ -369,6 +393,7 @@ SETUPS: dict[str, Setup] = {
     POWER_TEST: Setup(_empty_node, _test_power, cordoned=("node-1",)),
     RESTORE: Setup(_backed_up_at_rest, _restore_over, back=("web",)),
     RESTORE_VOLUME: Setup(_backed_up_and_running, _restore_volume, back=("web",)),
+    STANDBY_START: Setup(_lost_with_a_standby, _start_from_standby, back=("web",)),
     VERIFY: Setup(_backed_up_and_running, _verify, back=("web",)),
 }
 

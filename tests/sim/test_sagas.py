@@ -11,6 +11,7 @@ from functools import cache
 import pytest
 
 from controlplane.commands.clone.clones import CLONE
+from controlplane.commands.standby.starts import STANDBY_START
 from controlplane.sagas.context import Step
 from controlplane.sagas.workflows import SAGAS
 from shared.model import OperationState
@@ -32,9 +33,9 @@ from tests.sim.saga_world import (
 )
 
 STEPS = [(kind, step.name) for kind, saga in SAGAS.items() for step in saga.steps]
-# Those of a clone take a minute together.
+# Those of clones and of starts from standbys take minutes together.
 UNDONE_STEPS = [
-    pytest.param(kind, step, marks=[pytest.mark.long] if kind == CLONE else [])
+    pytest.param(kind, step, marks=[pytest.mark.long] if kind in (CLONE, STANDBY_START) else [])
     for kind, step in STEPS
 ]
 FAILURES: dict[str, Wrap] = {"at once": fails_at_once, "after its effect": fails_after_its_effect}

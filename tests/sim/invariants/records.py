@@ -185,7 +185,8 @@ def what_is_there_is_found(before: Ledger, event: SimEvent) -> Iterator[str]:
     """I4: A write is refused for what is gone, never for what a replica has not seen yet."""
     if not isinstance(event, ToldGone) or event.vm_id in before.delete_asked:
         return
-    if event.vm_id in before.vms:
+    # A restore or a clone that fails takes its VM back, whose record may stay for a lost node.
+    if event.vm_id in before.vms and event.vm_id not in before.on_trial:
         yield f"somebody was told that there is no {event.vm_id}"
 
 
