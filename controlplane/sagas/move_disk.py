@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from datetime import timedelta
 
+from controlplane.commands.backup.backups import free_vm
 from controlplane.commands.sagas import unchanged
 from controlplane.commands.vm.disk_moves import (
     MOVE_DISK,
@@ -18,7 +19,6 @@ from controlplane.commands.vm.disk_moves import (
     journal_of,
     move_of,
     name_copies,
-    release,
     why_overtaken,
 )
 from controlplane.sagas.context import (
@@ -83,17 +83,17 @@ async def _delete_copies(context: StepContext) -> Outcome:
     if move_of(context.state.find(Vm, operation.target), operation) is not None:
         return Writes(give_up)
     if not journal.node:
-        return Done(release)
+        return Done(free_vm)
     if context.is_off(journal.node) or journal.node not in context.state.nodes:
         await _delete_from_elsewhere(context)
-        return Done(release)
+        return Done(free_vm)
     try:
         if not (await _ask(context)).has_files:
-            return Done(release)
+            return Done(free_vm)
     except Unavailable as away:
         log.info("%s: %s", operation.id, away)
     if context.is_over_limit(CLEAN_LIMIT):
-        return Done(release)
+        return Done(free_vm)
     return await look_again("the node is deleting the copies")
 
 

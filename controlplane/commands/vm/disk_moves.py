@@ -13,6 +13,7 @@ from datetime import timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.backup.backups import free_vm
 from controlplane.commands.operations import put_vm
 from controlplane.commands.sagas import open_saga, saga_steps
 from controlplane.commands.shared_objects import may_use_pool
@@ -192,19 +193,10 @@ def give_up(transaction: Transaction, operation: Operation) -> Operation:
     return operation
 
 
-def release(transaction: Transaction, operation: Operation) -> Operation:
-    """End the move's claim on the VM."""
-    vm = transaction.find(Vm, operation.target)
-    claim = None if vm is None else vm.status.backup
-    if vm is not None and claim is not None and claim.operation == operation.id:
-        put_vm(transaction, replace(vm, status=replace(vm.status, backup=None)))
-    return operation
-
-
 def finish(transaction: Transaction, operation: Operation) -> Operation:
     """End a move that has succeeded."""
     _event(transaction, "vm.disk_moved", operation, Author(operation.by, trace=operation.trace))
-    return release(transaction, operation)
+    return free_vm(transaction, operation)
 
 
 def has_moved(vm: Vm, journal: DiskMoveJournal) -> bool:
