@@ -14,7 +14,6 @@ from controlplane.commands.backup.backups import (
     add_backup,
     backup_blocker,
     claim_vm,
-    free_vm,
     give_up,
     journal_of,
     kept_checkpoints,
@@ -25,6 +24,7 @@ from controlplane.commands.backup.backups import (
     reason_to_wait,
 )
 from controlplane.commands.sagas import unchanged
+from controlplane.commands.vm.backup_claims import free_vm
 from controlplane.sagas.context import (
     AlreadyComplete,
     Done,

@@ -9,8 +9,8 @@ from __future__ import annotations
 import logging
 from datetime import timedelta
 
-from controlplane.commands.backup.backups import free_vm
 from controlplane.commands.sagas import unchanged
+from controlplane.commands.vm.backup_claims import free_vm
 from controlplane.commands.vm.disk_moves import (
     MOVE_DISK,
     finish,

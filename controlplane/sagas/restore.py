@@ -22,7 +22,6 @@ from controlplane.commands.backup.restores import (
     attach,
     begun,
     copy_disks,
-    free_vm,
     give_up,
     journal_of,
     note,
@@ -31,6 +30,7 @@ from controlplane.commands.backup.restores import (
     slot_taken,
 )
 from controlplane.commands.sagas import unchanged
+from controlplane.commands.vm.backup_claims import free_vm
 from controlplane.sagas.context import (
     AlreadyComplete,
     Done,

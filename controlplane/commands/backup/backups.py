@@ -18,6 +18,7 @@ from controlplane.commands.operations import put_vm
 from controlplane.commands.sagas import Effect, open_saga, saga_steps
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.vm.backup_claims import free_vm
 from shared.backup_work import BackupClaim, BackupJournal
 from shared.backups import (
     BACKUPS_MAX,
@@ -290,15 +291,6 @@ def add_backup(made: Backup) -> Effect:
         return replace(operation, notes=())
 
     return effect
-
-
-def free_vm(transaction: Transaction, operation: Operation) -> Operation:
-    """End the claim on the VM."""
-    vm = transaction.find(Vm, operation.target)
-    claim = None if vm is None else vm.status.backup
-    if vm is not None and claim is not None and claim.operation == operation.id:
-        put_vm(transaction, replace(vm, status=replace(vm.status, backup=None)))
-    return operation
 
 
 def give_up(transaction: Transaction, operation: Operation) -> Operation:

@@ -259,15 +259,6 @@ def with_own_files(vm: Vm) -> Vm:
     return replace(vm, disks=state, disks_before=before)
 
 
-def free_vm(transaction: Transaction, operation: Operation) -> Operation:
-    """Give up the claim on a VM whose disks no longer need the vault."""
-    vm = transaction.find(Vm, operation.target)
-    claim = None if vm is None else vm.status.backup
-    if vm is not None and claim is not None and claim.operation == operation.id:
-        put_vm(transaction, replace(vm, status=replace(vm.status, backup=None)))
-    return operation
-
-
 def release_volume(transaction: Transaction, operation: Operation) -> Operation:
     """Make a volume usable, whose data is all there."""
     volume, journal = _there(transaction, Volume, operation.target), journal_of(operation)

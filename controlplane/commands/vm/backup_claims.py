@@ -1,13 +1,23 @@
-"""Ends claims of backups and restores that must not keep a user from anything."""
+"""Ends the claim on a VM's disks that a backup, restore, clone or move holds."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Transaction
 from shared.backup_work import RestoreJournal
 from shared.errors import StateConflict
 from shared.model import Operation, Vm
+
+
+def free_vm(transaction: Transaction, operation: Operation) -> Operation:
+    """End an operation's claim on the VM that is its target."""
+    vm = transaction.find(Vm, operation.target)
+    claim = None if vm is None else vm.status.backup
+    if vm is not None and claim is not None and claim.operation == operation.id:
+        put_vm(transaction, _without_claim(vm))
+    return operation
 
 
 def without_dead_claim(transaction: Transaction, vm: Vm) -> Vm:
