@@ -8,6 +8,7 @@ the steps and their undos; this module only keeps the record consistent.
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import timedelta
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 from controlplane.commands.operations import end_operation
 from controlplane.commands.transaction import Author, Transaction
 from shared.errors import StateConflict
-from shared.model import Operation, OperationState, OperationStep, Problem, StepState
+from shared.model import Journal, Operation, OperationState, OperationStep, Problem, StepState
 from shared.problems import problem
 from shared.states import (
     OPERATION_ENDS,
@@ -199,15 +200,44 @@ class GiveUpSaga(Struct, frozen=True, kw_only=True):
         _put(transaction, replace(operation, undoing=True, error=fault))
 
 
+def new_saga(
+    transaction: Transaction,
+    kind: str,
+    *,
+    target: str,
+    tenant: str,
+    steps: tuple[str, ...],
+    no_return: frozenset[str],
+    by: Author,
+    within: timedelta,
+    journal: Journal,
+    parent: str | None = None,
+    notes: tuple[str, ...] = (),
+) -> Operation:
+    """Return the operation of a saga that begins now, for ``open_saga`` to write."""
+    return Operation(
+        id=transaction.new_id("op"),
+        kind=kind,
+        target=target,
+        tenant=tenant,
+        state=OperationState.RUNNING,
+        steps=tuple(OperationStep(name=name, no_return=name in no_return) for name in steps),
+        by=by.principal,
+        created_at=transaction.now,
+        updated_at=transaction.now,
+        deadline_at=transaction.now + within,
+        saga=journal,
+        parent=parent,
+        notes=notes,
+        trace=by.trace,
+    )
+
+
 def open_saga(transaction: Transaction, operation: Operation) -> None:
     """Write a new saga with its first step running: the record must state the intent first."""
     assert operation.saga is not None, "a saga has a journal"
     assert operation.steps, "a saga has steps"
     _put(transaction, _marked(transaction, operation, 0, StepEvent.BEGUN))
-
-
-def saga_steps(names: tuple[str, ...], no_return: frozenset[str]) -> tuple[OperationStep, ...]:
-    return tuple(OperationStep(name=name, no_return=name in no_return) for name in names)
 
 
 def is_past_return(operation: Operation) -> bool:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.backup.backup_index import counted_failure
 from controlplane.commands.operations import put_vm
-from controlplane.commands.sagas import Effect, open_saga, saga_steps
+from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import free_vm
@@ -77,21 +77,18 @@ class RequestBackup(Struct, frozen=True, kw_only=True, tag="request_backup"):
                 f"{target.name!r} has {BACKUPS_MAX} backups of {vm.name!r}, the maximum: delete "
                 "some, or let the plan keep fewer"
             )
-        operation = Operation(
-            id=transaction.new_id("op"),
-            kind=BACKUP,
+        operation = new_saga(
+            transaction,
+            BACKUP,
             target=vm.id,
             tenant=vm.tenant,
-            state=OperationState.RUNNING,
-            steps=saga_steps(self.steps, self.no_return),
-            by=self.by.principal,
-            created_at=transaction.now,
-            updated_at=transaction.now,
-            deadline_at=transaction.now + BACKUP_DEADLINE,
-            saga=BackupJournal(
+            steps=self.steps,
+            no_return=self.no_return,
+            by=self.by,
+            within=BACKUP_DEADLINE,
+            journal=BackupJournal(
                 target=target.id, backup=transaction.new_id("backup"), plan=self.plan
             ),
-            trace=self.by.trace,
         )
         open_saga(transaction, operation)
         if not self.plan:

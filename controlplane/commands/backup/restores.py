@@ -18,7 +18,7 @@ from controlplane.commands.backup.backup_index import Source, backup_in
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.resources.volumes import DeleteVolume
-from controlplane.commands.sagas import Effect, open_saga, saga_steps
+from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.commands.vm.disks import (
@@ -33,7 +33,6 @@ from shared.errors import NameTaken, StateConflict
 from shared.model import (
     DisksBefore,
     Operation,
-    OperationState,
     Power,
     Record,
     Vm,
@@ -358,20 +357,17 @@ def open_restore(
     by: Author,
 ) -> Operation:
     kind = RESTORE_VOLUME if target.startswith("volume-") else RESTORE
-    operation = Operation(
-        id=transaction.new_id("op"),
-        kind=kind,
+    operation = new_saga(
+        transaction,
+        kind,
         target=target,
         tenant=tenant,
-        state=OperationState.RUNNING,
-        steps=saga_steps(course.steps, course.no_return),
-        by=by.principal,
-        created_at=transaction.now,
-        updated_at=transaction.now,
-        deadline_at=transaction.now + RESTORE_DEADLINE,
-        saga=journal,
+        steps=course.steps,
+        no_return=course.no_return,
+        by=by,
+        within=RESTORE_DEADLINE,
+        journal=journal,
         parent=course.parent,
-        trace=by.trace,
     )
     open_saga(transaction, operation)
     transaction.audit(kind, target, by, tenant)

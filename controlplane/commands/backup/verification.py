@@ -24,8 +24,8 @@ from controlplane.commands.sagas import (
     CancelOperation,
     Effect,
     is_past_return,
+    new_saga,
     open_saga,
-    saga_steps,
 )
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
@@ -59,21 +59,18 @@ class RequestVerify(Struct, frozen=True, kw_only=True, tag="request_verify"):
         for under_way in transaction.operations_on(backup.id):
             if under_way.kind == VERIFY:
                 return under_way.id
-        operation = Operation(
-            id=transaction.new_id("op"),
-            kind=VERIFY,
+        operation = new_saga(
+            transaction,
+            VERIFY,
             target=backup.id,
             tenant=series.tenant,
-            state=OperationState.RUNNING,
-            steps=saga_steps(self.steps, self.no_return),
-            by=self.by.principal,
-            created_at=transaction.now,
-            updated_at=transaction.now,
-            deadline_at=transaction.now + VERIFY_DEADLINE,
-            saga=VerifyJournal(
+            steps=self.steps,
+            no_return=self.no_return,
+            by=self.by,
+            within=VERIFY_DEADLINE,
+            journal=VerifyJournal(
                 target=series.target, vm=series.vm, backup=backup.id, boots=self.boots
             ),
-            trace=self.by.trace,
         )
         open_saga(transaction, operation)
         transaction.audit(VERIFY, backup.id, self.by, series.tenant)

@@ -23,7 +23,7 @@ from controlplane.commands.clone.temporary_snapshots import (
     without_blank_overlays,
 )
 from controlplane.commands.operations import put_vm
-from controlplane.commands.sagas import Effect, open_saga, saga_steps
+from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.attempts import BindVm, NodeCheck
@@ -35,7 +35,7 @@ from shared.backup_work import BackupClaim
 from shared.clones import CloneJournal
 from shared.errors import StateConflict
 from shared.free_vms import is_at_rest
-from shared.model import DisksBefore, DiskSpec, Node, Operation, OperationState, Power, Vm
+from shared.model import DisksBefore, DiskSpec, Node, Operation, Power, Vm
 from shared.vm_properties import (
     PLACED,
     data_elsewhere,
@@ -97,25 +97,22 @@ class CloneVm(Struct, frozen=True, kw_only=True, tag="clone_vm"):
         return operation.id
 
     def _operation(self, transaction: Transaction, vm: Vm) -> Operation:
-        return Operation(
-            id=transaction.new_id("op"),
-            kind=CLONE,
+        return new_saga(
+            transaction,
+            CLONE,
             target=vm.id,
             tenant=vm.tenant,
-            state=OperationState.RUNNING,
-            steps=saga_steps(self.steps, self.no_return),
-            by=self.vm.by.principal,
-            created_at=transaction.now,
-            updated_at=transaction.now,
-            deadline_at=transaction.now + CLONE_DEADLINE,
-            saga=CloneJournal(
+            steps=self.steps,
+            no_return=self.no_return,
+            by=self.vm.by,
+            within=CLONE_DEADLINE,
+            journal=CloneJournal(
                 original=self.original_id,
                 snapshot=self.snapshot_id,
                 node=self.node_id,
                 power_on=self.power_on,
             ),
             notes=self.notes,
-            trace=self.vm.by.trace,
         )
 
 

@@ -16,8 +16,8 @@ from controlplane.commands.sagas import (
     CancelOperation,
     Effect,
     is_past_return,
+    new_saga,
     open_saga,
-    saga_steps,
 )
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.free_vms import left_node
@@ -57,23 +57,20 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
             if operation.kind == DRAIN:
                 self._check_same(transaction, operation)
                 return operation.id
-        operation = Operation(
-            id=transaction.new_id("op"),
-            kind=DRAIN,
+        operation = new_saga(
+            transaction,
+            DRAIN,
             target=node.id,
             tenant=transaction.tenant_of_cell(),
-            state=OperationState.RUNNING,
-            steps=saga_steps(self.steps, self.no_return),
-            by=self.by.principal,
-            created_at=transaction.now,
-            updated_at=transaction.now,
-            deadline_at=transaction.now + DRAIN_DEADLINE,
-            saga=DrainJournal(
+            steps=self.steps,
+            no_return=self.no_return,
+            by=self.by,
+            within=DRAIN_DEADLINE,
+            journal=DrainJournal(
                 reason=self.reason,
                 skip=self.skip,
                 total=sum(1 for _ in transaction.vms_on(node.id)),
             ),
-            trace=self.by.trace,
         )
         open_saga(transaction, operation)
         transaction.audit(DRAIN, node.id, self.by)

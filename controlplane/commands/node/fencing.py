@@ -12,13 +12,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.node.node_off import record_off
-from controlplane.commands.sagas import Effect, open_saga, saga_steps
+from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level, require_level
 from controlplane.power.agents import off_limit_s
 from shared.errors import StateConflict
 from shared.fencing import FenceJournal, Hold
-from shared.model import Node, NodeState, Operation, OperationState
+from shared.model import Node, NodeState, Operation
 from shared.node_power import OffProof
 
 FENCE = "node.fence"
@@ -98,19 +98,16 @@ def _begin(
 ) -> str:
     require_level(transaction, HARDWARE_LEVEL, "switching nodes off")
     _check(node)
-    operation = Operation(
-        id=transaction.new_id("op"),
-        kind=FENCE,
+    operation = new_saga(
+        transaction,
+        FENCE,
         target=node.id,
         tenant=transaction.tenant_of_cell(),
-        state=OperationState.RUNNING,
-        steps=saga_steps(request.steps, request.no_return),
-        by=request.by.principal,
-        created_at=transaction.now,
-        updated_at=transaction.now,
-        deadline_at=transaction.now + FENCE_DEADLINE,
-        saga=FenceJournal(asked=asked),
-        trace=request.by.trace,
+        steps=request.steps,
+        no_return=request.no_return,
+        by=request.by,
+        within=FENCE_DEADLINE,
+        journal=FenceJournal(asked=asked),
     )
     open_saga(transaction, operation)
     if asked:

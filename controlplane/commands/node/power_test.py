@@ -9,11 +9,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.node.power import note_answers
-from controlplane.commands.sagas import Effect, open_saga, saga_steps
+from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from shared.errors import StateConflict
-from shared.model import Node, NodeState, Operation, OperationState
+from shared.model import Node, NodeState, Operation
 from shared.node_power import PowerTestJournal
 from shared.problems import named
 
@@ -47,19 +47,16 @@ class RequestPowerTest(Struct, frozen=True, kw_only=True, tag="request_power_tes
             raise StateConflict(
                 f"node {node.name!r} is not connected, so that a test would show nothing"
             )
-        operation = Operation(
-            id=transaction.new_id("op"),
-            kind=POWER_TEST,
+        operation = new_saga(
+            transaction,
+            POWER_TEST,
             target=node.id,
             tenant=transaction.tenant_of_cell(),
-            state=OperationState.RUNNING,
-            steps=saga_steps(self.steps, self.no_return),
-            by=self.by.principal,
-            created_at=transaction.now,
-            updated_at=transaction.now,
-            deadline_at=transaction.now + TEST_DEADLINE,
-            saga=PowerTestJournal(),
-            trace=self.by.trace,
+            steps=self.steps,
+            no_return=self.no_return,
+            by=self.by,
+            within=TEST_DEADLINE,
+            journal=PowerTestJournal(),
         )
         open_saga(transaction, operation)
         transaction.audit(POWER_TEST, node.id, self.by)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.node_off import bound_elsewhere, check_let_go
 from controlplane.commands.operations import free_volumes, put_vm
-from controlplane.commands.sagas import Effect, open_saga, saga_steps
+from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.standby.salvage import salvage_disks
 from controlplane.commands.standby_series import delete_series, put_series, retire
 from controlplane.commands.transaction import Author, Transaction
@@ -24,7 +24,7 @@ from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.disks import with_new_overlays
 from shared.attachments import DiskFiles, DiskState, PoolFile
 from shared.errors import NotFound, StateConflict
-from shared.model import DisksBefore, DiskSpec, Node, Operation, OperationState, Power, Vm
+from shared.model import DisksBefore, DiskSpec, Node, Operation, Power, Vm
 from shared.standby_rules import (
     KeptCopy,
     kept_copies,
@@ -70,19 +70,16 @@ class RequestStandbyStart(Struct, frozen=True, kw_only=True, tag="request_standb
         kept = chosen_copy(vm, transaction.standby_series_of(vm.id), self.copy_id)
         journal = StandbyJournal(series=kept.series.id, copy=kept.copy.id, asked=self.asked)
         _check_start(transaction, vm, journal)
-        operation = Operation(
-            id=transaction.new_id("op"),
-            kind=STANDBY_START,
+        operation = new_saga(
+            transaction,
+            STANDBY_START,
             target=vm.id,
             tenant=vm.tenant,
-            state=OperationState.RUNNING,
-            steps=saga_steps(self.steps, self.no_return),
-            by=self.by.principal,
-            created_at=transaction.now,
-            updated_at=transaction.now,
-            deadline_at=transaction.now + START_DEADLINE,
-            saga=journal,
-            trace=self.by.trace,
+            steps=self.steps,
+            no_return=self.no_return,
+            by=self.by,
+            within=START_DEADLINE,
+            journal=journal,
         )
         open_saga(transaction, operation)
         if self.asked:

@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
-from controlplane.commands.sagas import open_saga, saga_steps
+from controlplane.commands.sagas import new_saga, open_saga
 from controlplane.commands.shared_objects import may_use_pool
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
@@ -25,7 +25,7 @@ from shared.attachments import PoolFile
 from shared.backup_work import BackupClaim
 from shared.disk_moves import DiskMove, DiskMoveJournal, MovedFile
 from shared.errors import FieldError, MoveRefused, StateConflict
-from shared.model import DisksBefore, DiskSpec, Node, Operation, OperationState, Vm
+from shared.model import DisksBefore, DiskSpec, Node, Operation, Vm
 from shared.vm_properties import (
     backup_tie,
     files_of,
@@ -61,38 +61,35 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
         disk = disk_of(vm, self.disk)
         if reasons := (*self._against_pool(transaction, vm, disk), *_against_vm(transaction, vm)):
             raise MoveRefused(reasons)
-        operation_id = transaction.new_id("op")
         journal = DiskMoveJournal(
             disk=disk.name, source=disk.pool, pool=self.pool, mib_per_s=self.mib_per_s
+        )
+        operation = new_saga(
+            transaction,
+            MOVE_DISK,
+            target=vm.id,
+            tenant=vm.tenant,
+            steps=self.steps,
+            no_return=self.no_return,
+            by=self.by,
+            within=MOVE_DEADLINE,
+            journal=journal,
         )
         if vm.status.node is None:
             changed = replace(vm, spec=in_pool(vm.spec, disk.name, self.pool))
         else:
-            move = self._move(transaction, operation_id, vm, disk)
+            move = self._move(transaction, operation.id, vm, disk)
             copies = tuple(move.names.values())
             journal = replace(journal, node=vm.status.node, change=move.change, copies=copies)
-            claim = BackupClaim(operation=operation_id, node=vm.status.node, moves=True)
+            operation = replace(operation, saga=journal)
+            claim = BackupClaim(operation=operation.id, node=vm.status.node, moves=True)
             status = replace(vm.status, backup=claim)
             changed = replace(vm, disks=replace(vm.disks, move=move), status=status)
-        operation = Operation(
-            id=operation_id,
-            kind=MOVE_DISK,
-            target=vm.id,
-            tenant=vm.tenant,
-            state=OperationState.RUNNING,
-            steps=saga_steps(self.steps, self.no_return),
-            by=self.by.principal,
-            created_at=transaction.now,
-            updated_at=transaction.now,
-            deadline_at=transaction.now + MOVE_DEADLINE,
-            saga=journal,
-            trace=self.by.trace,
-        )
         open_saga(transaction, operation)
         put_vm(transaction, changed)
         transaction.audit(MOVE_DISK, vm.id, self.by, vm.tenant)
         _event(transaction, f"{MOVE_DISK}_requested", operation, self.by)
-        return operation_id
+        return operation.id
 
     def _against_pool(
         self, transaction: Transaction, vm: Vm, disk: DiskSpec

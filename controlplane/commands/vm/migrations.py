@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.operations import open_operation_id, put_vm, vm_gone_from_node
-from controlplane.commands.sagas import Effect, open_saga, saga_steps
+from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_level, require_level
 from controlplane.commands.vm.conditions import with_condition, without_condition
@@ -43,7 +43,6 @@ from shared.model import (
     Node,
     ObservedPower,
     Operation,
-    OperationState,
     Power,
     Vm,
     VmPhase,
@@ -134,22 +133,19 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
         if destination is not None and transaction.node(destination).id == vm.status.node:
             there = transaction.node(destination).name
             raise StateConflict(f"{vm.name!r} {'is' if is_cold else 'runs'} already on {there!r}")
-        operation = Operation(
-            id=transaction.new_id("op"),
-            kind=MIGRATE,
+        operation = new_saga(
+            transaction,
+            MIGRATE,
             target=vm.id,
             tenant=vm.tenant,
-            state=OperationState.RUNNING,
-            steps=saga_steps(steps, self.no_return),
-            by=self.by.principal,
-            created_at=transaction.now,
-            updated_at=transaction.now,
-            deadline_at=transaction.now + MIGRATION_DEADLINE,
-            saga=MigrationJournal(
+            steps=steps,
+            no_return=self.no_return,
+            by=self.by,
+            within=MIGRATION_DEADLINE,
+            journal=MigrationJournal(
                 source=vm.status.node, requested=destination, companions=companions, stopped=stopped
             ),
             parent=parent,
-            trace=self.by.trace,
         )
         open_saga(transaction, operation)
         transaction.audit(MIGRATE, vm.id, self.by, vm.tenant)
