@@ -241,7 +241,7 @@ class Hypervisor(Protocol):
     async def undefine(self, name: str, generation: int, *, keep_log: bool = False) -> None:
         """Undefine a stopped domain, and delete its NVRAM, saved memory and console log.
 
-        Does nothing if it does not exist. Raises HypervisorError while it runs.
+        Seed and log go also if it does not exist. Raises HypervisorError while it runs.
         """
         ...
 

@@ -532,14 +532,13 @@ class VmReconciler:
     async def _remove(self, desired: Desired, domain: DomainInfo | None) -> None:
         """Delete the VM's domain, console log and disks; then forget its facts."""
         self._fence.check(desired.term, desired.vm_id, desired.revision)
-        if domain is not None:
-            # A later start may have been prepared, and revoked, while an earlier one went on.
-            newest = max(desired.generation, self._fence.facts(desired.vm_id).used_generation)
-            if domain.generation > newest:
-                raise GenerationMismatch(
-                    f"the domain has generation {domain.generation}, above {newest}"
-                )
-            await self._hypervisor.undefine(desired.domain_name, domain.generation)
+        # A later start may have been prepared, and revoked, while an earlier one went on.
+        newest = max(desired.generation, self._fence.facts(desired.vm_id).used_generation)
+        generation = newest if domain is None else domain.generation
+        if generation > newest:
+            raise GenerationMismatch(f"the domain has generation {generation}, above {newest}")
+        # Also without a domain: an agent that was killed in this call has left its seed or log.
+        await self._hypervisor.undefine(desired.domain_name, generation)
         kept = await self._disks.remove(desired)
         await self._forget(desired, kept)
 

@@ -296,6 +296,16 @@ async def test_a_removal_leaves_nothing_and_is_told_once_more_when_asked_again()
         assert it.agent.known() == ()
 
 
+async def test_a_removal_that_was_cut_off_after_the_domain_leaves_no_console_log() -> None:
+    async with node() as it:
+        await it.wants()
+        await it.wants(revision=11, intent=Intent.STOP, permitted=False)
+        await it.driver.undefine(VM, 1, keep_log=True)
+        assert await it.driver.console_size(VM) > 0
+        assert (await it.wants(revision=12, intent=Intent.REMOVE, permitted=False)).removed
+        assert await it.driver.console_size(VM) == 0
+
+
 async def test_a_vm_that_the_leader_does_not_bind_here_is_left_alone() -> None:
     async with node() as it:
         await it.wants()
