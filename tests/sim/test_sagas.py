@@ -7,11 +7,10 @@ that joins the table needs a setup in ``saga_world.py`` and nothing here.
 from __future__ import annotations
 
 from functools import cache
+from itertools import product
 
 import pytest
 
-from controlplane.commands.clone.clones import CLONE
-from controlplane.commands.standby.starts import STANDBY_START
 from controlplane.sagas.context import Step
 from controlplane.sagas.workflows import SAGAS
 from shared.model import OperationState
@@ -33,14 +32,16 @@ from tests.sim.saga_world import (
 )
 
 STEPS = [(kind, step.name) for kind, saga in SAGAS.items() for step in saga.steps]
-# Those of clones and of starts from standbys take minutes together.
-UNDONE_STEPS = [
-    pytest.param(kind, step, marks=[pytest.mark.long] if kind in (CLONE, STANDBY_START) else [])
-    for kind, step in STEPS
-]
 FAILURES: dict[str, Wrap] = {"at once": fails_at_once, "after its effect": fails_after_its_effect}
 # The kill comes before the answer of the commit, or when the next step has just begun.
 KILLED_AFTER_S = (0.0, 0.02)
+WAYS = list(product(FAILURES, KILLED_AFTER_S))
+# All ways at all steps take minutes. The short suite has one at each step, by turns.
+INTERRUPTED_UNDOS = [
+    pytest.param(*step, *way, marks=() if way == WAYS[number % len(WAYS)] else pytest.mark.long)
+    for number, step in enumerate(STEPS)
+    for way in WAYS
+]
 
 plain = cache(play)
 each_step = pytest.mark.parametrize(("kind", "step"), STEPS, ids=lambda value: value)
@@ -84,9 +85,7 @@ def test_new_leader_continues_a_saga_after_every_commit(kind: str, after_s: floa
         assert resumed.end == plain(kind).end, commit
 
 
-@pytest.mark.parametrize("after_s", KILLED_AFTER_S)
-@each_failure
-@pytest.mark.parametrize(("kind", "step"), UNDONE_STEPS, ids=lambda value: value)
+@pytest.mark.parametrize(("kind", "step", "failure", "after_s"), INTERRUPTED_UNDOS)
 def test_new_leader_continues_an_undo_after_every_commit(
     kind: str, step: str, failure: str, after_s: float
 ) -> None:
