@@ -19,7 +19,7 @@ from typing import TypeVar
 
 import libvirt
 
-from shared.errors import HypervisorUnavailable
+from shared.errors import HypervisorError, HypervisorUnavailable
 
 T = TypeVar("T")
 Work = Callable[[libvirt.virConnect], T]
@@ -82,7 +82,8 @@ class ConnectionPool:
             self._begun_s[threading.get_ident()] = time.monotonic()
         try:
             return work(connection)
-        except libvirt.libvirtError as error:
+        except (libvirt.libvirtError, HypervisorError) as error:
+            # Work may have taken the lost connection for a fault of what it asked about.
             if is_alive(connection):
                 raise
             raise HypervisorUnavailable(f"libvirtd is unreachable: {error}") from error

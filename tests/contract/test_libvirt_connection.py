@@ -1,4 +1,4 @@
-"""Tests slow libvirt calls: they outlive their caller, and never start once cancelled."""
+"""Tests calls to libvirt that outlive their caller, are cancelled, or lose their libvirtd."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import libvirt
 import pytest
 
 from agent.libvirt.connection import LibvirtLink
-from agent.libvirt.connection_pool import DETACHED_THREAD, run_detached
+from agent.libvirt.connection_pool import DETACHED_THREAD, ConnectionPool, run_detached
 from shared.errors import DomainNotFound, HypervisorError, HypervisorUnavailable
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.source_tree import ROOT
@@ -187,3 +187,19 @@ def test_a_process_ends_at_once_although_a_migration_is_under_way() -> None:
     finally:
         process.kill()
         process.communicate()
+
+
+def test_a_libvirtd_that_dies_in_a_call_is_no_fault_of_a_pool(debian_root: Path | None) -> None:
+    with libvirt_process(debian_root) as process:
+
+        def work(connection: libvirt.virConnect) -> None:
+            process.kill()
+            try:
+                connection.listAllStoragePools()
+            except libvirt.libvirtError as error:
+                raise HypervisorError("the pool cannot be used") from error
+
+        calls = ConnectionPool("test", process.uri, 1)
+        with pytest.raises(HypervisorUnavailable, match="cannot be used"):
+            calls.submit(work).result()
+        calls.end()
