@@ -48,6 +48,8 @@ log = logging.getLogger(__name__)
 MOVES_MAX = 2
 # The leader asks again at once, so it learns without delay that the copies are ready.
 ANSWER_HELD_S = 0.5
+# libvirt fails the calls to a QEMU that has died before it shows its domain as ended.
+END_SHOWN_WITHIN_S = 1.0
 
 
 class DiskMoves:
@@ -203,7 +205,8 @@ class DiskMoves:
         except HypervisorUnavailable as error:
             log.warning("%s: the copying of disk %s waits: %s", desired.name, move.disk, error)
         except HypervisorError as error:
-            copying.fail(problem_of(error))
+            if not (runs and await self._has_ended(desired)):
+                copying.fail(problem_of(error))
         return False
 
     async def switch(self, desired: Desired, *, runs: bool) -> None:
@@ -232,6 +235,12 @@ class DiskMoves:
         else:
             why = f"disk {move.disk!r} stays in pool {move.source!r}: its copy is not the newest"
             self._changes.refuse(desired, problem("move_interrupted", why, retryable=True))
+
+    async def _has_ended(self, desired: Desired) -> bool:
+        """Return whether a call has failed because its guest has ended just now."""
+        await asyncio.sleep(END_SHOWN_WITHIN_S)
+        domain = await self._hypervisor.domain(desired.domain_name)
+        return domain is None or domain.power not in RUNNING_POWERS
 
     async def _switch_running(self, desired: Desired, move: DiskMove) -> None:
         following = self._changes.following

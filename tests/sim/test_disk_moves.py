@@ -19,7 +19,7 @@ from controlplane.services.operation_starts import start_operation
 from controlplane.services.schemas.views import OperationView, PlannedVm
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk, plan_disk_move
 from controlplane.services.vm.vms import act_on_vm
-from shared.errors import MoveRefused, StateConflict, UpgradeUnfinished
+from shared.errors import HypervisorError, MoveRefused, StateConflict, UpgradeUnfinished
 from shared.model import DiskSpec, OperationState, Vm, VmPhase
 from shared.sharing import pool_id
 from shared.states import VmAction, vm_phase
@@ -213,6 +213,22 @@ def test_move_with_a_snapshot_begins_again_after_a_reboot() -> None:
         # libvirt's driver deletes no file that another one lies over.
         await bench.until(lambda: it.node.found().shared_volumes == earlier[:1], 60)
         await it.succeeds(asked)
+        await it.is_in(SHARED_POOL)
+
+    run(story)
+
+
+def test_move_goes_on_if_the_guest_dies_in_a_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(bench: Bench) -> None:
+        it = await scene(bench)
+
+        async def die(*_: object) -> bool:
+            monkeypatch.undo()
+            asyncio.get_running_loop().call_later(0.2, it.node.state.guest_crashes, it.vm_id)
+            raise HypervisorError("Unable to read from monitor: Connection reset by peer")
+
+        monkeypatch.setattr(MoveCopying, "begin_mirror", die)
+        await it.succeeds(await it.ask(SHARED_POOL, SLOW))
         await it.is_in(SHARED_POOL)
 
     run(story)
