@@ -72,10 +72,10 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     """The amount of operations, of faults, of nodes that lose power for long, and of teams.
 
     ``restarts`` VMs are started again while their node cannot do that. ``moves``: there are mostly
-    migrations, and half of the faults are theirs. ``clones``, ``disk_moves`` and ``stopped_moves``
-    come only beside ``backups``, for which guests write.
-    So do ``standbys``, and only in the seeds with one of these remainders of 3: they make a seed
-    half as long again.
+    migrations, and half of the faults are theirs. ``crowded``: more VMs stop and start than fit.
+    ``clones``, ``disk_moves`` and ``stopped_moves`` come only beside ``backups``, for which guests
+    write. So do ``standbys``, and only in the seeds with one of these remainders of 3: they make a
+    seed half as long again.
     """
 
     operations: int = 60
@@ -89,6 +89,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     stopped_moves: bool = True
     restarts: int = 3
     moves: bool = False
+    crowded: bool = False
     duration_s: float = 600.0
 
 
@@ -164,6 +165,7 @@ class _Run:
             operations=self._settings.operations,
             duration_s=self._settings.duration_s,
             moves=self._settings.moves,
+            crowded=self._settings.crowded,
         )
         self._aim = Aim(workload, ledger)
         faults = self._faults = Faults(

@@ -35,6 +35,8 @@ CLIENTS = 4
 # More VMs than this would not fit on the nodes, and creates would wait for ever.
 VMS_MAX = 8
 NODES_MAX = 6
+# No node has room for two such VMs.
+CROWDING_MIB = 2560
 # How long a node that has left stays away.
 AWAY_S = (10.0, 90.0)
 # How many disks begin with an image, where there is one.
@@ -70,8 +72,10 @@ class Workload:
         operations: int,
         duration_s: float,
         moves: bool = False,
+        crowded: bool = False,
     ) -> None:
         self._moves = moves
+        self._crowded = crowded
         self._cluster = cluster
         self._ledger = ledger
         self._rng = rng
@@ -123,6 +127,9 @@ class Workload:
             await self.client.create(f"vm-{self._made}", self._spec())
         elif self._moves:
             await self.client.migrate(self._rng.choice(vms))
+        elif self._crowded:
+            action = self._rng.choice((VmAction.START, VmAction.STOP))
+            await self.client.act(self._rng.choice(vms), action)
         elif draw < 0.5:
             await self.client.delete(self._rng.choice(vms))
         elif draw < 0.58:
@@ -196,7 +203,7 @@ class Workload:
         ends = self._rng.choice(("", "", "", "nova.exit=poweroff@20", "nova.exit=reboot@5"))
         return VmSpec(
             vcpus=self._rng.choice((1, 2)),
-            memory_mib=self._rng.choice((512, 1024, 2048)),
+            memory_mib=CROWDING_MIB if self._crowded else self._rng.choice((512, 1024, 2048)),
             boot=BootSpec(kernel="tiny-kernel", initrd="tiny-initrd", cmdline=ends),
             disks=disks,
             migration=MigrationSpec(strict=strict),

@@ -104,6 +104,7 @@ STANDBYS = replace(
 RESTARTS = SimulationSettings(
     operations=4, faults=0, losses=LossSettings(count=0), teams=NO_TEAMS, backups=False, restarts=12
 )
+CROWDED = replace(NO_LOSSES, crowded=True, faults=0, duration_s=200.0)
 # Migrations, and what goes wrong while they switch.
 MOVES = SimulationSettings(
     operations=120,
@@ -146,7 +147,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(control_plane.commits_without_the_term, records.written_by_the_leader, first=19),
     PlantedBug(control_plane.commits_without_the_mark, records.history_is_dense, first=8),
     PlantedBug(control_plane.silence_is_death, guests.single_runner),
-    PlantedBug(control_plane.starts_without_room, records.within_capacity, first=175),
+    PlantedBug(control_plane.starts_without_room, records.within_capacity, among=CROWDED),
     PlantedBug(control_plane.refused_change_uses_a_number, records.history_is_dense),
     PlantedBug(control_plane.leftovers_are_no_rivals, moves.start_has_no_rival, first=58),
     PlantedBug(control_plane.ids_are_used_again, records.operation_ends_once),
