@@ -6,6 +6,7 @@ through the agent or libvirtd, and the copy is as thin as the original.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import time
 from collections.abc import Callable, Collection, Mapping
@@ -21,7 +22,7 @@ from agent.libvirt.checkpoints import read_disks
 from agent.libvirt.domain_xml import parse_xml
 from agent.libvirt.hung import xml_of
 from agent.libvirt.storage import Backing
-from shared.errors import HypervisorError
+from shared.errors import HypervisorError, PoolSilent
 from shared.qemu_faults import loses_writes
 from shared.units import MIB
 
@@ -34,7 +35,11 @@ INTO_EXISTING = (
 SWITCH_LIMIT_S = 10.0
 # No guest stands still for longer so that its copy can begin.
 BEGIN_LIMIT_S = 3.0
+# A copy ends within moments, unless its pool hangs.
+END_LIMIT_S = 5.0
 _LOOK_PERIOD_S = 0.02
+# A copy has at most 16 requests under way.
+_THREADS = 24
 
 
 def begin(domain: libvirt.virDomain, target: str, path: str, mode: CopyMode = WHOLE_COPY) -> None:
@@ -65,6 +70,17 @@ def begin(domain: libvirt.virDomain, target: str, path: str, mode: CopyMode = WH
             "the guest writes as the copy begins. Stop the VM: the disk is copied before its next "
             "start. Or update QEMU on its node first, and stop the VM then"
         )
+
+
+def keep_spare_threads(domain: libvirt.virDomain) -> None:
+    """Keep a guest's reads and writes from waiting behind those of a copy whose pool hangs.
+
+    Both use one pool of threads, which does not grow for requests that come in a burst. The threads
+    stay until QEMU ends; it refuses a second call.
+    """
+    main_loop = {"qom-type": "main-loop", "id": "novacron-threads", "thread-pool-min": _THREADS}
+    with contextlib.suppress(HypervisorError):
+        _ask(domain, "object-add", **main_loop)
 
 
 def begin_still(
@@ -175,9 +191,20 @@ def switch(domain: libvirt.virDomain, target: str) -> None:
 
 
 def end(domain: libvirt.virDomain, target: str) -> None:
-    """End the copy of a disk, which stays as it is; does nothing if there is none."""
-    if find(domain, target) is not None:
-        domain.blockJobAbort(target, 0)
+    """End the copy of a disk, if there is one. Raises PoolSilent if QEMU cannot end it yet."""
+    if find(domain, target) is None:
+        return
+    try:
+        # A call that waits for the end would keep libvirt from answering for the domain.
+        domain.blockJobAbort(target, libvirt.VIR_DOMAIN_BLOCK_JOB_ABORT_ASYNC)
+    except libvirt.libvirtError as error:
+        if error.get_error_code() != libvirt.VIR_ERR_OPERATION_INVALID:  # it is ending already
+            raise
+    end_s = time.monotonic() + END_LIMIT_S
+    while find(domain, target) is not None:
+        if time.monotonic() > end_s:
+            raise PoolSilent(f"the copy of disk {target} does not end: its pool may hang")
+        time.sleep(_LOOK_PERIOD_S)
 
 
 def copy_marks(domain: libvirt.virDomain, path: str) -> None:

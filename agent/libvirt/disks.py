@@ -201,6 +201,7 @@ class LibvirtDisks:
         )
         await self._pools.call(file.pool, create)
         path = await self._path(file.pool, file.name)
+        await self._of(name, generation, disk_copies.keep_spare_threads)
         await self._of(
             name, generation, lambda domain: disk_copies.begin(domain, target, path, mode)
         )

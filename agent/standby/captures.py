@@ -187,7 +187,7 @@ class Captures:
             await self._write(capture)
             offer = await self._offers.offer(order.copy, order.peer)
         except NovacronError as error:
-            log.warning("%s: its disks cannot be captured: %s", order.vm, error)
+            log.warning("%s: its standby gets no copy: %s", order.vm, error)
             capture.answer(failure(error))
             return
         capture.answer(

@@ -23,7 +23,6 @@ from shared.model import DiskSpec, Operation
 from shared.spec_parts import DiskSource
 from shared.units import GIB, MIB
 from shared.vm_properties import change_of_file
-from tests.contract.hung_files import files_hang
 from tests.lab import network
 from tests.lab.audit import virsh
 from tests.lab.backup_cell import BackupCell, backup_cell, succeeded
@@ -192,34 +191,40 @@ def test_move_loses_nothing_whoever_dies_in_a_step(
     wait_until(lambda: list(disk.files()) == [disk.pool], "the other pool to be empty")
 
 
-def test_guest_writes_on_while_the_new_pool_hangs(cell: BackupCell) -> None:
-    with writing(cell) as disk:
+def test_guest_writes_on_while_the_new_pool_hangs(cell: BackupCell, tmp_path: Path) -> None:
+    """Each write to a frozen file system hangs, also to files that are open."""
+    image = tmp_path / "pool"
+    run("mkfs.ext4", "-q", str(image), "4G")
+    with writing(cell) as disk, mounted(disk, "-o", "loop", str(image)) as inside:
         asked = disk.ask(FAST, mib_per_s=1)
-        job = ("blockjob", disk.vm_id, "vda")
+        job = ("blockjob", "--raw", disk.vm_id, "vda")
         wait_until(lambda: "Block Copy" in virsh(disk.node, *job), "QEMU to copy")
-        with files_hang(Path(FAST_DIR), namespaces_of(disk)):
+        disk.blocks.wait_for_more(10)
+        run(*inside, "fsfreeze", "--freeze", FAST_DIR)
+        try:
             disk.blocks.wait_for_more(100)
             assert cancel(disk, asked).state == "cancelled"
             disk.blocks.wait_for_more(20)
+            assert "Block Copy" in virsh(disk.node, *job), "libvirt answers, and QEMU still waits"
+        finally:
+            run(*inside, "fsfreeze", "--unfreeze", FAST_DIR)
+        wait_until(
+            lambda: disk.vm_id not in run(*inside, "ls", FAST_DIR),
+            "the copy to go",
+            limit_s=SETTLE_LIMIT_S,
+        )
         disk.blocks.check(disk.guest)
-        wait_until(lambda: FAST not in disk.files(), "the copy to go", limit_s=SETTLE_LIMIT_S)
 
 
 def test_pool_that_fills_fails_the_move_and_not_the_guest(cell: BackupCell) -> None:
-    """The last test: from here on, the agent takes the pool for one that is not mounted."""
-    with writing(cell) as disk:
-        inside, place = namespaces_of(disk), FAST_DIR
-        run(*inside, "mount", "-t", "tmpfs", "-o", "size=4G,mode=0777", "small", place)
-        try:
-            asked = disk.ask(FAST, mib_per_s=1)
-            wait_until(lambda: disk.vm_id in run(*inside, "ls", place), "a copy")
-            run(*inside, "mount", "-o", "remount,size=6M", place)
-            ended = cell.api.wait(asked)
-            assert ended.state == "failed"
-            assert f"'{FAST}'" in str(ended.error)
-            assert run(*inside, "ls", place).split() == []
-        finally:
-            run(*inside, "umount", "--lazy", place)
+    with writing(cell) as disk, mounted(disk, "-t", "tmpfs", "-o", "size=4G", "small") as inside:
+        asked = disk.ask(FAST, mib_per_s=1)
+        wait_until(lambda: disk.vm_id in run(*inside, "ls", FAST_DIR), "a copy")
+        run(*inside, "mount", "-o", "remount,size=6M", FAST_DIR)
+        ended = cell.api.wait(asked)
+        assert ended.state == "failed"
+        assert f"'{FAST}'" in str(ended.error)
+        assert run(*inside, "ls", FAST_DIR).split() == []
         assert disk.pool == "default"
         disk.blocks.wait_for_more()
         disk.blocks.check(disk.guest)
@@ -234,10 +239,20 @@ def cancel(disk: MovingDisk, asked: OperationView) -> OperationView:
     return disk.cell.api.wait(asked)
 
 
-def namespaces_of(disk: MovingDisk) -> tuple[str, ...]:
-    """Return the beginning of a command that sees the mounts of the disk's node."""
+@contextmanager
+def mounted(disk: MovingDisk, *what: str) -> Iterator[tuple[str, ...]]:
+    """Mount something as the pool FAST; yield the beginning of a command that sees it.
+
+    Only for the last tests: afterwards the agent takes the pool for one that is not mounted.
+    """
     anchor = disk.cell.lab.link.pid_of(anchor_program(disk.node.name))
-    return ("nsenter", "--target", str(anchor), "--mount")
+    inside = ("nsenter", "--target", str(anchor), "--mount")
+    run(*inside, "mount", *what, FAST_DIR)
+    try:
+        run(*inside, "chmod", "0777", FAST_DIR)
+        yield inside
+    finally:
+        run(*inside, "umount", "--lazy", FAST_DIR)
 
 
 def blow_at(disk: MovingDisk, victim: str) -> Callable[[], None]:
