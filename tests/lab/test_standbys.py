@@ -236,7 +236,8 @@ def kill_helper(vm: StandbyVm, home: LightNode, away: LightNode) -> None:
     deadline = time.monotonic() + STEP_LIMIT_S
     while time.monotonic() < deadline:
         for name in virsh(away, "list", "--name").split():
-            if "Commit" in attempt("virsh", "-c", away.libvirt_uri, "blockjob", name, "vda").stdout:
+            job = attempt("virsh", "-c", away.libvirt_uri, "blockjob", "--raw", name, "vda")
+            if "Commit" in job.stdout:
                 os.kill(qemu_pid(away, name), signal.SIGKILL)
                 return
         if not is_merging(away):

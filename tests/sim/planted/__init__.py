@@ -134,26 +134,26 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(agents.fence_forgets_generations, guests.generation_used_once, first=72),
     PlantedBug(agents.stop_removes, guests.erased_was_deleted),
     PlantedBug(agents.strays_are_stopped, guests.end_was_wanted),
-    PlantedBug(agents.answers_are_forgotten, guests.restarted_once, first=4),
+    PlantedBug(agents.answers_are_forgotten, guests.restarted_once, first=7),
     PlantedBug(control_plane.reports_of_any_attempt_count, everything_settles),
     PlantedBug(agents.cut_off_agents_pause_guests, guests.pause_was_wanted),
     PlantedBug(agents.gone_vms_are_remembered, records.nothing_grows_without_bound, first=2),
     PlantedBug(
-        control_plane.failures_reported_as_success, records.nothing_acknowledged_is_lost, first=22
+        control_plane.failures_reported_as_success, records.nothing_acknowledged_is_lost, first=25
     ),
     PlantedBug(
         control_plane.acknowledged_before_it_is_stored, records.nothing_acknowledged_is_lost
     ),
-    PlantedBug(control_plane.commits_without_the_term, records.written_by_the_leader, first=19),
-    PlantedBug(control_plane.commits_without_the_mark, records.history_is_dense, first=8),
+    PlantedBug(control_plane.commits_without_the_term, records.written_by_the_leader, first=25),
+    PlantedBug(control_plane.commits_without_the_mark, records.history_is_dense, first=11),
     PlantedBug(control_plane.silence_is_death, guests.single_runner),
     PlantedBug(control_plane.starts_without_room, records.within_capacity, among=CROWDED),
-    PlantedBug(control_plane.refused_change_uses_a_number, records.history_is_dense),
-    PlantedBug(control_plane.leftovers_are_no_rivals, moves.start_has_no_rival, first=58),
+    PlantedBug(control_plane.refused_change_uses_a_number, records.history_is_dense, first=1),
+    PlantedBug(control_plane.leftovers_are_no_rivals, moves.start_has_no_rival, first=64),
     PlantedBug(control_plane.ids_are_used_again, records.operation_ends_once),
     PlantedBug(control_plane.ids_are_used_again, guests.deleted_is_gone),
-    PlantedBug(control_plane.keys_are_not_kept, records.key_is_used_once, first=4),
-    PlantedBug(control_plane.a_stop_is_not_audited, records.changes_are_audited, first=18),
+    PlantedBug(control_plane.keys_are_not_kept, records.key_is_used_once, first=8),
+    PlantedBug(control_plane.a_stop_is_not_audited, records.changes_are_audited, first=21),
     PlantedBug(control_plane.lost_watches_are_forgotten, records.views_are_monotone, first=29),
     PlantedBug(
         control_plane.old_memory_says_what_is_there, records.what_is_there_is_found, first=14
@@ -161,23 +161,23 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(
         control_plane.takeover_without_a_listing,
         guests.generations_only_rise,
-        first=1039,
+        first=1057,
         among=BUSY,
     ),
     PlantedBug(control_plane.silence_is_proof, losses.off_is_proven, among=LOSSES),
     PlantedBug(fencing.failed_off_is_done, losses.off_is_proven, among=BAD_DEVICES),
     PlantedBug(fencing.every_off_is_a_proof, losses.off_is_proven, among=DEVICES_OF_SPARES),
     PlantedBug(control_plane.old_proof_counts, losses.off_is_proven, first=10, among=LOSSES),
-    PlantedBug(fencing.brake_is_ignored, losses.brake_is_respected, first=21, among=SOUND_DEVICES),
+    PlantedBug(fencing.brake_is_ignored, losses.brake_is_respected, first=22, among=SOUND_DEVICES),
     PlantedBug(tenants.quotas_are_ignored, teams.quota_is_kept, among=TEAMS),
     PlantedBug(tenants.changes_count_twice, teams.usage_is_a_recount, among=TEAMS),
     PlantedBug(tenants.ids_open_every_tenant, teams.tenants_are_apart, among=TEAMS),
     PlantedBug(tenants.roles_are_remembered, teams.ended_rights_are_refused, among=TEAMS),
     PlantedBug(
-        tenants.cut_off_replicas_admit_users, teams.ended_rights_are_refused, first=37, among=TEAMS
+        tenants.cut_off_replicas_admit_users, teams.ended_rights_are_refused, first=61, among=TEAMS
     ),
     PlantedBug(migrations.switched_source_is_resumed, guests.single_runner, first=1),
-    PlantedBug(migrations.return_codes_decide, moves.owner_has_the_guest, first=65),
+    PlantedBug(migrations.return_codes_decide, moves.owner_has_the_guest, first=76),
     PlantedBug(
         migrations.running_destination_is_cleaned,
         moves.arrived_guest_is_not_cleaned,
@@ -185,29 +185,30 @@ PLANTED: tuple[PlantedBug, ...] = (
         among=MOVES,
     ),
     PlantedBug(
-        migrations.departures_are_forgotten, moves.moves_are_begun_once, first=4, among=MOVES
+        migrations.departures_are_forgotten, moves.moves_are_begun_once, first=7, among=MOVES
     ),
-    PlantedBug(migrations.unreachable_is_empty, moves.claim_outlives_the_guest, first=51),
-    PlantedBug(migrations.nobody_holds_returned_guests, guests.returned_guest_is_held, first=51),
+    PlantedBug(migrations.unreachable_is_empty, moves.claim_outlives_the_guest, first=59),
+    PlantedBug(migrations.nobody_holds_returned_guests, guests.returned_guest_is_held, first=57),
     PlantedBug(migrations.failed_source_is_swept, guests.last_copy_is_kept, first=4),
     PlantedBug(agents.writes_are_not_marked, backups.backup_is_the_disk, among=BACKUPS),
     PlantedBug(
         control_plane.backups_are_no_claims,
         backups.backup_has_the_disks_alone,
-        first=2,
+        first=4,
         among=BACKUPS,
     ),
     PlantedBug(cloning.begun_copies_are_whole, clones.clone_is_its_original, among=CLONES),
     PlantedBug(
         moving_disks.old_file_is_deleted_too_early,
         disk_moves.moved_disk_keeps_its_data,
+        first=1,
         among=DISK_MOVES,
     ),
     PlantedBug(standby_starts.half_a_copy_counts, standbys.copy_is_the_disk, among=STANDBYS),
     PlantedBug(
         standby_starts.standby_starts_without_proof,
         standbys.standby_start_is_proven,
-        first=4,
+        first=6,
         among=STANDBYS,
     ),
     PlantedBug(
@@ -219,7 +220,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(copies_are_not_flushed, moves.owner_has_the_files, among=STOPPED_MOVES),
     PlantedBug(old_files_go_before_the_commit, guests.erased_was_deleted, among=STOPPED_MOVES),
     PlantedBug(free_vms.old_node_is_not_awaited, guests.single_runner, among=RESTARTS),
-    PlantedBug(free_vms.refused_starts_are_ends, guests.single_runner, among=RESTARTS),
+    PlantedBug(free_vms.refused_starts_are_ends, guests.single_runner, first=2, among=RESTARTS),
 )
 
 
