@@ -48,6 +48,7 @@ from agent.hypervisor.port import Caution, Hypervisor
 from agent.storage.disk_following import DiskFollowing
 from agent.storage.disk_obstacles import before_clone, check_jobs, merged_by_others, not_merged
 from agent.storage.image_cache import ImageCopies
+from agent.storage.unfinished_overlays import unfinished_overlay
 from shared.attachments import PoolFile
 from shared.errors import (
     DiskElsewhere,
@@ -553,7 +554,12 @@ class DiskChanges:
         await self._make_new_volumes(desired)
         wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
         for _ in range(_STEPS_MAX):
-            step = next_step_stopped(wanted, await self._pools(desired))
+            pools = await self._pools(desired)
+            if file := await unfinished_overlay(desired, pools, self._disks):
+                log.warning("%s: %s was never finished, and is made again", desired.name, file.name)
+                await self._hypervisor.delete_volume(file.pool, file.name)
+                continue
+            step = next_step_stopped(wanted, pools)
             if step is not None:
                 check(desired, found, runs=False)
                 if files := await self._guard.merged(desired):

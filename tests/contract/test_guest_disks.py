@@ -18,6 +18,7 @@ from agent.hypervisor.port import Caution
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
+from agent.storage.unfinished_overlays import unfinished_overlay
 from shared.attachments import DiskFiles, DiskState, PoolFile
 from shared.clock import SystemClock
 from shared.errors import GenerationMismatch, HypervisorError, HypervisorUnavailable
@@ -37,6 +38,7 @@ from tests.contract.test_hypervisor import (
     run_guest,
     until,
 )
+from tests.unit.core_world import desired
 
 ROOT = volume_name(NAME, "root")
 ROOT_1 = ROOT.replace(".qcow2", "+1.qcow2")
@@ -315,6 +317,25 @@ async def test_a_disk_at_rest_gets_a_new_file(driver: Driver) -> None:
     await driver.disks.resize_volume("default", ROOT_1, 600)
     assert await driver.disks.is_blank("default", ROOT_1)
     assert not await driver.disks.is_blank("default", "another.qcow2")
+
+
+@pytest.mark.libvirt
+@pytest.mark.parametrize("size", [None, "0", "1G"], ids=["empty", "no size", "no backing file"])
+async def test_overlay_that_was_cut_off_is_recognized(
+    libvirtd: LibvirtProcess, size: str | None
+) -> None:
+    async with libvirt_driver(libvirt_settings(libvirtd)) as driver:
+        await driver.ensure_volume("default", ROOT, 1)
+        (libvirtd.pool_dir / ROOT_1).touch()
+        if size is not None:
+            qemu_img("create", "-f", "qcow2", libvirtd.pool_dir / ROOT_1, size)
+        spec = definition(disks=(DiskSpec(name="root", size_gib=1),)).spec
+        state = DiskState(change=1, files=(DiskFiles(disk="root", files=(ROOT, ROOT_1)),))
+        pools = {"default": await driver.disks.content("default")}
+        wanted = replace(desired(), vm_id=NAME, spec=spec, disks=state)
+        found = await unfinished_overlay(wanted, pools, driver.disks)
+        await remove_all(driver)
+    assert found == PoolFile(pool="default", name=ROOT_1)
 
 
 async def test_a_guest_without_an_agent_is_not_quiesced(driver: Driver) -> None:

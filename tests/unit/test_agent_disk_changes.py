@@ -293,3 +293,24 @@ async def test_a_file_is_not_merged_into_one_that_a_clone_needs() -> None:
         await it.driver.delete_volume("default", clone.name)
         await it.wants(revision=13, disks=state, **GIVEN)
         assert NEW not in await it.driver.volumes("default")
+
+
+@pytest.mark.parametrize(
+    ("size_gib", "is_blank", "chain"),
+    [(0, False, (ROOT, NEW)), (1, True, (ROOT, NEW)), (1, False, (NEW,))],
+    ids=["without a size", "without a backing file", "filled by another tool"],
+)
+async def test_new_file_that_qemu_has_died_in_making_is_made_again(
+    size_gib: int, is_blank: bool, chain: tuple[str, ...]
+) -> None:
+    async with node() as it:
+        await it.wants(**GIVEN | {"has_run": False})
+        it.state.guest_crashes(VM)
+        storage = it.state.storage
+        storage.pool("default")[NEW] = size_gib
+        if is_blank:
+            storage.blank["default", NEW] = None
+        state = DiskState(change=1, files=(DiskFiles(disk="root", files=(ROOT, NEW)),))
+        report = await it.wants(revision=11, disks=state, disks_change=True, **GIVEN)
+        assert (report.disk_change, report.disk_fault) == (1, None)
+        assert storage.chain(PoolFile(pool="default", name=NEW)) == chain
