@@ -68,4 +68,4 @@ def backups(novacron: Novacron) -> list[dict[str, object]]:
 
 def address_of(novacron: Novacron, name: str) -> str:
     vm = msgspec.json.decode(novacron("vm", "show", name, "-o", "json"))
-    return str(vm["status"]["nics"][0]["ipv4"])
+    return str(vm["status"]["nics"][0]["address"])
