@@ -28,19 +28,21 @@ _releases: WeakKeyDictionary[libvirt.virConnect, int] = WeakKeyDictionary()
 def would_block(domain: libvirt.virDomain) -> bool:
     """Return whether libvirt would wait for a domain's QEMU before it returns the domain's XML.
 
-    Takes up to HUNG_AFTER_MS while the QEMU is busy, since it may have just hung.
+    Takes up to HUNG_AFTER_MS while the QEMU is busy, since it may have just hung. One that only
+    has many short commands, from tools that ask without pause, does not hang.
     """
     if _release_of(domain.connect()) < _XML_WAITS_SINCE or not domain.isActive():
         return False
-    end = time.monotonic() + HUNG_AFTER_MS / 1_000
+    end, longest_ms = time.monotonic() + HUNG_AFTER_MS / 1_000, 0
     while True:
         state, _, for_ms = domain.controlInfo(0)
         if state not in _BUSY:
             return False
         # For a job, libvirt reports the age of the whole job, not of the last command.
         is_hung = state == libvirt.VIR_DOMAIN_CONTROL_OCCUPIED and for_ms > HUNG_AFTER_MS
+        longest_ms = max(longest_ms, int(for_ms))
         if is_hung or time.monotonic() > end:
-            return True
+            return longest_ms > HUNG_AFTER_MS // 2
         time.sleep(_LOOK_AGAIN_S)
 
 
