@@ -9,6 +9,7 @@ import pytest
 
 from agent.libvirt.domain_xml import METADATA_NAMESPACE
 from agent.libvirt.domains import describe, observed_power, undefine
+from agent.libvirt.hung import would_block
 from shared.errors import HypervisorError
 from shared.model import ObservedPower
 
@@ -64,6 +65,16 @@ def test_a_guest_that_comes_in_is_told_though_its_xml_is_not(
     assert info is not None
     assert (info.generation, info.power, info.virtualization) == (2, power, "")
     assert not domain.XMLDesc.called, "libvirt would keep the question for as long as the job takes"
+
+
+@pytest.mark.parametrize(("command_ms", "blocks"), [(3, False), (5_000, True)])
+def test_qemu_that_is_always_busy_hangs_only_if_one_command_lasts(
+    command_ms: int, blocks: bool
+) -> None:
+    domain = Mock(spec=libvirt.virDomain)
+    domain.connect.return_value.getLibVersion.return_value = 11_003_000
+    domain.controlInfo.return_value = [libvirt.VIR_DOMAIN_CONTROL_OCCUPIED, 0, command_ms]
+    assert would_block(domain) is blocks
 
 
 @pytest.mark.parametrize("starts", [False, True])
