@@ -28,6 +28,7 @@ from shared.errors import FieldError
 from shared.failed_starts import FailedStarts
 from shared.fencing import FenceJournal
 from shared.guest_requests import GuestRequest
+from shared.hardware import HardwareSpec, NicSlot
 from shared.inventory import Inventory
 from shared.mac_addresses import MacText, plain_mac
 from shared.migration import DrainJournal, Leftover, MigrationClaim, MigrationJournal
@@ -60,8 +61,8 @@ from shared.taints import Taint
 
 # Level 2 (0.2.0): sagas, migration claims, leftovers. Level 3 (0.4.0): images, volumes, networks.
 # Level 4 (0.5.0): CPU models, CDs, hot-plug ports, power devices, tenants and accounts. Level 5
-# (0.6.0): moves of disks and of stopped VMs, clones, standbys. Older readers would silently drop
-# them.
+# (0.6.0): moves of disks and of stopped VMs, clones, standbys, spec.hardware. Older readers would
+# silently drop them.
 SCHEMA_LEVEL = 5
 DEFAULT_TENANT = "default"
 
@@ -197,12 +198,14 @@ class NicSpec(Struct, frozen=True, kw_only=True, gc=False):
     """``address``: one from the network's subnet; without it, one is assigned if the network has a
     subnet.
 
-    ``mac`` is accepted in any usual notation, and normalized.
+    ``mac`` is accepted in any usual notation, and normalized. Linux names a NIC after its ``slot``:
+    192 makes it ens192.
     """
 
     network: Name
     mac: MacText | None = None
     address: Annotated[str, Meta(max_length=45, pattern=r"^[0-9a-f.:]+$")] | None = None
+    slot: NicSlot | None = None
 
     def __post_init__(self) -> None:
         if self.mac is not None:
@@ -237,6 +240,7 @@ class VmSpec(Struct, frozen=True, kw_only=True, gc=False):
     cdroms: Annotated[tuple[Cdrom, ...], Meta(max_length=CDROMS_MAX)] = ()
     devices: Annotated[tuple[DeviceSpec, ...], Meta(max_length=DEVICES_MAX)] = ()
     hugepages_mib: HugePages = 0
+    hardware: HardwareSpec = HardwareSpec()
 
 
 class Condition(Struct, frozen=True, kw_only=True, gc=False):

@@ -12,6 +12,7 @@ from msgspec import NODEFAULT, UNSET, Meta, Struct, UnsetType
 from msgspec.structs import fields, replace
 
 from shared.cpu_models import CpuModel
+from shared.hardware import DiskBus, NicModel
 from shared.model import NicSpec, Power
 from shared.names import Hostname, LabelValue, Name
 from shared.node_power import NodeLoss
@@ -75,6 +76,13 @@ class GuestPatch(Struct, frozen=True, kw_only=True, gc=False):
     watchdog: Watchdog | UnsetType | None = UNSET
 
 
+class HardwarePatch(Struct, frozen=True, kw_only=True, gc=False):
+    disk_bus: DiskBus | UnsetType | None = UNSET
+    nic_model: NicModel | UnsetType | None = UNSET
+    windows: bool | UnsetType | None = UNSET
+    virtio: bool | UnsetType | None = UNSET
+
+
 class SpecParts(Struct, frozen=True, kw_only=True, gc=False):
     """Any part of a VM's spec; a missing field comes from a template, a flavor or the defaults."""
 
@@ -96,6 +104,7 @@ class SpecParts(Struct, frozen=True, kw_only=True, gc=False):
         UNSET
     )
     hugepages_mib: HugePages | UnsetType | None = UNSET
+    hardware: HardwarePatch | UnsetType | None = UNSET
 
 
 def merged(current: S, patch: Struct) -> S:

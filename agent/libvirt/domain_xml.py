@@ -12,12 +12,14 @@ from msgspec import Struct
 
 from agent.hypervisor.disk_names import SEED_TARGET, SERIAL_LENGTH_MAX, disk_target
 from agent.hypervisor.port import DomainDefinition
+from agent.libvirt.hardware_xml import add_clock, connect_disks, nic_model, put_in_slots
 from agent.libvirt.nwfilter_xml import add_filters
 from shared.attachments import Port
 from shared.cpu_models import LEVELS, PASSTHROUGH, QEMU64
 from shared.errors import HypervisorError
 from shared.spec_parts import Firmware, IoLimits, Watchdog
 from shared.units import MIB
+from shared.virtualization import KVM
 
 METADATA_NAMESPACE = "https://novacron.dev/xmlns/domain/1"
 METADATA_PREFIX = "novacron"
@@ -34,12 +36,15 @@ _VCPUS, _MEMORY_MIB, _HUGEPAGES_MIB = "vcpus", "memory_mib", "hugepages_mib"
 # libvirt's own documents are smaller; lxml's tree takes about ten times as much memory.
 _XML_BYTES_MAX = 1024 * 1024
 _GUEST_STATS_PERIOD_S = 5
-# Devices that libvirt connects to a PCIe port each: virtio devices, and the controller of virtio
-# channels. For the bridge of an i6300esb it adds a port by itself; all other devices belong to the
-# chipset.
+# Devices that libvirt connects to a PCIe port each, among them the controller of virtio channels.
+# For the bridge of older ones, such as an i6300esb, it adds a port by itself; all others belong to
+# the chipset.
 _BEHIND_PORTS = (
     "./disk/target[@bus='virtio']",
     "./interface/model[@type='virtio']",
+    "./interface/model[@type='e1000e']",
+    "./controller[@model='virtio-scsi']",
+    "./controller[@model='qemu-xhci']",
     "./input[@bus='virtio']",
     "./memballoon[@model='virtio']",
     "./rng[@model='virtio']",
@@ -243,7 +248,7 @@ def _domain(definition: DomainDefinition, layout: DomainLayout) -> etree._Elemen
     etree.SubElement(features, "acpi")
     etree.SubElement(features, "apic")
     _cpu(root, layout.cpu_model)
-    etree.SubElement(root, "clock", offset="utc")
+    add_clock(root, features, spec, kvm=layout.domain_type == KVM)
     _text(root, "on_poweroff", "destroy")
     _text(root, "on_reboot", "restart")
     _text(root, "on_crash", "destroy")
@@ -294,21 +299,25 @@ def _boot(root: etree._Element, definition: DomainDefinition, layout: DomainLayo
 
 
 def _devices(root: etree._Element, definition: DomainDefinition, layout: DomainLayout) -> None:
-    devices = etree.SubElement(root, "devices")
-    # Without this, libvirt adds a USB controller that no guest needs.
-    etree.SubElement(devices, "controller", type="usb", model="none")
+    devices, spec = etree.SubElement(root, "devices"), definition.spec
+    # Windows has no driver for virtio's tablet. Without "none", libvirt adds USB for every guest.
+    has_usb = spec.display and spec.hardware.windows
+    etree.SubElement(devices, "controller", type="usb", model="qemu-xhci" if has_usb else "none")
     etree.SubElement(devices, "controller", type="pci", model="pcie-root")
-    for index, (path, disk) in enumerate(
-        zip(layout.disk_paths, definition.spec.disks, strict=True)
-    ):
+    disks = []
+    for index, (path, disk) in enumerate(zip(layout.disk_paths, spec.disks, strict=True)):
         lazy = disk.name in definition.disks.lazy
-        devices.append(disk_element(disk_target(index), path, disk.name, disk.limits, lazy=lazy))
+        disks.append(disk_element(disk_target(index), path, disk.name, disk.limits, lazy=lazy))
+    devices.extend(disks)
+    connect_disks(devices, disks, spec)
     for drive, cd_path in enumerate(layout.cdrom_paths):
         devices.append(cdrom_element(drive, cd_path))
     if layout.seed_path is not None:
         _seed(devices, layout.seed_path)
-    for port, bridge in zip(definition.ports, layout.bridges, strict=True):
-        _nic(devices, port, bridge)
+    nics = [
+        _nic(devices, port, bridge, nic_model(spec))
+        for port, bridge in zip(definition.ports, layout.bridges, strict=True)
+    ]
     for address in layout.devices:
         _pci_device(devices, address)
     serial = etree.SubElement(devices, "serial", type="pty")
@@ -317,40 +326,43 @@ def _devices(root: etree._Element, definition: DomainDefinition, layout: DomainL
     etree.SubElement(serial, "target", port="0")
     console = etree.SubElement(devices, "console", type="pty")
     etree.SubElement(console, "target", type="serial", port="0")
-    if definition.spec.display:
-        _screen(devices)
+    if spec.display:
+        _screen(devices, "usb" if has_usb else "virtio")
     agent = etree.SubElement(devices, "channel", type="unix")
     etree.SubElement(agent, "target", type="virtio", name=GUEST_AGENT_CHANNEL)
     balloon = etree.SubElement(devices, "memballoon", model="virtio")
     etree.SubElement(balloon, "stats", period=str(_GUEST_STATS_PERIOD_S))
     rng = etree.SubElement(devices, "rng", model="virtio")
     _text(rng, "backend", "/dev/urandom", model="random")
-    watchdog = definition.spec.guest.watchdog
+    watchdog = spec.guest.watchdog
     if watchdog is not None and watchdog is not Watchdog.UNKNOWN:
         etree.SubElement(devices, "watchdog", model="i6300esb", action=watchdog.value)
     # libvirt learns of a guest kernel's panic through this device only; without it, a crashed guest
     # looks like a running one.
     etree.SubElement(devices, "panic", model="isa")
-    _ports(devices, definition.spec.hot_plug_ports)
+    slotted = [(nic, each.slot) for nic, each in zip(nics, spec.nics, strict=True) if each.slot]
+    _ports(devices, spec.hot_plug_ports, [nic for nic, _ in slotted])
+    put_in_slots(root, devices, slotted)
 
 
-def _ports(devices: etree._Element, free: int) -> None:
+def _ports(devices: etree._Element, free: int, slotted: list[etree._Element]) -> None:
     """Add a PCIe port for each device that needs one, and ``free`` ones for disks attached later.
 
-    A port cannot be added while the guest runs.
+    A port cannot be added while the guest runs. ``slotted`` NICs get theirs later.
     """
-    taken = sum(len(devices.findall(path)) for path in _BEHIND_PORTS)
+    found = (each for path in _BEHIND_PORTS for each in devices.iterfind(path))
+    taken = sum(each.getparent() not in slotted for each in found)
     for _ in range(taken + free):
         etree.SubElement(devices, "controller", type="pci", model="pcie-root-port")
 
 
-def _screen(devices: etree._Element) -> None:
+def _screen(devices: etree._Element, tablet_bus: str) -> None:
     """Add a screen that is only reachable through libvirt; QEMU itself does not listen.
 
     Every firmware, installer and system supports a standard VGA. A tablet reports absolute
     positions; a mouse only reports movements.
     """
-    etree.SubElement(devices, "input", type="tablet", bus="virtio")
+    etree.SubElement(devices, "input", type="tablet", bus=tablet_bus)
     graphics = etree.SubElement(devices, "graphics", type="vnc")
     etree.SubElement(graphics, "listen", type="none")
     etree.SubElement(etree.SubElement(devices, "video"), "model", type="vga", vram="16384")
@@ -365,14 +377,15 @@ def _seed(devices: etree._Element, path: str) -> None:
     etree.SubElement(disk, "readonly")
 
 
-def _nic(devices: etree._Element, port: Port, bridge: str) -> None:
+def _nic(devices: etree._Element, port: Port, bridge: str, model: str) -> etree._Element:
     interface = etree.SubElement(devices, "interface", type="bridge")
     etree.SubElement(interface, "mac", address=port.mac)
     etree.SubElement(interface, "source", bridge=bridge)
     if port.vlan is not None:
         etree.SubElement(etree.SubElement(interface, "vlan"), "tag", id=str(port.vlan))
-    etree.SubElement(interface, "model", type="virtio")
+    etree.SubElement(interface, "model", type=model)
     add_filters(interface, port)
+    return interface
 
 
 def _pci_device(devices: etree._Element, address: str) -> None:

@@ -84,9 +84,7 @@ def destination_xml(xml: str, definition: DomainDefinition, layout: DestinationL
 
 
 def disk_targets(xml: str, spec: VmSpec, names: tuple[str, ...]) -> list[str]:
-    """Return the guest's device names of the disks ``names``; the XML has them in the
-    spec's order.
-    """
+    """Return the guest's device names of the disks ``names``."""
     targets = [target for target, _ in _disks(_root(xml)) if target != SEED_TARGET]
     return [target for target, disk in zip(targets, spec.disks, strict=True) if disk.name in names]
 
@@ -125,7 +123,9 @@ def _disks(root: etree._Element) -> list[tuple[str, etree._Element]]:
         target, source = disk.find("target"), disk.find("source")
         if target is not None and source is not None:
             found.append((str(target.get("dev")), source))
-    return found
+    # libvirt groups disks by their bus. NovaCron's names are in the order of the spec.
+    is_named_here = all(target.startswith("vd") for target, _ in found)
+    return sorted(found, key=lambda each: each[0]) if is_named_here else found
 
 
 def _root(xml: str) -> etree._Element:

@@ -24,6 +24,7 @@ from shared.errors import (
     UpgradeBlocked,
     UpgradeUnfinished,
 )
+from shared.hardware import HardwareSpec
 from shared.identity import Tenant, default_tenant
 from shared.mac_addresses import is_assigned_mac
 from shared.model import DEFAULT_TENANT, SCHEMA_LEVEL, Cluster, Node, NodeState, VmSpec
@@ -39,7 +40,8 @@ IMAGES_LEVEL = 3
 # Allows the features that are new in 0.5: a VM's hardware besides disks and NICs, power devices of
 # nodes, tenants and accounts.
 HARDWARE_LEVEL = 4
-# Allows the features that are new in 0.6: moves of disks and of stopped VMs, clones and standbys.
+# Allows the features that are new in 0.6: moves of disks and of stopped VMs, clones, standbys,
+# and the devices of VMs that come from elsewhere.
 STORAGE_LEVEL = 5
 
 _RELEASE = release_of(VERSION)
@@ -194,6 +196,8 @@ def check_spec(records: KnowsCluster, spec: VmSpec) -> None:
         require_level(records, HARDWARE_LEVEL, "spec.ha.on_node_loss")
     if spec.placement.policy is not None:
         require_level(records, HARDWARE_LEVEL, "spec.placement.policy")
+    if spec.hardware != HardwareSpec() or any(nic.slot is not None for nic in spec.nics):
+        require_level(records, STORAGE_LEVEL, "spec.hardware, or a slot of a NIC")
 
 
 def _behind(pointer: str, code: str, who: str, version: str) -> FieldError:

@@ -7,9 +7,11 @@ import re
 from playwright.sync_api import Page, expect
 
 from controlplane.commands.transaction import Author
-from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
+from controlplane.commands.vm.vm_patch import ChangeVm, SpecPatch, VmPatch
+from shared.hardware import DiskBus
 from shared.identity import Role
 from shared.model import Vm
+from shared.spec_patch import HardwarePatch
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 
@@ -71,6 +73,17 @@ def test_the_keyboard_alone_gives_a_stopped_vm_more_memory(
     expect(page.get_by_role("heading", name="spare-2")).to_be_visible()
     expect(page).to_have_url(re.compile("/vms/spare-2$"))
     assert vm_named(cell, "spare-2").spec.memory_mib == 4096
+
+
+def test_stopped_vm_with_old_devices_switches_to_virtio(cell: ServedWorld, open_page: Open) -> None:
+    changed(cell, VmPatch(spec=SpecPatch(hardware=HardwarePatch(disk_bus=DiskBus.SATA))))
+    page = open_page(cell, "/vms/spare-1")
+    expect(page.get_by_text("disks sata", exact=True)).to_be_visible()
+    page.get_by_role("button", name="Change").click()
+    page.get_by_label("Faster devices").check()
+    page.get_by_role("button", name="Save").click()
+
+    expect(page.get_by_text("virtio (original: disks sata)")).to_be_visible()
 
 
 def test_conflicting_edit_shows_both_values_before_it_is_saved(

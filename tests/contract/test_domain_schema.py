@@ -13,6 +13,7 @@ from agent.hypervisor.port import DomainDefinition
 from agent.libvirt.domain_xml import DomainLayout, build_domain_xml
 from shared.attachments import Port
 from shared.cpu_models import LEVELS, PASSTHROUGH, QEMU64
+from shared.hardware import DiskBus, HardwareSpec, NicModel
 from shared.ids import domain_uuid, mac_address
 from shared.model import BootSpec, DiskSpec, NicSpec, VmSpec
 from shared.spec_parts import Firmware, GuestSpec, HugePages, IoLimits, Watchdog
@@ -29,6 +30,14 @@ BOOTS = st.one_of(
     st.builds(BootSpec, kernel=st.just("kernel"), initrd=st.just("initrd"), cmdline=TEXT),
     st.builds(BootSpec, firmware=st.sampled_from([Firmware.BIOS, Firmware.UEFI])),
 )
+HARDWARE = st.builds(
+    HardwareSpec,
+    disk_bus=st.sampled_from([each for each in DiskBus if each is not DiskBus.UNKNOWN]),
+    nic_model=st.sampled_from([each for each in NicModel if each is not NicModel.UNKNOWN]),
+    windows=st.booleans(),
+    virtio=st.booleans(),
+)
+SLOTS = (192, None, 18, 31, 32, None, 1, 8191)
 PORTS = st.lists(
     st.tuples(
         st.sampled_from([None, 1, 4094]),
@@ -58,6 +67,7 @@ def schema() -> etree.RelaxNG:
     cpu=st.sampled_from([QEMU64, PASSTHROUGH, "EPYC-Milan", *LEVELS]),
     devices=st.sampled_from([(), ("0000:3b:00.0", "ffff:ff:1f.7")]),
     hugepages_mib=st.sampled_from([0, 2, 1024]),
+    hardware=HARDWARE,
 )
 def test_every_spec_makes_a_domain_that_libvirt_takes(
     schema: etree.RelaxNG,
@@ -73,6 +83,7 @@ def test_every_spec_makes_a_domain_that_libvirt_takes(
     cpu: str,
     devices: tuple[str, ...],
     hugepages_mib: HugePages,
+    hardware: HardwareSpec,
 ) -> None:
     disks = tuple(
         DiskSpec(name=f"disk-{index}", size_gib=1, limits=each) for index, each in enumerate(limits)
@@ -89,10 +100,11 @@ def test_every_spec_makes_a_domain_that_libvirt_takes(
             memory_mib=memory_mib,
             boot=boot,
             disks=disks,
-            nics=tuple(NicSpec(network="lan") for _ in ports),
+            nics=tuple(NicSpec(network="lan", slot=slot) for slot in SLOTS[: len(ports)]),
             display=display,
             guest=GuestSpec(watchdog=watchdog),
             hugepages_mib=hugepages_mib,
+            hardware=hardware,
         ),
         ports=tuple(
             Port(

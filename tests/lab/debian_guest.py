@@ -16,7 +16,9 @@ ADDRESS = f"{layout.GUEST_SUBNET}.50"
 BOOT_LIMIT_S = 1_100.0
 
 
-def make_debian_vm(novacron: Novacron, key_file: Path) -> RemoteShell:
+def make_debian_vm(
+    novacron: Novacron, key_file: Path, *options: str, nics: tuple[str, ...] = ("office",)
+) -> RemoteShell:
     """Make the VM with a new key, and return how to log in to it once it has booted."""
     image = ensure_debian_image()
     make_key(key_file)
@@ -30,6 +32,8 @@ def make_debian_vm(novacron: Novacron, key_file: Path) -> RemoteShell:
     novacron(
         *("vm", "create", NAME, "--image", "debian-12", "--disk", "root=3", "--vcpus", "1"),
         *("--memory", "512MiB"),
-        *("--nic", "office", "--ssh-key", "operator", "--hostname", "debian-1"),
+        *("--ssh-key", "operator", "--hostname", "debian-1"),
+        *(f"--nic={nic}" for nic in nics),
+        *options,
     )
     return RemoteShell(address=ADDRESS, user=USER, key_file=key_file)

@@ -51,6 +51,7 @@ class NicSpec(Struct, frozen=True):
     network: str = ""
     mac: str | None = None
     address: str | None = None
+    slot: int | None = None
 
 
 class NodeRule(Struct, frozen=True):
@@ -109,6 +110,13 @@ class DeviceSpec(Struct, frozen=True):
     amount: int = 0
 
 
+class HardwareSpec(Struct, frozen=True):
+    disk_bus: str = ""
+    nic_model: str = ""
+    windows: bool = False
+    virtio: bool = False
+
+
 class VmSpec(Struct, frozen=True):
     vcpus: int = 0
     memory_mib: int = 0
@@ -126,6 +134,7 @@ class VmSpec(Struct, frozen=True):
     cdroms: tuple[Cdrom, ...] = ()
     devices: tuple[DeviceSpec, ...] = ()
     hugepages_mib: int = 0
+    hardware: HardwareSpec = HardwareSpec()
 
 
 class NicStatusView(Struct, frozen=True):

@@ -1,4 +1,4 @@
-"""Implements `novacron vm set`: a VM's name, description, size and placement."""
+"""Implements `novacron vm set`: a VM's name, description, size, hardware and placement."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format
 from controlplane.cli.vm.explain import at_odds
+from controlplane.cli.vm.hardware import HardwareOption
 from controlplane.cli.vm.options import Document, GroupOption, Size, option_hint
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
 from shared.placement_policies import POLICY_NAMES
@@ -26,6 +27,7 @@ _OPTION_OF_POINTER = {
     "/description": "--description",
     "/spec/vcpus": "--vcpus",
     "/spec/memory_mib": "--memory",
+    "/spec/hardware": "--hardware",
     "/spec/placement/node_rules": "--node-rule",
     "/spec/placement/tolerations": "--tolerate",
     "/spec/placement/affinity": "--affinity",
@@ -43,6 +45,12 @@ _OPTION_OF_POINTER = {
     "--memory",
     type=Size("MiB"),
     help="Memory in MiB, or with a unit, such as 2GiB; the VM must be stopped.",
+)
+@click.option(
+    "--hardware",
+    type=HardwareOption(),
+    help="virtio switches to faster devices, and original back; or devices as in vm create. The VM "
+    "must be stopped.",
 )
 @click.option(
     "--node-rule",
@@ -92,6 +100,7 @@ def set_fields(
     description: str | None,
     vcpus: int | None,
     memory: int | None,
+    hardware: Document | None,
     node_rules: tuple[tuple[Document, ...], ...],
     no_node_rules: bool,
     tolerations: tuple[Document, ...],
@@ -103,7 +112,7 @@ def set_fields(
     policy: str | None,
     form: str | None,
 ) -> None:
-    """Change the name, the description or the size of a VM, or the nodes that it may use."""
+    """Change the name, description, size or hardware of a VM, or the nodes that it may use."""
     output = invocation.output(form)
     rules = [rule for each in node_rules for rule in each]
     placement = _given(
@@ -116,7 +125,7 @@ def set_fields(
     )
     if policy is not None:
         placement["policy"] = None if policy == NO_POLICY else policy
-    spec = _given(vcpus=vcpus, memory_mib=memory, placement=placement or None)
+    spec = _given(vcpus=vcpus, memory_mib=memory, hardware=hardware, placement=placement or None)
     body = _given(name=name, description=description, spec=spec or None)
     if not body:
         raise click.UsageError("nothing to change: add an option, such as --name")

@@ -17,6 +17,7 @@ from controlplane.cli.answers.vm import (
     VmView,
 )
 from controlplane.cli.core import output as out
+from controlplane.cli.vm.hardware import hardware_words
 from shared import node_rules
 from shared.node_rules import LabelOperator, selector
 from shared.spec_parts import DEVICE
@@ -34,7 +35,8 @@ def spec_fields(seen: VmView | PlannedSpec) -> list[tuple[str, str]]:
         ("Command line", spec.boot.cmdline or out.NOTHING),
         ("Disks", "\n".join(map(_disk, spec.disks)) or out.NOTHING),
         ("CDs", ", ".join(each.image or "(empty)" for each in spec.cdroms) or out.NOTHING),
-        ("NICs", "\n".join(map(_nic, nics)) or out.NOTHING),
+        ("NICs", "\n".join(map(_nic, nics, spec.nics)) or out.NOTHING),
+        ("Hardware", hardware_words(spec.hardware)),
         ("Watchdog", spec.guest.watchdog or out.NOTHING),
         ("On node loss", _after_loss(seen)),
         ("Hot plug", f"{spec.hot_plug_ports} ports for more disks"),
@@ -68,8 +70,9 @@ def _disk(disk: DiskSpec) -> str:
     return f"{disk.name}: {disk.size_gib} GiB in pool {disk.pool}{origin}"
 
 
-def _nic(nic: NicSpec | NicStatusView) -> str:
-    known = ", ".join(filter(None, (nic.address, nic.mac)))
+def _nic(nic: NicSpec | NicStatusView, wanted: NicSpec) -> str:
+    name = f"ens{wanted.slot}" if wanted.slot else ""
+    known = ", ".join(filter(None, (name, nic.address, nic.mac)))
     return f"{nic.network} ({known})" if known else nic.network
 
 

@@ -16,6 +16,7 @@ import click
 
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Function, KeyValue, once_each
+from controlplane.cli.vm.hardware import HardwareOption
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
 from shared.documents import parse_json, parse_toml
 from shared.errors import TextUnreadable
@@ -55,6 +56,7 @@ _OPTION_OF_POINTER = {
     "/spec/cpu": "--cpu",
     "/spec/devices": "--device",
     "/spec/hugepages_mib": "--hugepages",
+    "/spec/hardware": "--hardware",
     "/cloud_init/user_data": "--user-data",
     "/cloud_init/vendor_data": "--vendor-data",
     "/cloud_init/network_config": "--network-config",
@@ -104,19 +106,21 @@ class DiskOption(click.ParamType[Document]):
 
 
 class NicOption(click.ParamType[Document]):
-    """``network[=address]``."""
+    """``network[=address][@ensN]``."""
 
-    name = "network[=address]"
+    name = "network[=address][@ensN]"
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> Document:
         if isinstance(value, dict):
             return value
-        network, equals, address = str(value).partition("=")
-        if not network or (equals and not address):
+        head, at, card = str(value).partition("@")
+        network, equals, address = head.partition("=")
+        slot = re.fullmatch(r"ens([0-9]{1,9})", card.lower())
+        if not network or (equals and not address) or (at and slot is None):
             self.fail(f"{value!r} is not of the form {self.name}", param, ctx)
-        return {"network": network} | ({"address": address} if address else {})
+        return _given(network=network, address=address or None, slot=slot and int(slot[1]))
 
 
 class DeviceOption(click.ParamType[Document]):
@@ -198,7 +202,11 @@ _OPTIONS = (
         "--disk", "disks", type=DiskOption(), multiple=True, help="Add a disk, such as root=20GiB."
     ),
     click.option(
-        "--nic", "nics", type=NicOption(), multiple=True, help="Add a NIC on this network."
+        "--nic",
+        "nics",
+        type=NicOption(),
+        multiple=True,
+        help="Add a NIC on this network; with lan@ens192, Linux gives it that name.",
     ),
     click.option(
         "--ssh-key",
@@ -277,6 +285,12 @@ _OPTIONS = (
         "--hugepages",
         type=click.Choice(list(HUGEPAGES_MIB)),
         help="Take the guest's memory from its node's huge pages of this size.",
+    ),
+    click.option(
+        "--hardware",
+        type=HardwareOption(),
+        help="Devices for a guest that was installed elsewhere: sata, pvscsi, lsi-sas or "
+        "virtio-scsi; e1000, e1000e or vmxnet3; windows.  [default: virtio's]",
     ),
     click.option(
         "--hot-plug-ports",
@@ -372,6 +386,7 @@ def body_from_options(options: Document) -> Document:
         display=False if options["no_display"] else None,
         hot_plug_ports=options["hot_plug_ports"],
         cpu=options["cpu"],
+        hardware=options["hardware"],
         devices=list(options["devices"]),
         hugepages_mib=HUGEPAGES_MIB.get(options["hugepages"]),
         ha=_given(on_node_loss=options["on_node_loss"]),

@@ -1,7 +1,7 @@
 """Changes a VM in place: its name, its labels, its size, and settings that later decisions read.
 
-None of these changes may affect a running guest, so the size of a VM changes only while it is
-stopped.
+None of these changes may affect a running guest, so the size and the hardware of a VM change only
+while it is stopped.
 """
 
 from __future__ import annotations
@@ -21,7 +21,14 @@ from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.model import Vm, VmPhase, VmSpec
 from shared.names import LABELS_MAX, Labels, Name, OneLine
 from shared.spec_parts import HotPlugPorts, MemoryMib, PlacementSpec, Vcpus
-from shared.spec_patch import HaPatch, LabelChanges, MigrationPatch, PlacementPatch, merged
+from shared.spec_patch import (
+    HaPatch,
+    HardwarePatch,
+    LabelChanges,
+    MigrationPatch,
+    PlacementPatch,
+    merged,
+)
 from shared.states import vm_phase
 from shared.vm_properties import may_run_elsewhere
 
@@ -30,7 +37,7 @@ _OWN_FIELDS = ("name", "description", "labels", "protected")
 
 
 class SpecPatch(Struct, frozen=True, kw_only=True):
-    """``vcpus`` and ``memory_mib`` can be changed while the VM is stopped."""
+    """``vcpus``, ``memory_mib`` and ``hardware`` can be changed while the VM is stopped."""
 
     vcpus: Vcpus | UnsetType = UNSET
     memory_mib: MemoryMib | UnsetType = UNSET
@@ -39,6 +46,7 @@ class SpecPatch(Struct, frozen=True, kw_only=True):
     migration: MigrationPatch | UnsetType | None = UNSET
     hot_plug_ports: HotPlugPorts | UnsetType | None = UNSET
     cpu: CpuModel | UnsetType | None = UNSET
+    hardware: HardwarePatch | UnsetType | None = UNSET
 
 
 class VmPatch(Struct, frozen=True, kw_only=True):
@@ -55,8 +63,8 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
     """Changes a VM in place and returns its id; writes nothing without a difference.
 
     Raises NotFound, NameTaken, UpgradeUnfinished, ValidationFailed; StateConflict while it is being
-    deleted, for a new size unless it is stopped, and for migration settings during a migration:
-    both nodes use them.
+    deleted, for a new size or other hardware unless it is stopped, and for migration settings
+    during a migration: both nodes use them.
     """
 
     vm_id: str
@@ -77,9 +85,11 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
             check_name_free(transaction, vm.tenant, changed.name)
         if is_resized(vm, changed):
             require_level(transaction, HARDWARE_LEVEL, "another size of a VM")
-            _check_resizable(transaction, vm)
+            _check_redefinable(transaction, vm, "size")
             # It no longer has the size that its flavor names.
             changed = replace(changed, flavor=None)
+        if changed.spec.hardware != vm.spec.hardware:
+            _check_redefinable(transaction, vm, "hardware")
         claim = vm.status.migration
         if claim is not None and changed.spec.migration != vm.spec.migration:
             raise StateConflict(
@@ -113,9 +123,9 @@ def is_resized(before: Vm, after: Vm) -> bool:
     return (was.vcpus, was.memory_mib) != (is_now.vcpus, is_now.memory_mib)
 
 
-def _check_resizable(transaction: Transaction, vm: Vm) -> None:
+def _check_redefinable(transaction: Transaction, vm: Vm, what: str) -> None:
     """Raise StateConflict unless the VM is stopped, and its next start defines its domain anew."""
-    refusal = f"the size of {vm.name!r} cannot be changed"
+    refusal = f"the {what} of {vm.name!r} cannot be changed"
     if vm.adoption is not None:
         raise StateConflict(
             f"{refusal}, because it was adopted and keeps its domain's definition: release it "

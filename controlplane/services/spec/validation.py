@@ -17,6 +17,7 @@ from controlplane.commands.vm.placement_faults import placement_faults
 from controlplane.commands.vm.vm_allocation import parts_of, unknown_network
 from controlplane.commands.vm.vm_patch import partial_hugepages, too_many_labels
 from controlplane.services.schemas.requests import CloudInit, NewVm
+from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.user_data import cloud_init_faults
 from controlplane.state import ClusterState
 from shared.errors import FieldError, ValidationFailed
@@ -63,6 +64,7 @@ def part_faults(state: ClusterState, tenant: str, new: NewVm) -> tuple[FieldErro
         *_power(new.spec),
         *_duplicates(new.spec),
         *_parts_of_devices(new.spec),
+        *hardware_faults(new.spec),
         *too_many_labels(new.labels, new.spec.placement),
         *placement_faults(new.spec.placement),
         *cloud_init_faults(new.cloud_init or CloudInit()),
@@ -116,6 +118,8 @@ def _duplicates(spec: VmSpec) -> Iterator[FieldError]:
     yield from _repeated(disks, "is already the name of another disk of this VM")
     devices = ((f"/spec/devices/{i}/name", each.name) for i, each in enumerate(spec.devices))
     yield from _repeated(devices, "is named already: ask for all of them in one entry (amount)")
+    slots = ((f"/spec/nics/{i}/slot", str(nic.slot)) for i, nic in enumerate(spec.nics) if nic.slot)
+    yield from _repeated(slots, "is already the slot of another NIC of this VM")
     macs = [(f"/spec/nics/{i}/mac", nic.mac) for i, nic in enumerate(spec.nics) if nic.mac]
     yield from _repeated(macs, "is already the address of another NIC of this VM")
     for pointer, mac in macs:

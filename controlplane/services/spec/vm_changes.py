@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from controlplane.commands.upgrade import check_spec
 from controlplane.commands.vm.vm_patch import VmPatch, merge_faults
 from controlplane.scheduler.request import is_uefi, memory_needed_mib
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.context import Context, Principal
+from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.validation import name_faults
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Vm, VmPhase
@@ -19,9 +21,14 @@ from shared.states import vm_phase
 
 
 def check_change(context: Context, principal: Principal, vm: Vm, patch: VmPatch) -> None:
-    """Raise ValidationFailed with every fault of a change."""
+    """Raise ValidationFailed with every fault of a change, or UpgradeUnfinished for new fields.
+
+    A leader of an older release would drop fields that it does not know.
+    """
     changed = merged(vm, patch)
+    check_spec(context.state, changed.spec)
     faults = [*merge_faults(changed), *_size_faults(context, principal, vm, changed)]
+    faults += hardware_faults(changed.spec)
     if changed.name != vm.name:
         faults += name_faults(changed.name)
     if faults:

@@ -12,7 +12,7 @@ from shared.attachments import bare_address
 from shared.cloud_init import SshKey
 from shared.flavors import Flavor
 from shared.images import Image
-from shared.model import NicSpec, Power, Vm, VmSpec
+from shared.model import Power, Vm, VmSpec
 from shared.spec_parts import Cdrom
 from shared.vm_properties import ports_of
 
@@ -27,8 +27,8 @@ def copied_spec(vm: Vm, names: Collection[str], *, keep_addresses: bool = False)
     )
     ports = ports_of(vm.id, vm.spec, vm.ports)
     nics = tuple(
-        NicSpec(
-            network=nic.network,
+        replace(
+            nic,
             mac=port.mac if keep_addresses else None,
             address=bare_address(port.address) if keep_addresses and port.address else None,
         )

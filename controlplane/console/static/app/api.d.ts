@@ -900,6 +900,12 @@ export interface DeviceSpecInput {
   amount?: number;
 }
 
+/** `pvscsi` is VMware's paravirtual controller, `lsi-sas` its LSI Logic SAS. */
+export type DiskBus = "lsi-sas" | "pvscsi" | "sata" | "unknown" | "virtio-blk" | "virtio-scsi";
+
+/** `pvscsi` is VMware's paravirtual controller, `lsi-sas` its LSI Logic SAS. */
+export type DiskBusInput = "lsi-sas" | "pvscsi" | "sata" | "virtio-blk" | "virtio-scsi";
+
 /**
  * The volumes that a disk consists of in its pool: each is the backing file of the next, and the
  * guest writes to the last.
@@ -1328,6 +1334,33 @@ export interface HaSpec {
   restart: boolean;
   on_node_loss: NodeLoss;
   priority: number;
+}
+
+export interface HardwarePatch {
+  disk_bus: DiskBus | null;
+  nic_model: NicModel | null;
+  windows: boolean | null;
+  virtio: boolean | null;
+}
+
+export interface HardwarePatchInput {
+  disk_bus?: DiskBusInput | null;
+  nic_model?: NicModelInput | null;
+  windows?: boolean | null;
+  virtio?: boolean | null;
+}
+
+/**
+ * The controller of a VM's disks, and the model of its NICs. Volumes are virtio disks in any
+ * case, except as the first disk. `windows`: the guest gets a clock in local time, a USB tablet
+ * and Hyper-V's interfaces. `virtio`: it has virtio's faster devices instead; the others stay
+ * recorded for the way back.
+ */
+export interface HardwareSpec {
+  disk_bus: DiskBus;
+  nic_model: NicModel;
+  windows: boolean;
+  virtio: boolean;
 }
 
 /** A silent node that is not switched off, and the reason. */
@@ -2129,24 +2162,32 @@ export interface NewVolumeInput {
   protected?: boolean;
 }
 
+export type NicModel = "e1000" | "e1000e" | "unknown" | "virtio-net" | "vmxnet3";
+
+export type NicModelInput = "e1000" | "e1000e" | "virtio-net" | "vmxnet3";
+
 /**
  * `address`: one from the network's subnet; without it, one is assigned if the network has a
- * subnet. `mac` is accepted in any usual notation, and normalized.
+ * subnet. `mac` is accepted in any usual notation, and normalized. Linux names a NIC after its
+ * `slot`: 192 makes it ens192.
  */
 export interface NicSpec {
   network: string;
   mac: string | null;
   address: string | null;
+  slot: number | null;
 }
 
 /**
  * `address`: one from the network's subnet; without it, one is assigned if the network has a
- * subnet. `mac` is accepted in any usual notation, and normalized.
+ * subnet. `mac` is accepted in any usual notation, and normalized. Linux names a NIC after its
+ * `slot`: 192 makes it ens192.
  */
 export interface NicSpecInput {
   network: string;
   mac?: string | null;
   address?: string | null;
+  slot?: number | null;
 }
 
 /** A NIC of a VM. `address` is the assigned one; without one, the guest asks its network. */
@@ -3114,6 +3155,7 @@ export interface SpecParts {
   cdroms: Cdrom[] | null;
   devices: DeviceSpec[] | null;
   hugepages_mib: 0 | 2 | 1024 | null;
+  hardware: HardwarePatch | null;
 }
 
 /** Any part of a VM's spec; a missing field comes from a template, a flavor or the defaults. */
@@ -3134,9 +3176,10 @@ export interface SpecPartsInput {
   cdroms?: CdromInput[] | null;
   devices?: DeviceSpecInput[] | null;
   hugepages_mib?: 0 | 2 | 1024 | null;
+  hardware?: HardwarePatchInput | null;
 }
 
-/** `vcpus` and `memory_mib` can be changed while the VM is stopped. */
+/** `vcpus`, `memory_mib` and `hardware` can be changed while the VM is stopped. */
 export interface SpecPatchInput {
   vcpus?: number;
   memory_mib?: number;
@@ -3145,6 +3188,7 @@ export interface SpecPatchInput {
   migration?: MigrationPatchInput | null;
   hot_plug_ports?: number | null;
   cpu?: string | null;
+  hardware?: HardwarePatchInput | null;
 }
 
 export interface SshKeyList {
@@ -3714,6 +3758,7 @@ export interface VmSpec {
   cdroms: Cdrom[];
   devices: DeviceSpec[];
   hugepages_mib: 0 | 2 | 1024;
+  hardware: HardwareSpec;
 }
 
 /**

@@ -189,7 +189,7 @@ function disksOf(form, source) {
 export function sourceOfVm(vm) {
   const { vcpus, memory_mib, boot, disks, nics, placement, ha, migration, guest, display } =
     vm.spec;
-  const { cpu, devices, hot_plug_ports, hugepages_mib } = vm.spec;
+  const { cpu, devices, hardware, hot_plug_ports, hugepages_mib } = vm.spec;
   const spec = {
     vcpus,
     memory_mib,
@@ -204,13 +204,14 @@ export function sourceOfVm(vm) {
           source: disk.source ?? undefined,
         }),
       ),
-    nics: nics.map((nic) => ({ network: nic.network })),
+    nics: nics.map((nic) => ({ network: nic.network, ...given({ slot: nic.slot ?? undefined }) })),
     placement,
     ha,
     migration,
     guest: given({ ssh_keys: guest.ssh_keys, watchdog: guest.watchdog ?? undefined }),
     display,
     devices,
+    hardware,
     hot_plug_ports,
     hugepages_mib,
     ...given({ cpu: cpu ?? undefined }),

@@ -12,13 +12,14 @@ import { Button } from "../../parts/button.js";
 import { CheckField, errorAt, otherFaults, TextField } from "../../parts/fields.js";
 import { Dialog } from "../../parts/overlay.js";
 import { Band, Loading, ProblemBand } from "../../parts/page.js";
+import { ownDevices } from "./hardware.js";
 
 /** @import { VmPatchInput, VmView } from "../../api" */
 
 /**
  * What the form holds of a VM.
  * @typedef {{name: string, description: string, labels: string, vcpus: string, memory: string,
- *   protected: boolean}} Values
+ *   virtio: boolean, protected: boolean}} Values
  */
 /** @typedef {keyof Values} Name */
 /** @typedef {{data: VmView, etag: string}} Base */
@@ -30,6 +31,7 @@ const FIELDS = {
   labels: ["Labels", "/labels"],
   vcpus: ["vCPUs", "/spec/vcpus"],
   memory: ["Memory in GiB", "/spec/memory_mib"],
+  virtio: ["Faster devices (virtio)", "/spec/hardware/virtio"],
   protected: ["Protected from deletion", "/protected"],
 };
 
@@ -43,6 +45,7 @@ function valuesOf(vm) {
     labels: labelTexts(vm.labels).join("\n"),
     vcpus: `${vm.spec.vcpus}`,
     memory: `${vm.spec.memory_mib / 1024}`,
+    virtio: vm.spec.hardware.virtio,
     protected: vm.protected,
   };
 }
@@ -70,6 +73,7 @@ export function patchOf(before, after) {
   const spec = {
     vcpus: number(changed("vcpus")),
     memory_mib: number(changed("memory"), 1024),
+    hardware: changed("virtio") === undefined ? undefined : { virtio: after.virtio },
   };
   const labels = changed("labels") === undefined ? {} : labelPatch(before.labels, after.labels);
   return {
@@ -173,7 +177,7 @@ function Form({ id, base, close }) {
     setValues({ ...values, ...taken });
   };
   /**
-   * @param {Exclude<Name, "protected">} name
+   * @param {Exclude<Name, "protected" | "virtio">} name
    * @param {Partial<import("../../parts/fields.js").TextProps>} more
    */
   const field = (name, more) =>
@@ -225,6 +229,14 @@ function Form({ id, base, close }) {
             { class: "quiet vm-hint" },
             "Its CPUs and memory can be changed while it is stopped.",
           ),
+      isStopped &&
+        ownDevices(base.data.spec.hardware) &&
+        h(CheckField, {
+          label: FIELDS.virtio[0],
+          hint: "The guest needs their drivers. If it does not boot, switch back.",
+          checked: values.virtio,
+          onChange: (value) => setValues({ ...values, virtio: value }),
+        }),
       h(CheckField, {
         label: "Protected from deletion",
         checked: values.protected,

@@ -13,6 +13,7 @@ import { Ago, Card, Facts } from "../../parts/page.js";
 import { UsageCard } from "../../parts/usage.js";
 import { ChangeDialog } from "./change.js";
 import { AddDisk } from "./disks.js";
+import { hardwareWords } from "./hardware.js";
 import { Picture } from "./picture.js";
 
 /** @import { VmRow, VmView } from "../../api" */
@@ -64,6 +65,7 @@ export function SummaryTab({ vm, row }) {
               [`${spec.vcpus} vCPU · ${mib(spec.memory_mib)}`, vm.flavor && ` · ${vm.flavor}`],
             ],
             ["Disks", h(Disks, { vm, path })],
+            ["Hardware", hardwareWords(spec.hardware)],
             ["Description", vm.description],
             ["Labels", Object.keys(vm.labels).length > 0 && h(Labels, { labels: vm.labels })],
             ["Protected", vm.protected && "It cannot be deleted."],

@@ -1,0 +1,56 @@
+"""Reads the option `--hardware`, and describes a VM's devices."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from controlplane.cli.answers.vm import HardwareSpec
+from shared.hardware import DiskBus, NicModel
+
+_WORDS: dict[str, dict[str, str | bool]] = {
+    **{x.value: {"disk_bus": x.value} for x in DiskBus if x is not DiskBus.UNKNOWN},
+    **{x.value: {"nic_model": x.value} for x in NicModel if x is not NicModel.UNKNOWN},
+    "windows": {"windows": True},
+    "no-windows": {"windows": False},
+    "virtio": {"virtio": True},
+    "original": {"virtio": False},
+}
+
+
+class HardwareOption(click.ParamType[dict[str, Any]]):
+    """Words with commas between them, such as ``pvscsi,vmxnet3,windows``."""
+
+    name = "word[,word]"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> dict[str, Any]:
+        if isinstance(value, dict):
+            return value
+        words = [word.strip().lower() for word in str(value).split(",")]
+        if unknown := [repr(word) for word in words if word not in _WORDS]:
+            self.fail(f"{', '.join(unknown)}: choose from {', '.join(_WORDS)}", param, ctx)
+        patch: dict[str, Any] = {}
+        for word in words:
+            if rival := next((x for x in words if x != word and _is_rival(x, word)), ""):
+                self.fail(f"{word} and {rival} exclude each other", param, ctx)
+            patch |= _WORDS[word]
+        # The switch to virtio would hide a device that is named.
+        if patch.keys() & {"disk_bus", "nic_model"}:
+            patch.setdefault("virtio", False)
+        return patch
+
+
+def _is_rival(one: str, other: str) -> bool:
+    return _WORDS[one].keys() == _WORDS[other].keys()
+
+
+def hardware_words(hardware: HardwareSpec) -> str:
+    """Describe the devices of a VM; releases before 0.6 tell of none."""
+    bus, model = hardware.disk_bus or DiskBus.VIRTIO_BLK, hardware.nic_model or NicModel.VIRTIO_NET
+    words = f"disks {bus}, NICs {model}"
+    if hardware.virtio:
+        words = f"virtio (original: {words})"
+    return f"{words}; for Windows" if hardware.windows else words
