@@ -58,6 +58,8 @@ class Backup(Struct, frozen=True, kw_only=True, gc=False):
     ``read_bytes`` were read from the disks, ``kept_bytes`` were added to the target. ``plan`` is
     the id of the plan that made it; without one, it stays until somebody deletes it.
     ``check_failure``: it could not be checked since ``verification``, which proves nothing.
+    ``many_moments``: it was copied from a guest at an import source while that ran, so that its
+    parts do not fit together.
     """
 
     id: str
@@ -73,6 +75,7 @@ class Backup(Struct, frozen=True, kw_only=True, gc=False):
     plan: str = ""
     verification: Verification | None = None
     check_failure: BackupFailure | None = None
+    many_moments: bool = False
 
 
 class BackupSeries(Record, frozen=True, kw_only=True):

@@ -296,6 +296,10 @@ class NodeUnreachable(Unavailable):
     code = "node_unreachable"
 
 
+class SourceUnreachable(Unavailable):
+    code = "source_unreachable"
+
+
 class Overloaded(Unavailable):
     code = "overloaded"
 

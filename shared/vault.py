@@ -16,6 +16,7 @@ from msgspec import Struct
 from shared.backups import Backup
 from shared.model import Problem
 from shared.open_enum import OpenEnum
+from shared.source_calls import SourceAnswer, SourceRequest
 
 CALL_MAGIC = b"nvc1"
 # The record of a VM, and an index of thousands of backups, are far smaller.
@@ -171,6 +172,7 @@ VaultRequest = (
     | DeleteBackups
     | KeepFile
     | ReadFile
+    | SourceRequest
 )
 
 
@@ -278,4 +280,5 @@ VaultAnswer = (
     | BackupsDeleted
     | Accepted
     | Refused
+    | SourceAnswer
 )
