@@ -59,6 +59,7 @@ from controlplane.reconcilers.cluster.idempotency import ForgetOldKeys
 from controlplane.reconcilers.cluster.recovery import Recover
 from controlplane.reconcilers.identity.logins import ForgetOldLogins, RotateSigningKeys
 from controlplane.reconcilers.identity.resealing import ResealSecrets
+from controlplane.reconcilers.imports.old_guests import WatchOldGuests
 from controlplane.reconcilers.node.fencing import FenceSilentNodes
 from controlplane.reconcilers.node.lost_deletions import FinishLostDeletions
 from controlplane.reconcilers.node.lost_nodes import ClearLostNodes
@@ -347,6 +348,7 @@ class Leader:
             SalvageVolumes(term),
             DropLostIndexes(term),
             WatchVaults(term),
+            WatchOldGuests(term),
             BackUpByPlans(term),
             VerifyByPlans(term),
             DeleteSurplusBackups(term),

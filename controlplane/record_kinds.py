@@ -21,6 +21,7 @@ from shared.identity import (
     User,
 )
 from shared.images import Image
+from shared.imports import Import, ImportSource
 from shared.model import ApiKey, Cluster, IdempotencyRecord, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
@@ -78,6 +79,8 @@ REGISTERED: dict[type[Record], Registration] = {
     BackupTarget: Registration("backup-target", _VIEWERS, _CELL_ADMINS),
     BackupPlan: Registration("backup-plan", _CELL_VIEWERS, _CELL_OPERATORS),
     Standby: Registration("standby", _VIEWERS, _OPERATORS),
+    ImportSource: Registration("import-source", _CELL_VIEWERS, _CELL_ADMINS),
+    Import: Registration("import", _CELL_VIEWERS, _CELL_OPERATORS),
 }
 RESOURCES: dict[type[Record], str] = {kind: known.word for kind, known in REGISTERED.items()}
 OTHERS: tuple[type[Record], ...] = (

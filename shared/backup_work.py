@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from shared.import_work import Handover
+
 
 class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
     """A backup or restore of a VM; as long as it is there, the VM neither migrates nor changes its
@@ -68,6 +70,7 @@ class RestoreJournal(Struct, frozen=True, kw_only=True, tag="restore", gc=False)
     VM that a restored volume is then attached to. ``change`` is that of a VM's disks by which they
     become the restored ones, and ``copied`` that by which lazily fetched ones become local.
     ``fetching``: the node has begun. ``allow_damaged``: what the backup has lost becomes zeros.
+    With a ``handover``, ``vm`` is an import, and the backup is made on the way.
 
     The target of the operation is the VM, or the volume, that gets the data.
     """
@@ -84,6 +87,7 @@ class RestoreJournal(Struct, frozen=True, kw_only=True, tag="restore", gc=False)
     fetching: bool = False
     copied: int = 0
     allow_damaged: bool = False
+    handover: Handover | None = None
 
 
 class VerifyJournal(Struct, frozen=True, kw_only=True, tag="verify_backup", gc=False):

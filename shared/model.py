@@ -29,6 +29,7 @@ from shared.failed_starts import FailedStarts
 from shared.fencing import FenceJournal
 from shared.guest_requests import GuestRequest
 from shared.hardware import HardwareSpec, NicSlot
+from shared.import_work import OldSelf, WayBackJournal
 from shared.inventory import Inventory
 from shared.mac_addresses import MacText, plain_mac
 from shared.migration import DrainJournal, Leftover, MigrationClaim, MigrationJournal
@@ -61,8 +62,8 @@ from shared.taints import Taint
 
 # Level 2 (0.2.0): sagas, migration claims, leftovers. Level 3 (0.4.0): images, volumes, networks.
 # Level 4 (0.5.0): CPU models, CDs, hot-plug ports, power devices, tenants and accounts. Level 5
-# (0.6.0): moves of disks and of stopped VMs, clones, standbys, spec.hardware. Older readers would
-# silently drop them.
+# (0.6.0): moves of disks and of stopped VMs, clones, standbys, spec.hardware, imports. Older
+# readers would silently drop them.
 SCHEMA_LEVEL = 5
 DEFAULT_TENANT = "default"
 
@@ -356,6 +357,7 @@ class Vm(Record, frozen=True, kw_only=True):
     adoption: Adoption | None = None
     uefi_variables: bytes = b""
     uefi_restored: bool = False
+    old_self: OldSelf | None = None
     request: GuestRequest | None = None
     request_number: int = 0
     deleting: bool = False
@@ -431,6 +433,7 @@ Journal = (
     | VerifyJournal
     | CloneJournal
     | StandbyJournal
+    | WayBackJournal
 )
 
 

@@ -20,7 +20,7 @@ from shared.model import (
     Vm,
     VmPhase,
 )
-from shared.vm_properties import is_being_released, is_watched
+from shared.vm_properties import import_hold, is_being_released, is_watched
 
 
 class OperationEvent(enum.Enum):
@@ -182,6 +182,8 @@ def check_action(action: VmAction, vm: Vm) -> None:
             f"cannot {action} {vm.name!r} while {operation} {verb} its disks: wait for that, or "
             f"cancel it (novacron op cancel {operation})"
         )
+    if action is VmAction.START and (why := import_hold(vm)):
+        raise StateConflict(f"cannot start {vm.name!r}: {why}")
     phase = vm_phase(vm)
     if phase not in ACTION_PHASES[action]:
         fits = " or ".join(sorted(p.value for p in ACTION_PHASES[action]))

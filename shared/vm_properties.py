@@ -169,6 +169,11 @@ def switches_pool(vm: Vm) -> bool:
     return vm.disks.move is not None and vm.disks.move.switching
 
 
+def import_hold(vm: Vm) -> str:
+    """Return why an imported VM must not start, since its old guest may run; empty if it may."""
+    return "" if vm.old_self is None else vm.old_self.why_held
+
+
 def backup_tie(vm: Vm) -> str:
     """Return which backup, restore, clone or move holds a VM's disks; empty if none does."""
     claim = vm.status.backup

@@ -70,6 +70,9 @@ ALLOWED_WORDS: dict[str, str] = {
     "_server": "an HTTP or gRPC server",
     "host": "the first part of a network address",
     "host_and_port": "a network address",
+    **dict.fromkeys(
+        ("HostKey", "HostKeyRead", "HostKeyView", "ReadHostKey", "host_key"), "as ssh calls it"
+    ),
     "hosts": "where webhooks are, as the configuration of alerts calls them",
     "instance": "JSON Schema's word for the document that is checked",
     "server": "an HTTP or gRPC server",

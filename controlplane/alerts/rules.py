@@ -343,6 +343,15 @@ RULES: tuple[AlertRule, ...] = (
         severity=Severity.WARNING,
         summary="VMs of tenant {tenant} without a recent copy by standby {standby}: {value}",
     ),
+    AlertRule(
+        name="old_guest_runs",
+        figure="novacron_import_old_guest_runs",
+        by=("vm",),
+        above=0,
+        for_s=0,
+        severity=Severity.CRITICAL,
+        summary="The old guest of imported VM {vm} runs again at its source",
+    ),
 )
 RULE_BY_NAME = {rule.name: rule for rule in RULES}
 

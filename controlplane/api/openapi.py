@@ -22,7 +22,7 @@ from controlplane.services.schemas.requests import (
     NoQuery,
     PageQuery,
 )
-from controlplane.services.schemas.views import OperationView, PlanView, VmView
+from controlplane.services.schemas.views import OperationView, VmView
 from shared.model import Problem
 
 VERSION = "3.1.0"
@@ -90,7 +90,8 @@ _SUMMARIES = {
 def build_document(version: str) -> Schema:
     """Return the document; ``version`` is the release that serves it."""
     views: list[type[Struct]] = [r.view for r in ROUTES if r.view is not None]
-    views += [PlanView, *(route.rows for route in ROUTES if route.rows is not None)]
+    views += [route.plan_view for route in ROUTES]
+    views += [route.rows for route in ROUTES if route.rows is not None]
     inputs = [route.body for route in ROUTES if route.body is not NoBody]
     inputs += [route.query for route in ROUTES]
     found = {f"{k}Input": v for k, v in input_components(inputs, _INPUTS).items()}
@@ -183,7 +184,7 @@ def _success(route: Route) -> Schema:
         if route.text == "application/json":
             content = {route.text: {"schema": {"type": "object"}}}
     else:
-        answers: list[type[Struct]] = [route.view, *([PlanView] if route.plans else [])]
+        answers: list[type[Struct]] = [route.view, *([route.plan_view] if route.plans else [])]
         answers += [] if route.rows is None else [route.rows]
         refs = [{"$ref": _VIEWS.format(name=_name(each))} for each in answers]
         # An empty list of rows is also one of whole objects.
@@ -222,7 +223,7 @@ def _done_at_once(route: Route) -> Schema:
         return {}
     views = [_VIEWS.format(name=_name(OperationView))]
     if issubclass(route.query, DryRunQuery):
-        views.append(_VIEWS.format(name=_name(PlanView)))
+        views.append(_VIEWS.format(name=_name(route.plan_view)))
     schema = {"oneOf": [{"$ref": ref} for ref in views]}
     description = "The ended operation (Prefer: wait), or the plan (dry_run)"
     return {"200": {**_success(route), "description": description, "content": _json(schema)}}

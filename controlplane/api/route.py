@@ -24,7 +24,7 @@ from controlplane.services.schemas.requests import (
     NoQuery,
     Upload,
 )
-from controlplane.services.schemas.views import OperationView
+from controlplane.services.schemas.views import OperationView, PlanView
 from controlplane.services.scope import permission_of
 from controlplane.telemetry.exporter import Metrics
 
@@ -60,10 +60,10 @@ class Route(Struct, frozen=True, kw_only=True):
     answer with ``view=row``. ``streams``: the handler returns the bytes in pieces. ``uploads``: the
     body is not JSON but bytes of any length, which the handler gets in pieces. ``document``: the
     route is about a JSON object of any content: a PUT's handler gets a Document, and both return
-    Raw. ``plans``: with ``dry_run`` the handler returns a PlanView. ``immutable``: JSON pointers to
-    the object's fields that its patch must not contain. ``secrets``: fields of the body of which
-    not even a hash is stored. ``answers_once``: an idempotency key is ignored, since the answer
-    cannot be given again.
+    Raw. ``plans``: with ``dry_run`` the handler returns a ``plan_view``. ``immutable``: JSON
+    pointers to the object's fields that its patch must not contain. ``secrets``: fields of the body
+    of which not even a hash is stored. ``answers_once``: an idempotency key is ignored, since the
+    answer cannot be given again.
     """
 
     method: str
@@ -83,6 +83,7 @@ class Route(Struct, frozen=True, kw_only=True):
     uploads: bool = False
     document: bool = False
     plans: bool = False
+    plan_view: type[Struct] = PlanView
     immutable: frozenset[str] = frozenset()
     secrets: frozenset[str] = frozenset()
     answers_once: bool = False
@@ -138,6 +139,7 @@ def _route(
         act, foresee = fields["handler"], _arguments(method, path, plan)["handler"]
         fields["handler"] = lambda call: (foresee if call.query.dry_run else act)(call)
         fields["query"] = DryRunQuery
+        fields["plan_view"] = get_type_hints(_function(plan))["return"]
     if rows is not None:
         whole, short = fields["handler"], _arguments(method, path, rows)["handler"]
         fields["handler"] = lambda call: (short if call.query.view is ListView.ROW else whole)(call)

@@ -28,6 +28,8 @@ from shared.codec import pack, unpack
 from shared.coordination import Applied
 from shared.errors import RecordUnreadable
 from shared.identity import LoginLink, Session
+from shared.import_work import Hold
+from shared.imports import Import, is_import_id
 from shared.model import (
     AuditRecord,
     Cluster,
@@ -160,7 +162,10 @@ class _Work:
             # Nodes have renewed their certificates since; the next renewal creates the record
             # again.
             return
-        elif isinstance(record, BackupSeries):
+        elif isinstance(record, Import):
+            # Its old guest may have run since.
+            self._puts.append(Put(key, pack(replace(record, rest="", confirmed_at=None))))
+        elif isinstance(record, BackupSeries) and not is_import_id(record.vm):
             # The disks may have gone back to earlier data since, and the next backup reads them
             # whole.
             self._puts.append(Put(key, pack(replace(record, base=""))))
@@ -205,6 +210,9 @@ class _Work:
         if vm.adoption is not None and vm.adoption.created:
             # Its node tells whether it was released: it may also have refused that.
             vm = replace(vm, adoption=None)
+        if vm.old_self is not None and vm.old_self.hold is not Hold.BACK:
+            # Its old guest may have been started again since, or have been stopped.
+            vm = replace(vm, old_self=replace(vm.old_self, hold=Hold.RESTORED))
         return replace(
             vm,
             updated_at=self._now,

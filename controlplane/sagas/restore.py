@@ -90,7 +90,7 @@ async def _forget(context: StepContext) -> Outcome:
 async def _fetch(context: StepContext) -> Outcome:
     """Have the vault offer the disks, and the node fetch them, until all are there."""
     journal = journal_of(context.operation)
-    _check_place(context, journal)
+    check_place(context, journal)
     try:
         vault, tokens = await _offer(context, journal)
         order = FetchDisks(
@@ -241,7 +241,7 @@ def _vm(context: StepContext) -> Vm:
     return vm
 
 
-def _check_place(context: StepContext, journal: RestoreJournal) -> None:
+def check_place(context: StepContext, journal: RestoreJournal) -> None:
     """Raise StepFailed if what gets the data, or the node, is gone."""
     if context.operation.kind == RESTORE_VOLUME:
         if context.state.find(Volume, context.operation.target) is None:

@@ -7,6 +7,9 @@ from controlplane.sagas.clone import CLONING
 from controlplane.sagas.context import Saga
 from controlplane.sagas.drain import DRAINING
 from controlplane.sagas.fence import FENCING
+from controlplane.sagas.import_back import GOING_BACK
+from controlplane.sagas.import_copy import COPYING
+from controlplane.sagas.import_start import STARTING
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.move_disk import MOVING_DISK
 from controlplane.sagas.power_test import POWER_TESTING
@@ -23,5 +26,6 @@ SAGAS: dict[str, Saga] = {
         *(BACKING_UP, RESTORING, RESTORING_VOLUME, VERIFYING),
         STARTING_FROM_STANDBY,
         CLONING,
+        *(COPYING, STARTING, GOING_BACK),
     )
 }

@@ -11,6 +11,8 @@ from controlplane.services.backup.backup_targets import BACKUP_TARGETS
 from controlplane.services.backup.vaults import VAULTS
 from controlplane.services.identity.accounts import SERVICE_ACCOUNTS, USERS
 from controlplane.services.identity.tenants import TENANTS
+from controlplane.services.imports.imports import IMPORTS
+from controlplane.services.imports.sources import IMPORT_SOURCES
 from controlplane.services.resources.flavors import FLAVORS
 from controlplane.services.resources.images import IMAGES
 from controlplane.services.resources.named_resources import ResourceKind
@@ -40,4 +42,7 @@ RESOURCE_KINDS: tuple[ResourceKind[Any, Any, Any], ...] = (
     BACKUP_TARGETS,
     BACKUP_PLANS,
     STANDBYS,
+    # Before imports, since their ids begin alike.
+    IMPORT_SOURCES,
+    IMPORTS,
 )

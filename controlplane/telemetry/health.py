@@ -24,6 +24,7 @@ from controlplane.telemetry.stuck_vms import VmHealth, VmWatch, is_silent
 from controlplane.telemetry.windows import Windows
 from shared.clock import Clock
 from shared.coordination import Replica
+from shared.imports import Import
 from shared.model import Cluster, Node, NodeState
 from shared.node_power import NodeLossSettings
 from shared.units import GIB
@@ -94,6 +95,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
     "novacron_vms_with_overdue_standby": (
         ("tenant", "standby"),
         "VMs whose newest copy is older than four intervals of their standby.",
+    ),
+    "novacron_import_old_guest_runs": (
+        ("vm",),
+        "1 if the old guest of an import runs, although the VM here has the right to.",
     ),
     "novacron_node_power_unreachable": (
         OF_NODE,
@@ -177,6 +182,10 @@ class HealthFigures:
         rows["novacron_certificate_end_timestamp_seconds"] = await self._certificates()
         rows["novacron_vms_without_backup"] = dict(await self._backups.look(now))
         rows["novacron_vms_with_overdue_standby"] = dict(await self._standbys.look(now))
+        rows["novacron_import_old_guest_runs"] = {
+            (stored.record.name,): int(stored.record.old_runs_since is not None)
+            for stored in self._state.all_of(Import)
+        }
         rows |= {name: {(): value} for name, value in self._of_cell()}
         # To free the memory of the last look takes some time of its own.
         await asyncio.sleep(0)

@@ -19,7 +19,8 @@ def surplus(series: BackupSeries, plans: Mapping[str, BackupPlan]) -> tuple[str,
     """Return the backups of a series that can go, oldest first.
 
     Each plan decides about its own. Those that somebody has asked for stay, as do those of a plan
-    that was deleted or is paused, and the one that the next backup goes on from.
+    that was deleted or is paused, and the one that the next backup goes on from. A copy of many
+    moments is of no other use than that.
     """
     of_plan: dict[str, list[Backup]] = defaultdict(list)
     for backup in series.backups:
@@ -28,7 +29,7 @@ def surplus(series: BackupSeries, plans: Mapping[str, BackupPlan]) -> tuple[str,
     for plan_id, backups in of_plan.items():
         plan = plans.get(plan_id)
         if plan is None or plan.paused:
-            kept |= {each.id for each in backups}
+            kept |= {each.id for each in backups if not each.many_moments}
         else:
             kept |= kept_ones(backups, plan.keep, plan.schedule.timezone)
     return tuple(each.id for each in series.backups if each.id not in kept)

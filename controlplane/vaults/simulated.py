@@ -16,10 +16,19 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.vaults.port import CALL_LIMIT_S
+from controlplane.vaults.simulated_sources import Question, SimulatedSources
 from shared.backups import ArchivedVm, Backup, BackupMode, Vault
 from shared.clock import Clock
-from shared.errors import NotFound, StateConflict, Unauthenticated, Unavailable
-from shared.problems import problem
+from shared.errors import (
+    NotFound,
+    NovacronError,
+    SourceFailed,
+    StateConflict,
+    Unauthenticated,
+    Unavailable,
+)
+from shared.problems import problem, problem_of
+from shared.source_calls import CopyDisks
 from shared.units import GIB
 from shared.vault import (
     Accepted,
@@ -92,6 +101,17 @@ class _Work:
         self.state = WorkState(stage=Stage.WAITING, tokens=tokens)
 
 
+class _Copy(Struct):
+    """A copy from a source: when it ends, and how guest and disks were at its beginning."""
+
+    due_s: float
+    at: datetime
+    starts: int
+    ran: bool
+    disks: dict[str, dict[int, int]]
+    state: WorkState
+
+
 class SimulatedVault:
     """One vault. ``problem`` is why its targets cannot be used; ``transfer_s``: for each work."""
 
@@ -109,7 +129,9 @@ class SimulatedVault:
         self.archives: dict[tuple[str, str], dict[str, _Archive]] = {}
         self.files: dict[tuple[str, str], dict[str, bytes]] = {}
         self.wrong: list[str] = []
+        self.sources = SimulatedSources()
         self._works: dict[str, _Work] = {}
+        self._copies: dict[str, _Copy] = {}
         self._tokens = 0
 
     def restart(self) -> None:
@@ -117,6 +139,9 @@ class SimulatedVault:
         for work in self._works.values():
             for link in work.links.values():
                 link.close()
+        for copy in self._copies.values():
+            fault = problem("disconnected", "the vault was restarted during this copy")
+            copy.state = WorkState(stage=Stage.FAILED, problem=fault)
         self._works = {
             name: work for name, work in self._works.items() if isinstance(work.request, OfferDisks)
         }
@@ -143,8 +168,10 @@ class SimulatedVault:
 
     def answer(self, request: VaultRequest) -> VaultAnswer:
         """Raises NotFound, StateConflict."""
-        if self.problem and isinstance(request, SaveDisks | OfferDisks | VerifyBackup):
+        if self.problem and isinstance(request, SaveDisks | CopyDisks | OfferDisks | VerifyBackup):
             raise StateConflict(self.problem)
+        if isinstance(request, Question):
+            return self.sources.answer(request)
         match request:
             case ReadStatus():
                 return self._status()
@@ -154,9 +181,12 @@ class SimulatedVault:
                 self.targets.pop(request.target, None)
             case SaveDisks():
                 return self._save(request)
+            case CopyDisks():
+                return self._copy(request)
             case OfferDisks() | VerifyBackup():
                 return self._read(request)
             case EndWork():
+                self._copies.pop(request.work, None)
                 ended = self._works.pop(request.work, None)
                 for link in () if ended is None else ended.links.values():
                     link.close()
@@ -264,6 +294,51 @@ class SimulatedVault:
         archives[request.backup] = _Archive(backup, request.record, disks)
         del self._works[request.backup]
         work.state = WorkState(stage=Stage.DONE, backup=backup)
+
+    def _copy(self, request: CopyDisks) -> WorkState:
+        self._check_target(request.target)
+        archives = self.archives.setdefault((request.target, request.vm), {})
+        if request.backup in archives:
+            return WorkState(stage=Stage.DONE, backup=archives[request.backup].backup)
+        copy = self._copies.get(request.backup)
+        if copy is not None and copy.state.stage is Stage.FAILED:
+            return copy.state
+        try:
+            return self._copied(request, archives)
+        except NovacronError as error:
+            failed = WorkState(stage=Stage.FAILED, problem=problem_of(error))
+            if copy is not None:
+                copy.state = failed
+            return failed
+
+    def _copied(self, request: CopyDisks, archives: dict[str, _Archive]) -> WorkState:
+        """Go on with a copy, which has the disks of its beginning. Raises NovacronError."""
+        vm = self.sources.entered(request.place).vms.get(request.key)
+        if vm is None or vm.disks.keys() != {disk.ref for disk in request.disks}:
+            raise SourceFailed(f"{request.key} is gone, or has other disks")
+        now_s, size = asyncio.get_running_loop().time(), sum(d.size_bytes for d in request.disks)
+        disks = {disk.name: dict(vm.disks[disk.ref]) for disk in request.disks}
+        state = WorkState(stage=Stage.WORKING, bytes_done=size // 2, bytes_total=size)
+        begun = _Copy(now_s + self.transfer_s, self.clock.now(), vm.starts, vm.runs, disks, state)
+        copy = self._copies.setdefault(request.backup, begun)
+        many_moments = copy.ran or vm.starts != copy.starts
+        if request.at_rest and many_moments:
+            raise SourceFailed(f"the guest of {request.key} has run during the copy")
+        if now_s < copy.due_s:
+            return copy.state
+        backup = Backup(
+            id=request.backup,
+            at=copy.at,
+            mode=BackupMode.INCREMENTAL if archives else BackupMode.FULL,
+            disks=tuple(disks),
+            size_gib=size // GIB,
+            read_bytes=BLOCK_BYTES * sum(map(len, disks.values())),
+            took_s=self.transfer_s,
+            many_moments=many_moments,
+        )
+        archives[request.backup] = _Archive(backup, request.record, copy.disks)
+        del self._copies[request.backup]
+        return WorkState(stage=Stage.DONE, backup=backup)
 
     def _read(self, request: OfferDisks | VerifyBackup) -> WorkState:
         self._archive(request)

@@ -35,6 +35,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "alert": ("AlertRouteView", "AlertView", "SilenceView"),
     "backup": ("BackupPlanView", "BackupTargetView", "BackupView", "VaultView"),
     "standby": ("StandbySummary", "StandbyView", "VmCopiesView"),
+    "imports": ("HostKeyView", "ImportPlanView", "ImportSourceView", "ImportView"),
     "login": (
         *("LoginLinkView", "MeView", "SessionTokens", "SessionView"),
         *("RecoveryCodes", "SecondFactorSecret"),

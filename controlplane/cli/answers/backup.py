@@ -95,6 +95,7 @@ class BackupView(Struct, frozen=True):
     plan_name: str | None = None
     verification: Verification | None = None
     check_failure: BackupFailure | None = None
+    many_moments: bool = False
 
 
 class VaultView(Struct, frozen=True):

@@ -23,6 +23,7 @@ from shared.backups import (
 )
 from shared.errors import InUse, NameTaken, StateConflict
 from shared.identity import Tenant
+from shared.imports import ImportSource
 from shared.model import DEFAULT_TENANT, Vm
 from shared.vault import FoundSeries
 
@@ -86,6 +87,14 @@ class DeleteBackupTarget(Struct, frozen=True, kw_only=True, tag="delete_backup_t
             raise InUse(
                 f"backup target {target.name!r} is used by the plans {', '.join(sorted(plans))}: "
                 "give them another target first (novacron backup plan set)"
+            )
+        sources = [
+            each.name for each in transaction.all_of(ImportSource) if each.target == target.id
+        ]
+        if sources:
+            raise InUse(
+                f"backup target {target.name!r} takes the copies of the import sources "
+                f"{', '.join(sorted(sources))}: delete them first (novacron import source rm)"
             )
         delete_named(transaction, target, self.by)
         _drop_lost_series(transaction)

@@ -335,6 +335,13 @@ def new_journal(
     change: int = 0,
     node: str | None = None,
 ) -> RestoreJournal:
+    """Return the journal of a restore. Raises StateConflict for a copy that is only for a trial."""
+    if backup.many_moments and course.parent is None:
+        raise StateConflict(
+            f"{backup.id} was copied while its guest ran, so that its parts do not fit together: "
+            f"try it (novacron backup verify {backup.id} --boot), or bring the VM over (novacron "
+            "import start)"
+        )
     return RestoreJournal(
         target=series.target,
         vm=series.vm,

@@ -61,6 +61,7 @@ from shared.vm_properties import (
     attempt_generation,
     condition,
     disks_change,
+    import_hold,
     is_moving,
     is_watched,
     keeps_reservation,
@@ -135,6 +136,8 @@ class PermitStart(Struct, frozen=True, kw_only=True):
             raise StateConflict(f"generation {attempt.generation} of {vm.name!r} has not ended yet")
         if vm.status.backup is not None and vm.status.backup.restores:
             raise StateConflict(f"the disks of {vm.name!r} are not whole yet")
+        if why := import_hold(vm):
+            raise StateConflict(f"{vm.name!r} must not start: {why}")
         check_recovered(transaction, vm)
         self.check(transaction, vm, vm.status.node)
         node = transaction.node(vm.status.node)

@@ -106,6 +106,11 @@ def _blockers(transaction: Transaction, vm: Vm) -> Iterator[str]:
         return
     if tie := backup_tie(vm):
         yield tie
+    if vm.old_self is not None:
+        yield vm.old_self.why_held or (
+            "its import could still start its old guest: end that first (novacron import rm "
+            f"{vm.old_self.name})"
+        )
     if status.migration is not None:
         yield f"{status.migration.operation} is migrating it: wait until that has ended"
     if status.leftovers:

@@ -23,7 +23,7 @@ from controlplane.services.schemas.backups import (
 )
 from controlplane.services.scope import find_named, needs, scope_mark, shown
 from shared.backups import Backup, BackupSeries, BackupTarget, Vault
-from shared.errors import NotFound, StateConflict, Unavailable
+from shared.errors import NotFound, SourceUnreachable, StateConflict, Unavailable
 from shared.vault import (
     BackupsDeleted,
     DeleteBackups,
@@ -158,8 +158,8 @@ async def ask_vault(
     while True:
         try:
             answer = await context.vaults(vault, request)
-        except Unavailable:
-            if loop.time() + ASK_AGAIN_S >= end_s:
+        except Unavailable as error:
+            if isinstance(error, SourceUnreachable) or loop.time() + ASK_AGAIN_S >= end_s:
                 raise
             await asyncio.sleep(ASK_AGAIN_S)
             continue

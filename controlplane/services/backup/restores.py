@@ -55,6 +55,7 @@ from controlplane.state import ClusterState
 from shared.backups import ArchivedVm, Backup, BackupSeries, BackupTarget
 from shared.cloud_init import SealedSeed
 from shared.errors import FieldError, NotFound, Unavailable, ValidationFailed
+from shared.imports import is_import_id
 from shared.model import Vm
 from shared.names import Labels
 from shared.spec_patch import merged
@@ -201,6 +202,9 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
     spec = copied_spec(archived, found.backup.disks, keep_addresses=order.keep_addresses)
     spec = without_deleted_references(state, tenant, spec)
     faults: list[FieldError] = []
+    if order.keep_addresses and is_import_id(found.series.vm):
+        message = "the old guest of this copy may still use them: see novacron import start"
+        faults.append(FieldError("/keep_addresses", "not_allowed", message))
     if order.spec is not None:
         if order.spec.disks is not UNSET:
             message = "the disks come from the backup: pool puts them into another storage pool"

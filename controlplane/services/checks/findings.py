@@ -13,6 +13,7 @@ from controlplane.services.checks.control_plane import (
     check_control_plane,
     check_replica_certificates,
 )
+from controlplane.services.checks.imports import check_imports
 from controlplane.services.checks.issue import Issue, counted, findings_of, some
 from controlplane.services.checks.nodes import (
     check_admissions,
@@ -125,6 +126,7 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *check_replica_certificates(context.replicas(), now),
         *check_alert_routes(stored.record for stored in state.all_of(AlertRoute)),
         *check_backups(state, now),
+        *check_imports(state),
         *check_nodes(state, versions),
         *check_cpu_models(settings),
         *_restarts(settings),

@@ -29,6 +29,7 @@ _NOUNS = {
     "vault": "vault",
     "backup-target": "backup target",
     "backup-plan": "backup plan",
+    "import": "import",
 }
 
 

@@ -45,7 +45,8 @@ class ResourceKind(Struct, Generic[R, V, L], frozen=True, kw_only=True):
     ``secrets`` are fields of its body that are never stored as they are. ``creates`` and
     ``deletes`` are the summaries of the POST and DELETE routes. ``is_shared``: other tenants than
     the owner can use the resources. ``seen`` returns the ids that a caller may see, None for all.
-    ``narrowed`` removes from an answer what its reader may not see.
+    ``narrowed`` removes from an answer what its reader may not see. ``checked_deletion`` returns
+    the command in the place of ``delete``, after it has asked somebody.
     """
 
     record: type[R]
@@ -54,6 +55,7 @@ class ResourceKind(Struct, Generic[R, V, L], frozen=True, kw_only=True):
     view: Callable[[Context, Versioned[R]], V]
     delete: Callable[[str, Author], Command[str]]
     deletes: str
+    checked_deletion: Callable[[Context, R, Author], Awaitable[Command[str]]] | None = None
     after_deletion: Callable[[Context, R], Awaitable[None]] | None = None
     create: Callable[[Context, Principal, Any], Awaitable[V]] | None = None
     creates: str = ""
@@ -128,7 +130,10 @@ async def delete_item(
     authorize(principal, kind.writes)
     versioned = find_item(context, principal, kind, reference)
     seen = narrowed(context, principal, kind, kind.view(context, versioned))
-    await context.execute(kind.delete(versioned.record.id, principal.author))
+    command = kind.delete(versioned.record.id, principal.author)
+    if kind.checked_deletion is not None:
+        command = await kind.checked_deletion(context, versioned.record, principal.author)
+    await context.execute(command)
     if kind.after_deletion is not None:
         await kind.after_deletion(context, versioned.record)
     return seen

@@ -89,6 +89,7 @@ class BackupView(Struct, frozen=True, kw_only=True):
     everything was read although an earlier backup exists. ``read_bytes`` were read from the disks,
     ``kept_bytes`` were added to the target. ``plan`` is null for a backup that no plan has made.
     ``check_failure``: the last checks could not be made, which says nothing about the backup.
+    ``many_moments``: an import's copy of a running guest, which can be tried but not restored.
     """
 
     id: str
@@ -111,6 +112,7 @@ class BackupView(Struct, frozen=True, kw_only=True):
     plan_name: str | None
     verification: Verification | None
     check_failure: BackupFailure | None
+    many_moments: bool
 
 
 class BackupList(Struct, frozen=True, kw_only=True):

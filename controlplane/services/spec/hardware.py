@@ -10,7 +10,7 @@ from shared.model import VmSpec
 from shared.spec_parts import Firmware
 
 # Debian's build of the firmware has no drivers for these.
-_UNSEEN_BY_UEFI = (DiskBus.PVSCSI, DiskBus.LSI_SAS)
+UNSEEN_BY_UEFI = (DiskBus.PVSCSI, DiskBus.LSI_SAS)
 
 
 def hardware_faults(spec: VmSpec) -> Iterator[FieldError]:
@@ -20,6 +20,6 @@ def hardware_faults(spec: VmSpec) -> Iterator[FieldError]:
             known = ", ".join(each for each in kinds if each is not kinds.UNKNOWN)
             yield FieldError(f"/spec/hardware/{name}", "not_allowed", f"must be one of {known}")
     boots_by_uefi = spec.boot.firmware is Firmware.UEFI and spec.boot.kernel is None
-    if boots_by_uefi and spec.hardware.disk_bus in _UNSEEN_BY_UEFI:
+    if boots_by_uefi and spec.hardware.disk_bus in UNSEEN_BY_UEFI:
         why = f"the UEFI firmware cannot boot from {spec.hardware.disk_bus}: choose sata"
         yield FieldError("/spec/hardware/disk_bus", "not_allowed", why)

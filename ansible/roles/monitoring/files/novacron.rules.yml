@@ -46,6 +46,8 @@ groups:
         expr: max by (plan) (last_over_time(novacron_vms_without_backup[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_with_overdue_standby
         expr: max by (tenant, standby) (last_over_time(novacron_vms_with_overdue_standby[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:import_old_guest_runs
+        expr: max by (vm) (last_over_time(novacron_import_old_guest_runs[3m]) and on (instance) novacron:trusted_replica)
       - alert: NovaCronNoLeader
         expr: (max(novacron_is_leader) or vector(0)) < 1
         for: 1m
@@ -234,3 +236,10 @@ groups:
         annotations:
           summary: "VMs of tenant {{ $labels.tenant }} without a recent copy by standby {{ $labels.standby }}: {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/standby-overdue.md
+      - alert: NovaCronOldGuestRuns
+        expr: novacron:import_old_guest_runs > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The old guest of imported VM {{ $labels.vm }} runs again at its source"
+          runbook_url: docs/runbooks/old-guest-runs.md

@@ -129,6 +129,15 @@ export interface Answers {
   "GET /standbys/{}": StandbyView;
   "DELETE /standbys/{}": StandbyView;
   "PATCH /standbys/{}": StandbyView;
+  "GET /import-sources": ImportSourceList;
+  "POST /import-sources": ImportSourceView;
+  "GET /import-sources/{}": ImportSourceView;
+  "DELETE /import-sources/{}": ImportSourceView;
+  "PATCH /import-sources/{}": ImportSourceView;
+  "GET /imports": ImportList;
+  "POST /imports": OperationView | ImportPlanView;
+  "GET /imports/{}": ImportView;
+  "DELETE /imports/{}": ImportView;
   "POST /placement-rules/actions/check": PlacementRuleAnswers;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
   "GET /metrics": UsageList;
@@ -155,6 +164,11 @@ export interface Answers {
   "GET /standby-summary": StandbySummary;
   "GET /vms/{}/standby": VmCopiesView;
   "POST /vms/{}/actions/start-from-standby": OperationView | PlanView;
+  "POST /import-sources/actions/probe": HostKeyView;
+  "GET /import-sources/{}/vms": SourceVmList;
+  "POST /imports/{}/actions/start": OperationView | ImportPlanView;
+  "POST /imports/{}/actions/back": OperationView | ImportPlanView;
+  "POST /imports/{}/actions/confirm-off": ImportView;
   "GET /capacity": CapacityView;
   "POST /capacity/fit": FitView;
   "POST /join-tokens": NewJoinTokenView;
@@ -239,6 +253,9 @@ export interface Bodies {
   "PATCH /backup-plans/{}": BackupPlanPatchInput;
   "POST /standbys": NewStandbyInput;
   "PATCH /standbys/{}": StandbyPatchInput;
+  "POST /import-sources": NewImportSourceInput;
+  "PATCH /import-sources/{}": ImportSourcePatchInput;
+  "POST /imports": NewImportInput;
   "POST /placement-rules/actions/check": ExpressionCheckInput;
   "PATCH /cluster/settings": SettingsPatchInput;
   "POST /backup-targets/actions/adopt": AdoptedBackupTargetInput;
@@ -247,6 +264,9 @@ export interface Bodies {
   "POST /backups/{}/actions/restore": RestoreOrderInput;
   "POST /backups/{}/actions/verify": VerifyOrderInput;
   "POST /vms/{}/actions/start-from-standby": StandbyStartOrderInput;
+  "POST /import-sources/actions/probe": PlaceOfSourceInput;
+  "POST /imports/{}/actions/start": ImportStartInput;
+  "POST /imports/{}/actions/back": ImportBackInput;
   "POST /capacity/fit": FitOrderInput;
   "POST /join-tokens": NewJoinTokenInput;
   "POST /admissions/{}/actions/revoke": RevokeOrderInput;
@@ -609,6 +629,7 @@ export interface BackupTargetView {
  * was read although an earlier backup exists. `read_bytes` were read from the disks,
  * `kept_bytes` were added to the target. `plan` is null for a backup that no plan has made.
  * `check_failure`: the last checks could not be made, which says nothing about the backup.
+ * `many_moments`: an import's copy of a running guest, which can be tried but not restored.
  */
 export interface BackupView {
   id: string;
@@ -631,6 +652,7 @@ export interface BackupView {
   plan_name: string | null;
   verification: Verification | null;
   check_failure: BackupFailure | null;
+  many_moments: boolean;
 }
 
 export type BatchActionInput = "delete" | "label" | "migrate" | "pause" | "protect" | "reboot" | "reset" | "resume" | "shutdown" | "start" | "stop" | "unprotect";
@@ -752,6 +774,20 @@ export interface Check {
 }
 
 /**
+ * What a VM gets instead of what it had; null keeps that. `flavor` gives it its vCPUs and
+ * memory. `addresses` are those that its guest has by itself: each is recorded for the NIC in
+ * whose subnet it lies.
+ */
+export interface ChoicesInput {
+  flavor?: string | null;
+  addresses?: string[] | null;
+  firmware?: FirmwareInput | null;
+  disk_bus?: DiskBusInput | null;
+  nic_model?: NicModelInput | null;
+  windows?: boolean | null;
+}
+
+/**
  * `original` is the VM that is cloned, and `snapshot` the one of its snapshots that the clone is
  * made of; empty for its present disks. The target of the operation is the clone. `node` is the
  * clone's, `source` the original's. `power_on`: the clone starts when its disks are there.
@@ -841,6 +877,15 @@ export interface ConsoleTicketView {
   ticket: string;
   url: string;
   expires_at: string;
+}
+
+/** A copy; `id` is that of a backup. `read_bytes` were sent for it. */
+export interface CopyView {
+  id: string;
+  at: string;
+  many_moments: boolean;
+  read_bytes: number;
+  took_s: number;
 }
 
 /** `hands_off`: the node is not switched off either while it is silent. */
@@ -1336,6 +1381,22 @@ export interface HaSpec {
   priority: number;
 }
 
+/**
+ * The part of a restore by which a VM takes over from its old guest. `touched`: the old one may
+ * have been asked to shut down, or locked. `asked`: it was, and has `shutdown_s` for that.
+ * `is_off`: it was seen off, with `stamp`. `confirmed`: a person has said that it is off.
+ * `without_source`: the source is dead, and an earlier copy is used.
+ */
+export interface Handover {
+  shutdown_s: number;
+  confirmed: boolean;
+  without_source: boolean;
+  touched: boolean;
+  asked: boolean;
+  is_off: boolean;
+  stamp: string;
+}
+
 export interface HardwarePatch {
   disk_bus: DiskBus | null;
   nic_model: NicModel | null;
@@ -1378,6 +1439,16 @@ export interface Hold {
   code: string;
   why: string;
   for_person: boolean;
+}
+
+/**
+ * The key that a machine shows now: compare `fingerprint` with `ssh-keygen -l` there.
+ * `authorized_line` lets the vault in, once it is in that machine's `authorized_keys`.
+ */
+export interface HostKeyView {
+  host_key: string;
+  fingerprint: string;
+  authorized_line: string;
 }
 
 /**
@@ -1438,6 +1509,130 @@ export interface ImageView {
   vms: number;
   protected: boolean;
   fault: Problem | null;
+}
+
+/** The guest here is stopped by force if it has not shut down after `shutdown_timeout_s`. */
+export interface ImportBackInput {
+  shutdown_timeout_s?: number;
+}
+
+export interface ImportList {
+  items: ImportView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/**
+ * `stranded`: neither guest may run. `held`: the cluster was restored, and does not know which
+ * one may.
+ */
+export type ImportPhase = "back" | "copied" | "copying" | "going-back" | "held" | "not-copied" | "queued" | "started" | "starting" | "stranded";
+
+/**
+ * What a request would do with a VM of a source. With `faults` it is refused. `key` tells the VM
+ * from all others there, and `import_id` is its import, if it has one. `copy_bytes` is about
+ * what a first copy reads, and `free_bytes` the room in the target. `node_name` is the node that
+ * it would get now. The times are estimates: of the copy, and of how long no guest runs, without
+ * and with `at_once`. `at_source` is all that is done there, by the start or by the way back; a
+ * copy only reads.
+ */
+export interface ImportPlanView {
+  action: string;
+  key: string;
+  old_name: string;
+  name: string;
+  tenant: string;
+  kind: string;
+  power: OldPower;
+  import_id: string | null;
+  verdict: ImportVerdict;
+  parts: PartView[];
+  losses: Loss[];
+  faults: FieldError[];
+  spec: VmSpec | null;
+  size_gib: number;
+  copy_bytes: number;
+  free_bytes: number | null;
+  node_name: string | null;
+  copy_s: number;
+  down_s: number;
+  down_at_once_s: number;
+  at_source: string[];
+  notes: string[];
+}
+
+export interface ImportSourceList {
+  items: ImportSourceView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/** Changes of an import source. In `networks`, null forgets one. */
+export interface ImportSourcePatchInput {
+  host_key?: string | null;
+  networks?: Record<string, string | null>;
+  pool?: string | null;
+}
+
+/**
+ * `authorized_line` belongs into `authorized_keys` of the user in `url`, until the last import
+ * has ended. `imports` is their number.
+ */
+export interface ImportSourceView {
+  id: string;
+  name: string;
+  created_at: string;
+  url: string;
+  kind: SourceKind;
+  target: string;
+  target_name: string;
+  host_key: string;
+  fingerprint: string;
+  authorized_line: string;
+  networks: Record<string, string>;
+  pool: string;
+  imports: number;
+}
+
+/**
+ * `at_once`: the guest starts from the vault, and its disks follow while it runs. `confirm_off`:
+ * the caller says that the old guest is off, where nobody can be asked. It has
+ * `shutdown_timeout_s` to shut down, and is never forced.
+ */
+export interface ImportStartInput {
+  at_once?: boolean;
+  confirm_off?: boolean;
+  shutdown_timeout_s?: number;
+}
+
+/** `losses`: it can come over, but not all of it. `imported`: it has come over. */
+export type ImportVerdict = "imported" | "losses" | "ready" | "refused";
+
+/**
+ * A VM on its way in. `vm` is the VM here, and `copy` the newest one. `operation` is under way,
+ * with `progress`; `failure` is why the last one failed. `advice` says what to do next.
+ * `old_runs_since`: somebody has started the old guest, although the one here has the right to
+ * run.
+ */
+export interface ImportView {
+  id: string;
+  name: string;
+  created_at: string;
+  source: string;
+  source_name: string;
+  key: string;
+  old_name: string;
+  for_tenant: string;
+  tenant_name: string;
+  phase: ImportPhase;
+  vm: string | null;
+  size_gib: number;
+  copy: CopyView | null;
+  operation: string | null;
+  progress: Progress | null;
+  failure: string | null;
+  advice: string;
+  old_runs_since: string | null;
 }
 
 export interface InsertCdOrderInput {
@@ -1646,6 +1841,12 @@ export type ListViewInput = "full" | "row";
 export interface LoginLinkView {
   url: string;
   expires_at: string;
+}
+
+/** Something that does not come over, and what that means for the guest. */
+export interface Loss {
+  what: string;
+  means: string;
 }
 
 /**
@@ -1987,6 +2188,33 @@ export interface NewFlavorInput {
 export interface NewImageInput {
   name: string;
   source?: ImageSourceInput | null;
+}
+
+/**
+ * Copies the VM `vm` of a source, by its name or key there, for the request's tenant. For a VM
+ * that was copied before, it brings what differs, and what is left out stays as it was. `name`
+ * is that of the VM here. The source remembers `networks` and `pool`.
+ */
+export interface NewImportInput {
+  source: string;
+  vm: string;
+  name?: string | null;
+  networks?: Record<string, string | null>;
+  pool?: string | null;
+  choices?: ChoicesInput;
+}
+
+/**
+ * `host_key` is the one that the machine must show; `actions/probe` reads it. `networks` gives
+ * the network here for each one there, `pool` the storage pool for disks.
+ */
+export interface NewImportSourceInput {
+  url: string;
+  target?: string | null;
+  name: string;
+  host_key: string;
+  networks?: Record<string, string | null>;
+  pool?: string;
 }
 
 /**
@@ -2384,7 +2612,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "flavor" | "image" | "network" | "node" | "operation" | "placement-rule" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "flavor" | "image" | "import" | "import-source" | "network" | "node" | "operation" | "placement-rule" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -2395,6 +2623,12 @@ export type ObservedPower = "absent" | "crashed" | "failed" | "paused" | "runnin
 
 /** The evidence that a node is off: a person's word, or a power device that has switched it. */
 export type OffProof = "device" | "person" | "unknown";
+
+/**
+ * `running` is all that is not off for certain, such as a guest that shuts down. `unknown`:
+ * nobody can be asked, as for files; or the VM has left that host.
+ */
+export type OldPower = "off" | "paused" | "running" | "unknown";
 
 /** `failed_last_day` is null while the replica cannot read its history. */
 export interface OperationCounts {
@@ -2447,9 +2681,16 @@ export interface OperationView {
   cancellable: boolean;
   parent: string | null;
   notes: string[];
-  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | DiskMoveJournal | VerifyJournal | CloneJournal | StandbyJournal | null;
+  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | DiskMoveJournal | VerifyJournal | CloneJournal | StandbyJournal | WayBackJournal | null;
   trace: string;
   waits: string;
+}
+
+/** A part of a VM, such as a disk: what it is at the source, and what it is here. */
+export interface PartView {
+  part: string;
+  was: string;
+  becomes: string;
 }
 
 export interface PasswordChangeInput {
@@ -2460,6 +2701,15 @@ export interface PasswordChangeInput {
 /** The caller's present password, for a change that a stolen session must not make. */
 export interface PasswordCheckInput {
   password: string;
+}
+
+/**
+ * `target` takes the copies, and its vault goes to `url`. It can be left out while there is only
+ * one.
+ */
+export interface PlaceOfSourceInput {
+  url: string;
+  target?: string | null;
 }
 
 export interface PlacementLimitsPatchInput {
@@ -2796,8 +3046,9 @@ export type RestoreIntoInput = "new-vm" | "same-vm" | "volume";
  * copied while it runs. `power_on`: the VM starts when its disks are there. `attach_to` is the
  * VM that a restored volume is then attached to. `change` is that of a VM's disks by which they
  * become the restored ones, and `copied` that by which lazily fetched ones become local.
- * `fetching`: the node has begun. `allow_damaged`: what the backup has lost becomes zeros. The
- * target of the operation is the VM, or the volume, that gets the data.
+ * `fetching`: the node has begun. `allow_damaged`: what the backup has lost becomes zeros. With
+ * a `handover`, `vm` is an import, and the backup is made on the way. The target of the
+ * operation is the VM, or the volume, that gets the data.
  */
 export interface RestoreJournal {
   type: "restore";
@@ -2813,6 +3064,7 @@ export interface RestoreJournal {
   fetching: boolean;
   copied: number;
   allow_damaged: boolean;
+  handover: Handover | null;
 }
 
 /**
@@ -3132,6 +3384,12 @@ export interface SnapshotView {
   created_at: string;
   quiesced: boolean;
   disks: string[];
+}
+
+export type SourceKind = "files" | "libvirt" | "proxmox" | "unknown";
+
+export interface SourceVmList {
+  items: ImportPlanView[];
 }
 
 /** What happens where the loss of one node could not be absorbed by the others. */
@@ -3869,6 +4127,17 @@ export type Watchdog = "inject-nmi" | "poweroff" | "reset" | "unknown";
  * resumed at once, since no user has asked for a pause.
  */
 export type WatchdogInput = "inject-nmi" | "poweroff" | "reset";
+
+/**
+ * `asked`: the VM here was told to stop, within `shutdown_s`. `was_running`: it was to run until
+ * then.
+ */
+export interface WayBackJournal {
+  type: "import_back";
+  shutdown_s: number;
+  asked: boolean;
+  was_running: boolean;
+}
 
 export type Weekday = "friday" | "monday" | "saturday" | "sunday" | "thursday" | "tuesday" | "unknown" | "wednesday";
 

@@ -1,0 +1,1 @@
+"""Changes the records of import sources and imports."""

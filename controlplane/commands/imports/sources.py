@@ -1,0 +1,84 @@
+"""Creates, changes and deletes import sources."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.resources.library import delete_named, make_named
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from shared.backups import BackupTarget
+from shared.errors import InUse, NameTaken, StateConflict
+from shared.imports import SOURCES_MAX, Import, ImportSource
+from shared.problems import named
+
+NETWORKS_MAX = 500
+
+
+class CreateImportSource(Struct, frozen=True, kw_only=True, tag="create_import_source"):
+    """Returns its id. Raises NameTaken, NotFound, StateConflict, UpgradeUnfinished."""
+
+    source: ImportSource
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, STORAGE_LEVEL, "imports")
+        transaction.resource(BackupTarget, self.source.target)
+        others = list(transaction.all_of(ImportSource))
+        if same := next((each for each in others if each.url == self.source.url), None):
+            raise NameTaken(f"{same.url} is import source {same.name!r} already")
+        if len(others) >= SOURCES_MAX:
+            raise StateConflict(f"there are {SOURCES_MAX} import sources already: delete one")
+        return make_named(transaction, self.source, self.by)
+
+
+class ChangeImportSource(Struct, frozen=True, kw_only=True, tag="change_import_source"):
+    """Returns its id. None keeps a field, and in ``networks`` forgets one. Raises NotFound."""
+
+    source_id: str
+    host_key: str | None = None
+    authorized_line: str | None = None
+    networks: dict[str, str | None] = {}
+    pool: str | None = None
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        source = transaction.resource(ImportSource, self.source_id)
+        transaction.put(
+            replace(
+                with_defaults(source, self.networks, self.pool),
+                host_key=self.host_key or source.host_key,
+                authorized_line=self.authorized_line or source.authorized_line,
+            )
+        )
+        transaction.audit("import_source.change", source.id, self.by)
+        transaction.event("import_source.changed", source.id, self.by, name=source.name)
+        return source.id
+
+
+class DeleteImportSource(Struct, frozen=True, kw_only=True, tag="delete_import_source"):
+    """Returns its id. Raises NotFound, InUse."""
+
+    source_id: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        source = transaction.resource(ImportSource, self.source_id)
+        if names := [each.name for each in transaction.all_of(Import) if each.source == source.id]:
+            raise InUse(
+                f"import source {source.name!r} has {named('imports', names)}: end them first "
+                "(novacron import rm)"
+            )
+        return delete_named(transaction, source, self.by)
+
+
+def with_defaults(
+    source: ImportSource, networks: dict[str, str | None], pool: str | None
+) -> ImportSource:
+    """Return a source that remembers these, too. Raises StateConflict for too many networks."""
+    both = {**source.networks, **networks}
+    kept = {there: here for there, here in both.items() if here is not None}
+    if len(kept) > NETWORKS_MAX:
+        raise StateConflict(f"a source remembers at most {NETWORKS_MAX} networks")
+    return replace(source, networks=kept, pool=pool or source.pool)

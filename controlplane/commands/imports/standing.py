@@ -1,0 +1,141 @@
+"""Tells where an import stands, from its record and those of its VM and its operation."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from controlplane.commands.object_names import Records
+from controlplane.commands.restored import RECOVERING, is_recovering
+from controlplane.commands.transaction import Transaction
+from shared.backup_work import RestoreJournal
+from shared.backups import ArchivedVm, BackupSeries, series_id
+from shared.errors import StateConflict
+from shared.identity import Tenant
+from shared.import_work import Hold
+from shared.imports import Import, ImportSource, Runs, SourceKind
+from shared.model import Operation, Vm
+from shared.source_commands import to_start
+from shared.source_vms import OldGuest, OldPower
+from shared.vm_properties import is_deleted
+
+COPY, START, BACK = "import.copy", "vm.import", "import.back"
+# Begins the note of an operation that waits for a source or a vault.
+NO_ANSWER = "no answer yet"
+
+
+def import_id_of(operation: Operation) -> str:
+    """Return the import of an operation; that of a start has the new VM as its target."""
+    return operation.saga.vm if isinstance(operation.saga, RestoreJournal) else operation.target
+
+
+def source_of(records: Records, record: Import) -> ImportSource:
+    source = records.find(ImportSource, record.source)
+    assert source is not None, "a source is deleted after its imports"
+    return source
+
+
+def series_of(records: Records, record: Import) -> BackupSeries | None:
+    return records.find(BackupSeries, series_id(record.id, source_of(records, record).target))
+
+
+def vm_of(records: Records, record: Import) -> Vm | None:
+    """Return the VM that was made of an import, also while it is being deleted."""
+    vm = records.find(Vm, record.vm)
+    return None if vm is None or is_deleted(vm) else vm
+
+
+def hold_of(vm: Vm | None) -> Hold:
+    return Hold.NONE if vm is None or vm.old_self is None else vm.old_self.hold
+
+
+def with_hold(vm: Vm, hold: Hold) -> Vm:
+    assert vm.old_self is not None, "its import has not ended"
+    return replace(vm, old_self=replace(vm.old_self, hold=hold))
+
+
+def why_busy(records: Records, record: Import) -> str:
+    """Return which operation an import waits for; empty if there is none."""
+    operation = records.find(Operation, record.operation)
+    if operation is None:
+        return ""
+    verb = {COPY: "copies it", START: "starts it"}.get(operation.kind, "takes it back")
+    cancel = "" if operation.undoing else f", or cancel it (novacron op cancel {operation.id})"
+    return f"{operation.id} {verb}: wait until that has ended{cancel}"
+
+
+def why_not_again(records: Records, record: Import) -> str:
+    """Return why a VM cannot be copied or started, since it has come over; empty if it can."""
+    vm = vm_of(records, record)
+    if vm is not None and vm.deleting:
+        return f"the VM {vm.name!r} of the last try is being deleted: try again in a moment"
+    if vm is not None and hold_of(vm) is not Hold.NONE:
+        return (
+            f"the VM {vm.name!r} of the last try is still here, with all that was written to it: "
+            f"delete it first (novacron vm rm {vm.name})"
+        )
+    if vm is not None or record.runs is Runs.NEW:
+        return f"it has been started here: the way back is novacron import back {record.name}"
+    return ""
+
+
+def why_unstoppable(
+    source: ImportSource, record: Import, guest: OldGuest, *, confirmed: bool
+) -> str:
+    """Return why a start must leave an old guest alone; empty if it can stop and lock it."""
+    if source.kind is SourceKind.FILES:
+        if guest.power in (OldPower.RUNNING, OldPower.PAUSED):
+            return (
+                "its files are locked, as by a guest that runs: shut that down, or delete the "
+                "lock files that a crash has left"
+            )
+        nobody = "nobody can be asked whether its old guest is off: see to that, and say so"
+        return "" if confirmed else f"{nobody} (--confirm-off)"
+    if guest.power is OldPower.PAUSED:
+        return "its old guest is paused, and cannot shut down: resume it"
+    if guest.power is OldPower.UNKNOWN:
+        return f"{source.name!r} cannot tell whether its old guest runs: look there"
+    if guest.locked and record.runs is not Runs.NEITHER:
+        return (
+            "it is locked, by a migration there or by another import: make sure that it runs "
+            f"nowhere else; then, {to_start(source, record)}"
+        )
+    if confirmed and guest.power is OldPower.RUNNING:
+        return "its old guest runs: without --confirm-off it is asked to shut down"
+    return ""
+
+
+def check_all_known(transaction: Transaction) -> None:
+    """Raise StateConflict while a guest may run here that was imported after the last backup of
+    the control plane, and so has no record.
+    """
+    if is_recovering(transaction.cluster()):
+        raise StateConflict(RECOVERING)
+    if names := sorted(node.name for node in transaction.nodes() if node.recovery.unrecorded):
+        raise StateConflict(
+            f"since the cluster was restored, {', '.join(names)} has guests without a record, one "
+            "of which may be this VM: adopt or delete them first (novacron doctor)"
+        )
+
+
+def holder_of_uuid(vms: Iterable[Vm], uuid: str, but: str = "") -> Vm | None:
+    """Return the VM, other than ``but``, whose guest sees a hardware UUID."""
+    return next((vm for vm in vms if vm.domain_uuid == uuid and vm.id != but), None)
+
+
+def archived(records: Records, record: Import) -> ArchivedVm:
+    """Return the VM as its copies contain it."""
+    tenant = records.find(Tenant, record.for_tenant)
+    vm = Vm(
+        id=record.id,
+        name=record.name,
+        tenant=record.for_tenant,
+        created_at=record.created_at,
+        updated_at=record.created_at,
+        spec=record.blueprint.spec,
+        domain_name=record.old_name,
+        domain_uuid=record.blueprint.uuid,
+        uefi_variables=record.blueprint.uefi_variables,
+    )
+    return ArchivedVm(vm=vm, tenant_name="" if tenant is None else tenant.name)

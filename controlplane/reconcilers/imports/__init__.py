@@ -1,0 +1,1 @@
+"""Watches the old guests of imports."""

@@ -1,0 +1,108 @@
+"""Asks import sources about old guests that must not run, or were left off. Runs on the leader.
+
+A source that does not answer changes nothing: many are switched off once their VMs have left.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from datetime import datetime, timedelta
+
+from controlplane.commands.imports.old_guests import NoteOldGuest, has_right_here, may_be_freed
+from controlplane.commands.imports.standing import vm_of
+from controlplane.commands.transaction import Author
+from controlplane.reconcilers.term_parts import TermParts
+from shared.backups import BackupTarget, Vault
+from shared.errors import LeadershipLost, NotFound, NovacronError, Unavailable
+from shared.imports import Import, ImportSource, Runs, SourceKind
+from shared.model import Operation
+from shared.source_calls import GuestsSeen, LockGuest, LookAtGuests, VmsFound
+from shared.source_vms import OldGuest, OldPower
+from shared.vault import VaultAnswer, VaultRequest
+
+log = logging.getLogger(__name__)
+
+# Each question is a login at the source.
+ASK_EVERY = timedelta(seconds=30)
+
+
+class WatchOldGuests:
+    name = "old guests of imports"
+    period_s = 5.0
+
+    def __init__(self, term: TermParts) -> None:
+        self._term = term
+        self._answered_at: dict[str, datetime] = {}
+
+    async def reconcile(self) -> None:
+        state, now = self._term.state, self._term.clock.now()
+        self._answered_at = {
+            source: at for source, at in self._answered_at.items() if abs(now - at) < ASK_EVERY
+        }
+        by_source: dict[str, list[Import]] = defaultdict(list)
+        for stored in state.all_of(Import):
+            record = stored.record
+            is_idle = state.find(Operation, record.operation) is None
+            is_unsettled = record.runs is not Runs.OLD or has_right_here(state, record)
+            if is_idle and is_unsettled and record.source not in self._answered_at:
+                by_source[record.source].append(record)
+        await asyncio.gather(*map(self._look, by_source.values()))
+
+    async def _look(self, records: list[Import]) -> None:
+        source = self._term.state.find(ImportSource, records[0].source)
+        if source is None:
+            return
+        request = LookAtGuests(place=source.place, keys=tuple(each.key for each in records))
+        try:
+            seen = await self._ask(source, request)
+            assert isinstance(seen, GuestsSeen), "each request has one kind of answer"
+            for record in records:
+                power = await self._news(source, record, seen.guests.get(record.key))
+                if power is not None:
+                    note = NoteOldGuest(record=record, power=power, by=Author("leader"))
+                    await self._term.applier.submit(note)
+        except LeadershipLost:
+            raise
+        except NovacronError as error:
+            log.debug("import source %s is asked again: %s", source.name, error)
+            # A vault that still waits for the source has the answer for the next pass.
+            if type(error) is Unavailable:
+                return
+        self._answered_at[source.id] = self._term.clock.now()
+
+    async def _news(
+        self, source: ImportSource, record: Import, guest: OldGuest | None
+    ) -> OldPower | None:
+        """Return what has to be recorded of an old guest; None if nothing."""
+        if guest is not None and guest.power in (OldPower.RUNNING, OldPower.PAUSED):
+            return OldPower.RUNNING if record.old_runs_since is None else None
+        if guest is not None and guest.power is OldPower.UNKNOWN:
+            is_over = source.kind is SourceKind.FILES and record.old_runs_since is not None
+            return OldPower.UNKNOWN if is_over else None
+        vm = vm_of(self._term.state, record)
+        if vm is not None and may_be_freed(vm):
+            is_off = guest is None or await self._is_locked_off(source, record)
+            return OldPower.OFF if is_off else None
+        return None if record.old_runs_since is None else OldPower.UNKNOWN
+
+    async def _is_locked_off(self, source: ImportSource, record: Import) -> bool:
+        """Lock an old guest: an order from before the restore may be on its way to start it."""
+        state = self._term.state
+        stored, cluster = state.get(Import, record.id), state.cluster()
+        if stored is None or cluster is None or stored.record != record:
+            return False
+        decided = (cluster.epoch, stored.revision)
+        found = await self._ask(
+            source, LockGuest(place=source.place, key=record.key, decided=decided)
+        )
+        assert isinstance(found, VmsFound), "each request has one kind of answer"
+        return all(vm.guest.power is OldPower.OFF and vm.guest.locked for vm in found.vms)
+
+    async def _ask(self, source: ImportSource, request: VaultRequest) -> VaultAnswer:
+        target = self._term.state.find(BackupTarget, source.target)
+        vault = None if target is None else self._term.state.find(Vault, target.vault)
+        if vault is None:
+            raise NotFound(f"the vault of import source {source.name!r} was removed")
+        return await self._term.vaults(vault, request)

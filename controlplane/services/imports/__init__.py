@@ -1,0 +1,1 @@
+"""Serves import sources and imports."""

@@ -1,0 +1,253 @@
+"""Defines the requests and answers of import sources and imports."""
+
+from __future__ import annotations
+
+import enum
+from datetime import datetime
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from controlplane.telemetry.progress import Progress
+from shared.errors import FieldError
+from shared.imports import Choices, SourceKind
+from shared.model import VmSpec
+from shared.names import Name, Reference
+from shared.source_vms import Loss, OldPower
+
+SourceUrl = Annotated[
+    str,
+    Meta(
+        max_length=1024,
+        pattern=r"^(proxmox|libvirt|files)://[^\x00-\x1f\x7f]+$",
+        description="proxmox://USER@HOST, libvirt://USER@HOST or files://USER@HOST/DIRECTORY",
+    ),
+]
+HostKey = Annotated[
+    str,
+    Meta(
+        max_length=2048,
+        pattern=r"^[a-z0-9@.-]+ [A-Za-z0-9+/]+=*$",
+        description="a host key as in known_hosts, such as ssh-ed25519 AAAA…",
+    ),
+]
+# The name of a network, a VM or a file at a source.
+Foreign = Annotated[str, Meta(min_length=1, max_length=1024, pattern=r"^[^\x00-\x1f\x7f]*$")]
+Networks = Annotated[dict[Foreign, Name | None], Meta(max_length=64)]
+ShutdownSeconds = Annotated[int, Meta(ge=1, le=3600)]
+SHUTDOWN_S = 300
+
+
+class PlaceOfSource(Struct, frozen=True, kw_only=True):
+    """``target`` takes the copies, and its vault goes to ``url``. It can be left out while there is
+    only one.
+    """
+
+    url: SourceUrl
+    target: Reference | None = None
+
+
+class NewImportSource(PlaceOfSource, frozen=True, kw_only=True):
+    """``host_key`` is the one that the machine must show; ``actions/probe`` reads it.
+
+    ``networks`` gives the network here for each one there, ``pool`` the storage pool for disks.
+    """
+
+    name: Name
+    host_key: HostKey
+    networks: Networks = {}
+    pool: Name = "default"
+
+
+class ImportSourcePatch(Struct, frozen=True, kw_only=True):
+    """Changes of an import source. In ``networks``, null forgets one."""
+
+    host_key: HostKey | None = None
+    networks: Networks = {}
+    pool: Name | None = None
+
+
+class HostKeyView(Struct, frozen=True, kw_only=True):
+    """The key that a machine shows now: compare ``fingerprint`` with ``ssh-keygen -l`` there.
+
+    ``authorized_line`` lets the vault in, once it is in that machine's ``authorized_keys``.
+    """
+
+    host_key: str
+    fingerprint: str
+    authorized_line: str
+
+
+class ImportSourceView(Struct, frozen=True, kw_only=True):
+    """``authorized_line`` belongs into ``authorized_keys`` of the user in ``url``, until the last
+    import has ended. ``imports`` is their number.
+    """
+
+    id: str
+    name: str
+    created_at: datetime
+    url: str
+    kind: SourceKind
+    target: str
+    target_name: str
+    host_key: str
+    fingerprint: str
+    authorized_line: str
+    networks: dict[str, str]
+    pool: str
+    imports: int
+
+
+class ImportSourceList(Struct, frozen=True, kw_only=True):
+    items: tuple[ImportSourceView, ...]
+    next_cursor: str | None
+    revision: str
+
+
+class NewImport(Struct, frozen=True, kw_only=True):
+    """Copies the VM ``vm`` of a source, by its name or key there, for the request's tenant.
+
+    For a VM that was copied before, it brings what differs, and what is left out stays as it was.
+    ``name`` is that of the VM here. The source remembers ``networks`` and ``pool``.
+    """
+
+    source: Reference
+    vm: Foreign
+    name: Name | None = None
+    networks: Networks = {}
+    pool: Name | None = None
+    choices: Choices = Choices()
+
+
+class ImportStart(Struct, frozen=True, kw_only=True):
+    """``at_once``: the guest starts from the vault, and its disks follow while it runs.
+
+    ``confirm_off``: the caller says that the old guest is off, where nobody can be asked. It has
+    ``shutdown_timeout_s`` to shut down, and is never forced.
+    """
+
+    at_once: bool = False
+    confirm_off: bool = False
+    shutdown_timeout_s: ShutdownSeconds = SHUTDOWN_S
+
+
+class ImportBack(Struct, frozen=True, kw_only=True):
+    """The guest here is stopped by force if it has not shut down after ``shutdown_timeout_s``."""
+
+    shutdown_timeout_s: ShutdownSeconds = SHUTDOWN_S
+
+
+class ImportVerdict(enum.StrEnum):
+    """``losses``: it can come over, but not all of it. ``imported``: it has come over."""
+
+    READY = "ready"
+    LOSSES = "losses"
+    REFUSED = "refused"
+    IMPORTED = "imported"
+
+
+class PartView(Struct, frozen=True, kw_only=True):
+    """A part of a VM, such as a disk: what it is at the source, and what it is here."""
+
+    part: str
+    was: str
+    becomes: str
+
+
+class ImportPlanView(Struct, frozen=True, kw_only=True):
+    """What a request would do with a VM of a source. With ``faults`` it is refused.
+
+    ``key`` tells the VM from all others there, and ``import_id`` is its import, if it has one.
+    ``copy_bytes`` is about what a first copy reads, and ``free_bytes`` the room in the target.
+    ``node_name`` is the node that it would get now. The times are estimates: of the copy, and of
+    how long no guest runs, without and with ``at_once``. ``at_source`` is all that is done there,
+    by the start or by the way back; a copy only reads.
+    """
+
+    action: str
+    key: str
+    old_name: str
+    name: str
+    tenant: str
+    kind: str
+    power: OldPower
+    import_id: str | None
+    verdict: ImportVerdict
+    parts: tuple[PartView, ...] = ()
+    losses: tuple[Loss, ...] = ()
+    faults: tuple[FieldError, ...] = ()
+    spec: VmSpec | None = None
+    size_gib: int = 0
+    copy_bytes: int = 0
+    free_bytes: int | None = None
+    node_name: str | None = None
+    copy_s: int = 0
+    down_s: int = 0
+    down_at_once_s: int = 0
+    at_source: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+
+
+class SourceVmList(Struct, frozen=True, kw_only=True):
+    items: tuple[ImportPlanView, ...]
+
+
+class ImportPhase(enum.StrEnum):
+    """``stranded``: neither guest may run. ``held``: the cluster was restored, and does not know
+    which one may.
+    """
+
+    NOT_COPIED = "not-copied"
+    QUEUED = "queued"
+    COPYING = "copying"
+    COPIED = "copied"
+    STARTING = "starting"
+    STARTED = "started"
+    GOING_BACK = "going-back"
+    BACK = "back"
+    STRANDED = "stranded"
+    HELD = "held"
+
+
+class CopyView(Struct, frozen=True, kw_only=True):
+    """A copy; ``id`` is that of a backup. ``read_bytes`` were sent for it."""
+
+    id: str
+    at: datetime
+    many_moments: bool
+    read_bytes: int
+    took_s: float
+
+
+class ImportView(Struct, frozen=True, kw_only=True):
+    """A VM on its way in. ``vm`` is the VM here, and ``copy`` the newest one.
+
+    ``operation`` is under way, with ``progress``; ``failure`` is why the last one failed.
+    ``advice`` says what to do next. ``old_runs_since``: somebody has started the old guest,
+    although the one here has the right to run.
+    """
+
+    id: str
+    name: str
+    created_at: datetime
+    source: str
+    source_name: str
+    key: str
+    old_name: str
+    for_tenant: str
+    tenant_name: str
+    phase: ImportPhase
+    vm: str | None
+    size_gib: int
+    copy: CopyView | None
+    operation: str | None
+    progress: Progress | None
+    failure: str | None
+    advice: str
+    old_runs_since: datetime | None
+
+
+class ImportList(Struct, frozen=True, kw_only=True):
+    items: tuple[ImportView, ...]
+    next_cursor: str | None
+    revision: str

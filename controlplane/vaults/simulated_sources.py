@@ -1,0 +1,161 @@
+"""Simulates import sources in memory, as a simulated vault reaches them.
+
+Guests shut down and copies end by the event loop's clock, whenever somebody looks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+
+from msgspec.structs import replace
+
+from shared.errors import SourceFailed, SourceUnreachable, StateConflict
+from shared.source_calls import (
+    Decided,
+    GuestsSeen,
+    HostKeyRead,
+    ListVms,
+    LockGuest,
+    LookAtGuests,
+    ReadHostKey,
+    ReleaseGuest,
+    ShutDownGuest,
+    SourceAnswer,
+    SourcePlace,
+    VmsFound,
+)
+from shared.source_vms import FoundVm, OldGuest, OldPower
+
+AUTHORIZED_LINE = "restrict ssh-ed25519 c2ltdWxhdGVk novacron-vault"
+
+Question = ReadHostKey | ListVms | LookAtGuests | ShutDownGuest | LockGuest | ReleaseGuest
+
+
+class OldVm:
+    """A VM at a source. ``disks`` have the content of their written blocks, by ref.
+
+    Its guest takes ``shutdown_s`` to shut down; with None it ignores the request.
+    """
+
+    def __init__(self, found: FoundVm, *, runs: bool = True) -> None:
+        self.found = found
+        self.disks: dict[str, dict[int, int]] = {disk.ref: {} for disk in found.disks}
+        self.shutdown_s: float | None = 2.0
+        self.locked = False
+        self.autostart = False
+        self.starts = int(runs)
+        self._runs = runs
+        self._off_s: float | None = None
+
+    @property
+    def runs(self) -> bool:
+        if self._off_s is not None and asyncio.get_running_loop().time() >= self._off_s:
+            self.stop()
+        return self._runs
+
+    def start(self) -> None:
+        """Start the guest, as a person can despite the lock."""
+        if not self.runs:
+            self._runs = True
+            self.starts += 1
+
+    def stop(self) -> None:
+        self._runs, self._off_s = False, None
+
+    def shut_down(self) -> None:
+        if self.runs and self._off_s is None and self.shutdown_s is not None:
+            self._off_s = asyncio.get_running_loop().time() + self.shutdown_s
+
+
+class SimulatedSource:
+    """One machine. ``is_away``: it does not answer. ``is_unsure``: it cannot tell what runs."""
+
+    def __init__(self, url: str) -> None:
+        self.url = url
+        self.host_key = f"ssh-ed25519 {base64.b64encode(url.encode()).decode()}"
+        self.is_away = False
+        self.is_unsure = False
+        self.vms: dict[str, OldVm] = {}
+
+    def add(self, found: FoundVm, *, runs: bool = True) -> OldVm:
+        vm = self.vms[found.key] = OldVm(found, runs=runs)
+        return vm
+
+    def guest(self, vm: OldVm) -> OldGuest:
+        """Return what the source says of a VM. Of files it can only tell that they are in use."""
+        off = OldPower.UNKNOWN if self.url.startswith("files:") else OldPower.OFF
+        power = OldPower.RUNNING if vm.runs else off
+        return OldGuest(
+            power=OldPower.UNKNOWN if self.is_unsure else power,
+            locked=vm.locked,
+            stamp=str(vm.starts),
+            autostart=vm.autostart,
+        )
+
+    def described(self, vm: OldVm) -> FoundVm:
+        return replace(vm.found, guest=self.guest(vm))
+
+
+class SimulatedSources:
+    """The sources that one vault reaches, by URL, and its memory of the latest orders."""
+
+    def __init__(self) -> None:
+        self.at: dict[str, SimulatedSource] = {}
+        self._decided: dict[tuple[str, str], Decided] = {}
+
+    def add(self, url: str) -> SimulatedSource:
+        return self.at.setdefault(url, SimulatedSource(url))
+
+    def answer(self, request: Question) -> SourceAnswer:
+        """Raises SourceUnreachable, SourceFailed, StateConflict for an order that is too late."""
+        if isinstance(request, ReadHostKey):
+            key = self._reached(request.url).host_key
+            return HostKeyRead(host_key=key, authorized_line=AUTHORIZED_LINE)
+        if isinstance(request, ListVms):
+            source, wanted = self.entered(request.place), request.wanted
+            found = (source.described(vm) for vm in source.vms.values())
+            return VmsFound(
+                vms=tuple(vm for vm in found if not wanted or {vm.key, vm.name} & {*wanted})
+            )
+        keys = request.keys if isinstance(request, LookAtGuests) else (request.key,)
+        for key in keys if request.decided is not None else ():
+            self.admit(request.place.source, key, request.decided or (0, 0))
+        source = self.entered(request.place)
+        vms = [source.vms[key] for key in keys if key in source.vms]
+        for vm in vms:
+            _act(source, vm, request)
+        if isinstance(request, LockGuest):
+            return VmsFound(vms=tuple(map(source.described, vms)))
+        return GuestsSeen(guests={vm.found.key: source.guest(vm) for vm in vms})
+
+    def admit(self, source_id: str, key: str, decided: Decided) -> None:
+        """Raise StateConflict for an order that was decided before the last one."""
+        if decided < self._decided.get((source_id, key), decided):
+            raise StateConflict(f"a later order for {key} has come already")
+        self._decided[source_id, key] = decided
+
+    def entered(self, place: SourcePlace) -> SimulatedSource:
+        """Return a source that shows its key. Raises SourceUnreachable, SourceFailed."""
+        source = self._reached(place.url)
+        if source.host_key != place.host_key:
+            raise SourceFailed(f"{place.url} shows another host key")
+        return source
+
+    def _reached(self, url: str) -> SimulatedSource:
+        source = self.at.get(url)
+        if source is None or source.is_away:
+            raise SourceUnreachable(f"{url} cannot be reached")
+        return source
+
+
+def _act(source: SimulatedSource, vm: OldVm, request: Question) -> None:
+    if isinstance(request, ShutDownGuest):
+        vm.shut_down()
+    elif isinstance(request, LockGuest) and source.guest(vm).power is OldPower.OFF:
+        vm.locked, vm.autostart = True, False
+    elif isinstance(request, ReleaseGuest):
+        vm.autostart |= vm.locked and request.autostart
+        vm.locked = False
+        if request.start and source.guest(vm).power is OldPower.OFF:
+            vm.start()
