@@ -34,6 +34,7 @@ START_BYTES = 34 * 512
 # The largest disk of VMware and of Hyper-V.
 BYTES_MAX = 64 * 1024**4
 _READERS = {"vhd": vhd.read_vhd, "vhdx": vhdx.read_vhdx, "vdi": vdi.read_vdi}
+_LUKS_MAGIC = b"LUKS\xba\xbe"
 _MAGICS = (
     (0, qcow2.MAGIC, "qcow2"),
     (0, vmdk.MAGIC, "vmdk"),
@@ -153,6 +154,8 @@ def format_by_suffix(name: str) -> str:
 
 def check_is_raw(place: Place, start: bytes) -> None:
     """Raise Unfit if a file that only its suffix calls raw has the magic of another format."""
+    if start.startswith(_LUKS_MAGIC):
+        raise Unfit("encrypted", f"{place} is encrypted: make a plain copy (qemu-img convert)")
     for at, magic, name in _MAGICS:
         if start.startswith(magic, at):
             raise Unfit(

@@ -230,7 +230,7 @@ def _count_grains(file: SourceFile, header: _Header, tables: List[int]) -> int:
     for table_at in tables:
         entries = file.read_table("<I", table_at * SECTOR, header.table_entries)
         grains += len(entries) - entries.count(0)
-        last = max(last, max(entries))
+        last = max(last, *entries)
     _read_grain(file, header, last)
     return grains
 

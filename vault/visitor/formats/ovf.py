@@ -1,0 +1,284 @@
+"""Describes the VMs of an OVF, version 1.x or 2.0, as VMware and VirtualBox write it."""
+
+import functools
+import os
+import re
+from typing import Callable, Dict, List, Mapping, NamedTuple, Optional, Sequence, Tuple
+from urllib.parse import unquote
+from xml.etree.ElementTree import Element
+
+from vault.visitor.formats import disk_files, losses, vmware
+from vault.visitor.formats.definition_text import (
+    attribute,
+    bad_definition,
+    child_text,
+    number,
+    parse_xml,
+)
+from vault.visitor.formats.described import Described, Unfit
+from vault.visitor.formats.disk_files import Disk
+from vault.visitor.formats.draft import SATA, Draft
+from vault.visitor.formats.source_file import MIB, Place, open_file
+
+# CIM's numbers for the kinds of devices.
+_CPU, _MEMORY, _IDE, _SCSI, _NIC, _DISKS, _MEDIA = 3, 4, 5, 6, 10, (17, 31), (14, 15, 16)
+_LOST_KINDS = {21: losses.PORT.of("serial"), 22: losses.PORT.of("parallel"), 35: losses.SOUND}
+_LOST_SUBTYPES = {
+    "vmware.vtpm": losses.TPM,
+    "vmware.pcipassthrough": losses.PASSED_DEVICE,
+    "vmware.soundcard": losses.SOUND,
+}
+_BUSES = {"virtualscsi": "pvscsi", "lsilogicsas": "lsi-sas", "virtioscsi": "virtio-scsi"}
+# Words in the URL that names a format; the number is that of Microsoft's page on VHD.
+_FORMATS = (
+    ("vmdk", "vmdk"),
+    ("qcow", "qcow2"),
+    ("vhdx", "vhdx"),
+    ("vhd", "vhd"),
+    ("bb676673", "vhd"),
+    ("vdi", "vdi"),
+    ("raw", "raw"),
+)
+_UNIT_POWERS = {"kilobytes": 10, "kb": 10, "megabytes": 20, "mb": 20, "gigabytes": 30, "gb": 30}
+# The PCI slots of VirtualBox's cards.
+_VIRTUALBOX_SLOTS = (3, 8, 9, 10, 16, 17, 18, 19)
+_SYSTEMS_MAX = 64
+
+
+class Package(NamedTuple):
+    """The files that come with an OVF: ``places`` by their names relative to it. ``claim`` is
+    called with each that a disk uses.
+    """
+
+    root: str
+    places: Mapping[str, Place]
+    claim: Callable[[str], None]
+
+
+def describe(key: str, kind: str, text: str, package: Package) -> List[Described]:
+    """Return the VMs, or raise Unfit. Each of several has its id after the key, as in a.ova#db."""
+    envelope = parse_xml(text)
+    systems = list(envelope.iter("VirtualSystem"))
+    if envelope.tag != "Envelope" or not 0 < len(systems) <= _SYSTEMS_MAX:
+        raise bad_definition(f"is no OVF with 1 to {_SYSTEMS_MAX} virtual systems")
+    if len({system.get("id") for system in systems}) < len(systems):
+        raise bad_definition("has two virtual systems with one id")
+    found = []
+    for system in systems:
+        own_key = key if len(systems) == 1 else f"{key}#{system.get('id', '')}"
+        draft = Draft(own_key, child_text(system, "Name") or system.get("id", ""), kind)
+        items = _items(envelope, system)
+        _add_machine(draft, system, items)
+        _add_disks(draft, envelope, system, items, package)
+        _add_nics(draft, system, items)
+        _add_losses(draft, system, items)
+        found.append(draft.finish())
+    return found
+
+
+def _items(envelope: Element, system: Element) -> List[Element]:
+    """Return the devices of the default configuration; an appliance may offer several sizes."""
+    offered = envelope.findall("DeploymentOptionSection/Configuration")
+    default = [each for each in offered if each.get("default") in ("true", "1")] or offered
+    chosen = default[0].get("id", "") if default else ""
+    section = system.find("VirtualHardwareSection")
+    return [
+        item
+        for item in ([] if section is None else section)
+        if item.tag in ("Item", "StorageItem", "EthernetPortItem")
+        and item.get("bound", "normal") == "normal"
+        and (not chosen or chosen in item.get("configuration", chosen).split())
+    ]
+
+
+def _kind(item: Element) -> int:
+    return _NIC if item.tag == "EthernetPortItem" else number(child_text(item, "ResourceType"))
+
+
+def _settings(element: Optional[Element]) -> Dict[str, str]:
+    """Return VMware's additions to a device or a hardware section, by names in lower case."""
+    children = [] if element is None else list(element)
+    found = (each for each in children if each.tag in ("Config", "ExtraConfig"))
+    return {each.get("key", "").lower(): each.get("value", "") for each in found}
+
+
+def _bytes(quantity: str, unit: str) -> int:
+    """Return a quantity in a unit such as "byte * 2^20"; 0 if either is not understood."""
+    unit = re.sub(r"\s", "", unit.lower())
+    if unit in _UNIT_POWERS:
+        return number(quantity) << _UNIT_POWERS[unit]
+    found = re.fullmatch(r"bytes?(?:\*(2|10)\^([0-9]{1,2}))?", unit)
+    return (
+        number(quantity) * int(int(found.group(1) or 1) ** int(found.group(2) or 0)) if found else 0
+    )
+
+
+def _add_machine(draft: Draft, system: Element, items: Sequence[Element]) -> None:
+    vcpus, memory = 1, 0
+    for item in items:
+        quantity = child_text(item, "VirtualQuantity")
+        if _kind(item) == _CPU:
+            vcpus = number(quantity)
+        elif _kind(item) == _MEMORY:
+            memory = _bytes(quantity, child_text(item, "AllocationUnits") or "mb")
+    draft.set_size(vcpus, -(-memory // MIB))
+    settings = _settings(system.find("VirtualHardwareSection"))
+    named = attribute(system, "OperatingSystemSection", "osType")
+    named = named or child_text(system, "OperatingSystemSection/OSType")
+    vmware.set_system(draft, named)
+    if not named:
+        description = child_text(system, "OperatingSystemSection/Description")
+        draft.windows = "windows" in description.lower()
+    # VirtualBox adds its own definition, which has what the standard part lacks.
+    own_uuid = attribute(system, "Machine/Hardware", "uuid") or attribute(system, "Machine", "uuid")
+    family = child_text(system, "VirtualHardwareSection/System/VirtualSystemType")
+    version = max(map(int, re.findall(r"vmx-([0-9]{1,3})", family)), default=0)
+    uuid = settings.get("uuid") or settings.get("uuid.bios") or own_uuid
+    vmware.set_uuid(draft, uuid, version, settings.get("acpi.smbiosversion2.7", ""))
+    firmware = settings.get("firmware") or attribute(system, "Machine//Firmware", "type")
+    draft.uefi = firmware.lower().startswith("efi")
+    if draft.uefi:
+        draft.lose(losses.UEFI_VARIABLES.of("the .nvram of its product has another format"))
+        names = ("bootoptions.efisecurebootenabled", "uefi.secureboot.enabled")
+        draft.lose(losses.SECURE_BOOT, any(settings.get(n, "").lower() == "true" for n in names))
+
+
+def _controller(item: Optional[Element]) -> Tuple[str, int]:
+    """Return a controller's name, and its rank in the order in which firmware tries them."""
+    if item is None:
+        return "", 0
+    name = child_text(item, "ResourceSubType")
+    if _kind(item) == _IDE:
+        return "IDE", 2
+    if "ahci" in name.lower():
+        return "SATA", 1
+    return name or "SCSI", 0 if _kind(item) == _SCSI else 1
+
+
+def _add_disks(
+    draft: Draft, envelope: Element, system: Element, items: Sequence[Element], package: Package
+) -> None:
+    by_id = {child_text(item, "InstanceID"): item for item in items}
+    disk_by_id = {d.get("diskId", ""): d.attrib for d in envelope.iterfind("DiskSection/Disk")}
+    files = {each.get("id", ""): each.attrib for each in envelope.iterfind("References/File")}
+    is_only = sum("fileRef" in each for each in disk_by_id.values()) == 1
+    boot = attribute(system, "BootOrderSection[@type='disk']", "instanceId")
+    # The ranks are VMware's; VirtualBox's disks stay in the order of the file.
+    is_ranked = system.find("Machine") is None
+
+    def position(item: Element) -> Tuple[int, ...]:
+        parent = by_id.get(child_text(item, "Parent"))
+        if parent is None or not is_ranked:
+            return (0,)
+        on_parent = number(child_text(item, "AddressOnParent"))
+        return _controller(parent)[1], number(child_text(parent, "Address")), on_parent
+
+    disks = sorted((item for item in items if _kind(item) in _DISKS), key=position)
+    for item in sorted(disks, key=lambda each: child_text(each, "InstanceID") != boot):
+        resource = child_text(item, "HostResource")
+        ref, parent = resource.rpartition("/")[2], by_id.get(child_text(item, "Parent"))
+        controller = _controller(parent)[0]
+        bus = _BUSES.get(controller.lower().replace("-", ""), SATA)
+        disk = {"fileRef": ref} if "/file/" in resource else disk_by_id.get(ref, {})
+        file = files.get(disk.get("fileRef", ""), {})
+        read = functools.partial(_read_disk, disk, file, package, is_only)
+        draft.add_disk(ref, file.get("href", ""), controller, bus, read)
+        sharing = (_settings(item).get("backing.sharing"), _settings(parent).get("sharedbus"))
+        if any(each and each.lower() not in ("sharingnone", "nosharing") for each in sharing):
+            draft.refuse_shared(ref)
+
+
+def _read_disk(
+    disk: Mapping[str, str], file: Mapping[str, str], package: Package, is_only: bool
+) -> Disk:
+    """``disk`` and ``file`` are the attributes of its elements; empty where one is missing."""
+    if not disk or ("fileRef" in disk and not file):
+        raise bad_definition("lacks the Disk or File element for it")
+    if disk.get("parentRef"):
+        raise Unfit(
+            "names_other_files",
+            "it holds only the changes to another disk: export a full clone of the VM",
+        )
+    capacity = _bytes(disk.get("capacity", ""), disk.get("capacityAllocationUnits", "byte"))
+    if "fileRef" not in disk:
+        if not 0 < capacity <= disk_files.BYTES_MAX:
+            raise bad_definition("has neither a file nor a usable size for it")
+        return disk_files.empty_disk(capacity)
+    place = _find_file(file, package, is_only)
+    package.claim(place.path)
+    named = (ours for word, ours in _FORMATS if word in disk.get("format", "").lower())
+    by_suffix = disk_files.format_by_suffix(place.member or place.path)
+    disk_format = next(named, "")
+    if not disk_format and not by_suffix:
+        raise bad_definition(f"names no known format for {place}")
+    with open_file(place, package.root) as opened:
+        opened.need(number(file.get("size")))
+        if not disk_format and by_suffix == "raw":
+            disk_files.check_is_raw(place, opened.read_up_to(0, disk_files.START_BYTES))
+        # The other formats know their size, and templates often have a wrong capacity.
+        if (disk_format or by_suffix) == "raw":
+            opened.need(capacity)
+    members = {each.member: each for each in package.places.values()}
+    return disk_files.open_disk(place, disk_format or by_suffix, package.root, members=members)
+
+
+def _find_file(file: Mapping[str, str], package: Package, is_only: bool) -> Place:
+    href = file.get("href", "")
+    if file.get("compression", "identity") not in ("identity", ""):
+        raise Unfit(
+            "compressed",
+            f"{href} is compressed: unpack it (tar -xf, gunzip), and correct its href, size and "
+            "compression in the .ovf; or export the VM again without compression",
+        )
+    if file.get("chunkSize"):
+        raise Unfit(
+            "compressed",
+            f"{href} is split into chunks: unpack and join them (tar -xf, cat), and remove "
+            "chunkSize from the .ovf; or export the VM again in one piece",
+        )
+    names = [os.path.normpath(each) for each in (href, unquote(href))]
+    if any(re.match(r"/|\.\.(/|$)|[A-Za-z][\w+.-]*:[/\\]", name) for name in names):
+        raise Unfit(
+            "outside_source",
+            f"{href} is outside its folder: put the file beside the .ovf, and correct its href",
+        )
+    for name in names:
+        if name in package.places:
+            return package.places[name]
+    # People rename the files. In a folder with other definitions, a disk may be one of theirs.
+    others = [name for name in package.places if disk_files.format_by_suffix(name)]
+    definitions = [n for n in package.places if re.search(r"(?i)\.(ovf|vmx|xml|conf)$", n)]
+    if is_only and len(others) == 1 and len(definitions) == 1:
+        return package.places[others[0]]
+    raise Unfit("missing", f"{href} is missing: put it beside the .ovf, or export the VM again")
+
+
+def _add_nics(draft: Draft, system: Element, items: Sequence[Element]) -> None:
+    adapters = system.findall("Machine/Hardware/Network/Adapter[@enabled='true']")
+    for index, item in enumerate(each for each in items if _kind(each) == _NIC):
+        card, mac = child_text(item, "ResourceSubType") or "E1000", child_text(item, "Address")
+        slot, name = vmware.slot_and_name(_settings(item).get("slotinfo.pcislotnumber", ""))
+        if index < len(adapters):
+            adapter = adapters[index]
+            card, mac = adapter.get("type", card), adapter.get("MACAddress", mac)
+            position = number(adapter.get("slot"))
+            name = f"enp0s{_VIRTUALBOX_SLOTS[position]}" if position < 8 else ""
+        draft.add_nic(card, child_text(item, "Connection"), mac, slot, name)
+        is_unplugged = child_text(item, "AutomaticAllocation") == "false"
+        draft.lose(losses.LINK_DOWN.of(index + 1), is_unplugged)
+
+
+def _add_losses(draft: Draft, system: Element, items: Sequence[Element]) -> None:
+    for item in items:
+        subtype, name = child_text(item, "ResourceSubType").lower(), child_text(item, "ElementName")
+        if _kind(item) in _LOST_KINDS:
+            draft.lose(_LOST_KINDS[_kind(item)])
+        elif _kind(item) in _MEDIA:
+            draft.lose(losses.CD.of(f"in {name or 'a drive'}"), child_text(item, "HostResource"))
+        for start, loss in _LOST_SUBTYPES.items():
+            draft.lose(loss.of(name), subtype.startswith(start))
+    tpm = attribute(system, "Machine//TrustedPlatformModule", "type")
+    draft.lose(losses.TPM, tpm not in ("", "None"))
+    draft.lose(losses.PROPERTIES, system.find("ProductSection/Property") is not None)
+    if system.find("Machine//Property[@name='CRYPT/KeyStore']") is not None:
+        draft.refuse_encrypted()
