@@ -3,19 +3,18 @@
 import os
 import re
 import struct
-import uuid
 from typing import Sequence, Set
 
 from vault.visitor.formats import disk_files, losses
 from vault.visitor.formats.described import Described, Unfit
 from vault.visitor.formats.disk_files import Disk
 from vault.visitor.formats.draft import SATA, Draft
-from vault.visitor.formats.source_file import SECTOR, Place
+from vault.visitor.formats.source_file import SECTOR, Place, guid_bytes
 
 KIND = "disk"
-_EFI_SYSTEM = uuid.UUID("c12a7328-f81f-11d2-ba4b-00a0c93ec93b").bytes_le
-_BIOS_BOOT = uuid.UUID("21686148-6449-6e6f-744e-656564454649").bytes_le
-_MICROSOFT_RESERVED = uuid.UUID("e3c9e316-0b5c-4db8-817d-f92df00215ae").bytes_le
+_EFI_SYSTEM = guid_bytes("c12a7328-f81f-11d2-ba4b-00a0c93ec93b")
+_BIOS_BOOT = guid_bytes("21686148-6449-6e6f-744e-656564454649")
+_MICROSOFT_RESERVED = guid_bytes("e3c9e316-0b5c-4db8-817d-f92df00215ae")
 _ACTIVE, _NTFS, _GPT = 0x80, 0x07, 0xEE
 _VMDK_PART = re.compile(r"(?i)(.*)-(flat|delta|sesparse|ctk|rdmp?|digest|[sf][0-9]{3,4})\.vmdk")
 

@@ -3,7 +3,6 @@
 import base64
 import contextlib
 import re
-import uuid
 from typing import Any, Callable, Dict, Iterator, List, Optional
 
 from vault.visitor.formats import losses
@@ -11,12 +10,13 @@ from vault.visitor.formats.definition_text import bad_definition
 from vault.visitor.formats.described import Described, Image, Unfit
 from vault.visitor.formats.disk_files import Disk
 from vault.visitor.formats.losses import Loss
-from vault.visitor.formats.source_file import real_path
+from vault.visitor.formats.source_file import guid_bytes, real_path
 
 SATA = "sata"
 # Far more than a VM here can have. It bounds the work and the answer for a hostile definition.
 _ITEMS_MAX = 64
 _TEXT_MAX = 1000
+_UNPRINTABLE = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _VCPUS_MAX, _MEMORY_MIB_MAX, _SLOT_MAX = 2**16, 2**32, 8191
 _NIC_MODELS = {
     "virtio": "virtio-net",
@@ -27,13 +27,13 @@ _NIC_MODELS = {
 }
 
 
-def _plain(value: Any) -> Any:
-    """Return a value without long texts, and without characters that steer a terminal."""
+def printable(value: Any) -> Any:
+    """Return a value without long texts, and with escapes for what JSON or a terminal mistakes."""
     if isinstance(value, str):
-        return re.sub("[\0-\x1f\x7f-\x9f\ud800-\udfff]", "\ufffd", value[:_TEXT_MAX])
+        return _UNPRINTABLE.sub(lambda found: ascii(found.group())[1:-1], value[:_TEXT_MAX])
     if isinstance(value, dict):
-        return {name: _plain(each) for name, each in value.items()}
-    return [_plain(each) for each in value] if isinstance(value, list) else value
+        return {name: printable(each) for name, each in value.items()}
+    return [printable(each) for each in value] if isinstance(value, list) else value
 
 
 class Draft:
@@ -83,8 +83,8 @@ class Draft:
         """``swapped``: the guest sees the bytes of each of the first three groups in reverse."""
         digits = re.sub(r"[-{}\s]", "", text)
         if re.fullmatch(r"[0-9a-fA-F]{32}", digits):
-            found = uuid.UUID(digits)
-            self._fields["uuid"] = str(uuid.UUID(bytes=found.bytes_le) if swapped else found)
+            seen = guid_bytes(digits).hex() if swapped else digits.lower()
+            self._fields["uuid"] = re.sub(r"(.{8})(.{4})(.{4})(.{4})", r"\1-\2-\3-\4-", seen)
         elif digits:
             self.refuse(bad_definition(f"has the UUID {text!r}, which is none"))
 
@@ -111,7 +111,7 @@ class Draft:
         if len(self._disks) >= _ITEMS_MAX:
             self.refuse(bad_definition(f"has more than {_ITEMS_MAX} disks"))
             return
-        ref = _plain(ref)
+        ref = printable(ref)
         if any(each["ref"] == ref for each in self._disks):
             self.refuse(bad_definition(f"has two disks called {ref}"))
             return
@@ -185,7 +185,7 @@ class Draft:
         if not self._disks and not self._obstacles:
             self.refuse(Unfit("no_disk", "it has no disk to copy: create a new VM here instead"))
         self._lose_devices()
-        vm = _plain(
+        vm = printable(
             {
                 "key": self.key,
                 "name": self.name,

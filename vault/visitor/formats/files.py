@@ -9,7 +9,7 @@ from vault.visitor.formats import bare_disks, libvirt_xml, ovf, proxmox_conf, vm
 from vault.visitor.formats.definition_text import bad_definition, decode, read_text
 from vault.visitor.formats.described import Described, Unfit
 from vault.visitor.formats.disk_files import format_by_suffix
-from vault.visitor.formats.draft import Draft
+from vault.visitor.formats.draft import Draft, printable
 from vault.visitor.formats.source_file import (
     Place,
     check_inside,
@@ -69,10 +69,10 @@ def find(root: str, wanted: Sequence[str] = ()) -> List[Described]:
         found += _describe(tree, key)
     found.sort(key=lambda each: str(each.vm["key"]))
     if not wanted:
-        return found + tree.skipped
+        return [*found, *tree.skipped.values()]
     found = [each for each in found if each.vm["key"] in wanted or each.vm["name"] in wanted]
     names = {each.vm[field] for each in found for field in ("key", "name")}
-    return found if names >= set(wanted) else found + tree.skipped
+    return found if names >= set(wanted) else [*found, *tree.skipped.values()]
 
 
 def _suffix(key: str) -> str:
@@ -86,7 +86,7 @@ class _Tree:
         self.root = root
         self.keys: List[str] = []
         self.names: Dict[str, List[str]] = {}
-        self.skipped: List[Described] = []
+        self.skipped: Dict[str, Described] = {}
         self.claimed: Set[str] = set()
         self._left = ENTRIES_MAX
         folders = collections.deque([""])
@@ -128,7 +128,7 @@ class _Tree:
     def skip(self, folder: str, cause: str, code: str = "too_many_files") -> None:
         if len(self.skipped) < VMS_MAX:
             error = Unfit(code, f"{self.path(folder)} {cause}")
-            self.skipped.append(_refused(folder + "/", "folder", error))
+            self.skipped[folder] = _refused(folder + "/", "folder", error)
 
     def below(self, folder: str) -> List[str]:
         """Return the files in a folder and in those in it, relative to the folder."""
@@ -176,8 +176,7 @@ def _describe(tree: _Tree, key: str) -> List[Described]:
         found = _describe_definition(tree, key, kind) if kind else _describe_other(tree, key)
     except Unfit as error:
         found = [_refused(key, kind, error)]
-    # A draft makes the key fit to be shown.
-    shown = Draft(key, "", "").finish().vm["key"]
+    shown = printable(key)
     for each in found:
         if kind == libvirt_xml.KIND:
             each.vm["key"] = shown

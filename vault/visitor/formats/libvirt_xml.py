@@ -99,7 +99,7 @@ def _add_disks(draft: Draft, domain: Element, read: Callable[[Element], Disk]) -
     for disk in domain.iterfind("devices/disk"):
         if disk.get("device") not in ("cdrom", "floppy"):
             disks.append(disk)
-        elif re.search(r"(?i)cloud-?init|cidata|seed[^/]*$", _place(disk)):
+        elif re.search(r"(?i)cloud-?init|cidata|seed[^/]{0,30}$", _place(disk)):
             draft.lose(losses.CLOUD_INIT)
         else:
             draft.lose(losses.CD.of(_place(disk)), _place(disk))

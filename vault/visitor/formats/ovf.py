@@ -182,7 +182,7 @@ def _add_disks(
         disk = {"fileRef": ref} if "/file/" in resource else disk_by_id.get(ref, {})
         file = files.get(disk.get("fileRef", ""), {})
         read = functools.partial(_read_disk, disk, file, package, is_only)
-        draft.add_disk(ref, file.get("href", ""), controller, bus, read)
+        draft.add_disk(ref, _file_name(file, package, is_only), controller, bus, read)
         sharing = (_settings(item).get("backing.sharing"), _settings(parent).get("sharedbus"))
         if any(each and each.lower() not in ("sharingnone", "nosharing") for each in sharing):
             draft.refuse_shared(ref)
@@ -222,6 +222,15 @@ def _read_disk(
     return disk_files.open_disk(place, disk_format or by_suffix, package.root, members=members)
 
 
+def _file_name(file: Mapping[str, str], package: Package, is_only: bool) -> str:
+    """Return the name of the file that is read, which the plan shows; it may not be the href."""
+    try:
+        place = _find_file(file, package, is_only)
+    except Unfit:
+        return file.get("href", "")
+    return place.member or os.path.relpath(place.path, package.root)
+
+
 def _find_file(file: Mapping[str, str], package: Package, is_only: bool) -> Place:
     href = file.get("href", "")
     if file.get("compression", "identity") not in ("identity", ""):
@@ -246,8 +255,9 @@ def _find_file(file: Mapping[str, str], package: Package, is_only: bool) -> Plac
         if name in package.places:
             return package.places[name]
     # People rename the files. In a folder with other definitions, a disk may be one of theirs.
-    others = [name for name in package.places if disk_files.format_by_suffix(name)]
-    definitions = [n for n in package.places if re.search(r"(?i)\.(ovf|vmx|xml|conf)$", n)]
+    beside = [name for name in package.places if "/" not in name]
+    others = [name for name in beside if disk_files.format_by_suffix(name)]
+    definitions = [n for n in beside if re.search(r"(?i)\.(ovf|vmx|xml|conf)$", n)]
     if is_only and len(others) == 1 and len(definitions) == 1:
         return package.places[others[0]]
     raise Unfit("missing", f"{href} is missing: put it beside the .ovf, or export the VM again")

@@ -14,6 +14,7 @@ SECTOR = 512
 MIB = 1024**2
 # QEMU's own limit for the tables of qcow2; those of the other formats are smaller.
 TABLE_BYTES_MAX = 32 * MIB
+_PATH_MAX = 4096
 
 
 class Place(NamedTuple):
@@ -53,6 +54,9 @@ def decode_path(path: bytes) -> str:
 
 
 def real_path(path: str) -> str:
+    # The kernel refuses a longer path anyway, and Python would take hours to resolve a huge one.
+    if len(path) > _PATH_MAX:
+        return path
     return decode_path(os.path.realpath(encode_path(path)))
 
 
@@ -71,6 +75,12 @@ def check_inside(path: str, root: Optional[str]) -> None:
             "outside_source",
             f"{path} leads out of {root}: put the file itself there, instead of a link or a path",
         )
+
+
+def guid_bytes(text: str) -> bytes:
+    """Return a UUID as firmware and Microsoft store it, each of its first three groups reversed."""
+    plain = bytes.fromhex(text.replace("-", ""))
+    return plain[3::-1] + plain[5:3:-1] + plain[7:5:-1] + plain[8:]
 
 
 def whole_sectors(size: int) -> int:

@@ -1,22 +1,21 @@
 """Reads and checks VHDX files, the disks of Hyper-V."""
 
 import struct
-import uuid
 from typing import Dict
 
 from vault.visitor.formats.described import Unfit
-from vault.visitor.formats.source_file import MIB, SECTOR, Layout, SourceFile
+from vault.visitor.formats.source_file import MIB, SECTOR, Layout, SourceFile, guid_bytes
 from vault.visitor.formats.vhd import MERGE
 
 MAGIC = b"vhdxfile"
 _PART = 64 * 1024
 _HEADER_BYTES = 4096
 _ENTRIES_MAX = 2047
-_BLOCK_TABLE = uuid.UUID("2dc27766-f623-4200-9d64-115e9bfd4a08").bytes_le
-_METADATA = uuid.UUID("8b7ca206-4790-4b9a-b8fe-575f050f886e").bytes_le
-_PARAMETERS = uuid.UUID("caa16737-fa36-4d43-b3b6-33f0aa44e76b").bytes_le
-_DISK_SIZE = uuid.UUID("2fa54224-cd1b-4876-b211-5dbed83bf4b8").bytes_le
-_SECTOR_SIZE = uuid.UUID("8141bf1d-a96f-4709-ba47-f233a8faab5f").bytes_le
+_BLOCK_TABLE = guid_bytes("2dc27766-f623-4200-9d64-115e9bfd4a08")
+_METADATA = guid_bytes("8b7ca206-4790-4b9a-b8fe-575f050f886e")
+_PARAMETERS = guid_bytes("caa16737-fa36-4d43-b3b6-33f0aa44e76b")
+_DISK_SIZE = guid_bytes("2fa54224-cd1b-4876-b211-5dbed83bf4b8")
+_SECTOR_SIZE = guid_bytes("8141bf1d-a96f-4709-ba47-f233a8faab5f")
 _HAS_PARENT = 2
 _PRESENT = 6
 # After the blocks of so many bytes, the table has one entry for a bitmap.
