@@ -286,12 +286,14 @@ RESERVED: dict[str, dict[str, str]] = {
         "agent/relay/": "relay processes have no loop; and the age of their files",
         "shared/relay/": "relay processes have no loop",
         "vault/engine/": "a process without a loop",
+        "vault/visitor/": "the same, on another machine",
         "standalone/programs.py": "looks after processes, without a loop",
         "standalone/up.py": "the same",
         "standalone/service.py": "the same",
     },
     "uuid": {
         "shared/ids.py": "UUIDv5 is a hash: nothing is drawn",
+        "vault/visitor/formats/": "parses the UUIDs in foreign files: nothing is drawn",
         "agent/__main__.py": "the incarnation of a process",
         "controlplane/__main__.py": "the incarnation of a process",
         "standalone/simulated": "the incarnations of what shares this process",
@@ -353,6 +355,9 @@ RESERVED: dict[str, dict[str, str]] = {
     "subprocess": {
         "standalone/": "runs the programs of a cell, as systemd does elsewhere",
         "vault/engines.py": "Debian's borg needs other libraries than the vault",
+        "vault/engine/visit.py": "ssh takes the visitor to an import source",
+        "vault/source_routes.py": "ssh-keyscan reads the key of an import source",
+        "vault/visitor/programs.py": "runs virsh, qm and qemu-nbd at an import source",
         "agent/relay/node.py": "has its certificate read, which would leave OpenSSL in its memory",
     },
     "sqlite3": {

@@ -113,6 +113,9 @@ ENTRY_POINTS = {
     "controlplane.cli.start",
     "vault.__main__",
     "vault.engine.run",
+    # A vault sends the first to an import source, where it loads the second.
+    "vault.visitor.loader",
+    "vault.visitor.main",
 }
 # Imports its commands by the names it spells, so that each start loads only one.
 COMMAND_TABLE = "controlplane/cli/main.py"

@@ -106,6 +106,7 @@ async def serve(config: VaultConfig, load: Callable[[], VaultConfig]) -> None:
         finally:
             systemd.ending()
             listener.stop()
+            vault.sources.stop()
             engines.stop()
 
 

@@ -39,12 +39,13 @@ ANSWER_LIMIT_S = 8.0
 # Between two tries to free what backups have left in a target that cannot be used.
 FREE_PERIOD_S = 300.0
 # Nobody is there to answer a question; a host that has gone is noticed within a minute.
-_SSH = (
-    "ssh -oBatchMode=yes -oConnectTimeout=5 -oServerAliveInterval=15 -oServerAliveCountMax=4 "
-    "-oStrictHostKeyChecking=accept-new"
+SSH_LIMITS = (
+    *("-oBatchMode=yes", "-oConnectTimeout=5"),
+    *("-oServerAliveInterval=15", "-oServerAliveCountMax=4"),
 )
 KEY_NAME = "id_ed25519"
 KEY_LIMIT_S = 10.0
+_making_key = threading.Lock()
 
 Report = Callable[[Mapping[str, Any]], None]
 
@@ -56,7 +57,7 @@ class Engine:
         self, order: Order, settings: EngineSettings, descriptors: tuple[int, ...], report: Report
     ) -> None:
         self.repository = _repository(order)
-        self.saves = order["do"] == "save"
+        self.saves = order["do"] in ("save", "copy")
         # It frees room, which can wait.
         self.gives_way = order["do"] == "free"
         self.order = order
@@ -160,7 +161,7 @@ class Engines:
             each.wait()
         try:
             if order["url"].startswith(SSH) and self._key is not None:
-                _make_missing_key(self._key)
+                make_missing_key(self._key)
             engine = Engine(order, self._settings, descriptors, report)
         except (OSError, subprocess.SubprocessError) as error:
             raise Unavailable(f"the vault cannot start a process: {error}") from error
@@ -254,12 +255,14 @@ def _repository(order: Order) -> tuple[str, str]:
 def _ssh_command(directory: Path) -> str:
     key, known = directory / KEY_NAME, directory / "known_hosts"
     options = ("-i", str(key), f"-oUserKnownHostsFile={known}")
-    return f"{_SSH} {shlex.join(options)}"
+    return shlex.join(("ssh", *SSH_LIMITS, "-oStrictHostKeyChecking=accept-new", *options))
 
 
-def _make_missing_key(path: Path) -> None:
+def make_missing_key(path: Path) -> None:
     """Make the vault's ssh key, unless there is one. Raises OSError, SubprocessError."""
-    if not path.exists():
+    with _making_key:
+        if path.exists():
+            return
         path.parent.mkdir(mode=0o700, exist_ok=True)
         words = ("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "novacron-vault", "-f", path)
         subprocess.run(words, check=True, stdin=subprocess.DEVNULL, timeout=KEY_LIMIT_S)

@@ -10,6 +10,8 @@ from shared.errors import (
     NameTaken,
     NotFound,
     NovacronError,
+    SourceFailed,
+    SourceUnreachable,
     Unavailable,
     ValidationFailed,
 )
@@ -20,6 +22,8 @@ _KINDS: dict[str, type[NovacronError]] = {
     "disk_full": DiskFull,
     "name_taken": NameTaken,
     "not_found": NotFound,
+    "source_failed": SourceFailed,
+    "source_unreachable": SourceUnreachable,
     "unavailable": Unavailable,
 }
 # Faults of what a user gave when making or adopting a target.

@@ -6,6 +6,7 @@ import os.path
 import re
 
 from shared.errors import FieldError, ValidationFailed
+from shared.source_calls import DiskToCopy
 
 FILE = "file://"
 SSH = "ssh://"
@@ -19,6 +20,10 @@ _DIRECTORY = re.compile(r"/[^\0-\x1f{}]*")
 _ID = re.compile(r"[a-z][a-z0-9-]{2,80}")
 _FILE_KIND = re.compile(r"[a-z][a-z0-9-]{0,40}")
 _FILE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,120}")
+_DISK_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,80}")
+DISKS_MAX = 64
+# An engine holds 32 bytes of sums and an entry for each MiB.
+DISK_BYTES_MAX = 16 * 1024**4
 # The directory of a target's own files, in ``vault/engine/repositories.py``.
 _RESERVED = "novacron"
 
@@ -48,6 +53,20 @@ def check_file(kind: str, name: str) -> None:
     """Raise ValidationFailed unless a kept file can have this name."""
     _check(_FILE_KIND, "is not a kind: small letters, digits and hyphens", {"kind": kind})
     _check(_FILE_NAME, "is not a file name: letters, digits, dots and hyphens", {"name": name})
+
+
+def check_disks(disks: tuple[DiskToCopy, ...]) -> None:
+    """Raise ValidationFailed unless these disks can be the files of one archive."""
+    names = {disk.name for disk in disks}
+    if not 0 < len(disks) <= DISKS_MAX or len(names) < len(disks):
+        message = f"has to name 1 to {DISKS_MAX} different disks"
+    elif not all(_DISK_NAME.fullmatch(name) for name in names):
+        message = "has a name that is not of letters, digits, dots and hyphens"
+    elif not all(0 < disk.size_bytes <= DISK_BYTES_MAX for disk in disks):
+        message = f"has a disk that is empty, or larger than {DISK_BYTES_MAX >> 40} TiB"
+    else:
+        return
+    raise ValidationFailed((FieldError("/disks", "bad_format", message),))
 
 
 def _check(pattern: re.Pattern[str], reason: str, values: dict[str, str]) -> None:

@@ -46,6 +46,11 @@ def add_extract_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="go on where data of the backup is lost, and write zeros there",
     )
+    parser.add_argument(
+        "--allow-many-moments",
+        action="store_true",
+        help="also take a copy that an import made while the guest ran; its parts do not fit",
+    )
     parser.add_argument("--format", choices=("raw", "qcow2"), default="raw", help="(%(default)s)")
     parser.add_argument(
         "--output",
@@ -83,6 +88,12 @@ def extract(arguments: argparse.Namespace) -> None:
         found = target.ask({"do": "survey", **access})
         vm, entry = _chosen(found["series"], arguments.what, arguments.backup)
         backup = entry["backup"]
+        if backup.get("many_moments") and not arguments.allow_many_moments:
+            message = (
+                f"{backup['id']} was copied while its guest ran, so its parts do not fit together: "
+                "choose another one with --backup, or give --allow-many-moments"
+            )
+            raise ValidationFailed((FieldError("/backup", "many_moments", message),))
         disks = arguments.disk or backup.get("disks") or []
         title = entry.get("vm_name") or vm
         names = [f"{title}-{disk}.{arguments.format}" for disk in disks]
@@ -151,7 +162,7 @@ def _rows(series: Mapping[str, list[Mapping[str, Any]]]) -> Iterator[tuple[str, 
                 entry.get("vm_name", ""),
                 backup["id"],
                 backup["at"][:16].replace("T", " "),
-                backup["mode"],
+                "many-moments" if backup.get("many_moments") else backup["mode"],
                 str(backup.get("size_gib", "")),
                 ",".join(backup.get("disks", ())),
             )

@@ -26,6 +26,15 @@ from shared.errors import (
 )
 from shared.ids import ALPHABET
 from shared.model import DEFAULT_TENANT
+from shared.source_calls import (
+    CopyDisks,
+    ListVms,
+    LockGuest,
+    LookAtGuests,
+    ReadHostKey,
+    ReleaseGuest,
+    ShutDownGuest,
+)
 from shared.vault import (
     Accepted,
     AdoptTarget,
@@ -51,10 +60,12 @@ from shared.vault import (
     VerifyBackup,
 )
 from shared.version import VERSION
-from vault.engine.order_types import Order, WorkOrder
+from vault.engine.order_types import Access, CopyOrder, Order, WorkOrder
 from vault.engines import ANSWER_LIMIT_S, Engines
 from vault.faults import EngineFault, error_of_input, error_of_work
-from vault.places import check_file, check_ids, checked_url
+from vault.places import check_disks, check_file, check_ids, checked_url
+from vault.source_routes import SourceRoutes
+from vault.sources import Sources
 from vault.target_files import KnownTarget, TargetFiles
 from vault.target_watch import TargetWatch
 from vault.works import WorkRequest, Works
@@ -94,6 +105,8 @@ class VaultService:
         self._targets = TargetFiles(state_dir / "targets")
         self.watch = TargetWatch(self._targets, engines, clock)
         self.works = Works(engines, state_dir / "works", clock, self._order_of)
+        self._routes = SourceRoutes(state_dir / ".ssh")
+        self.sources = Sources(self._routes, state_dir / "sources", clock)
         # By URL: when a target was searched for leftovers.
         self._searched_s: dict[str, float] = {}
         self._making = threading.Lock()
@@ -111,11 +124,17 @@ class VaultService:
             DeleteBackups: self._delete,
             KeepFile: self._keep_file,
             ReadFile: self._read_file,
+            CopyDisks: self._copy,
+            **dict.fromkeys(
+                (ReadHostKey, ListVms, LookAtGuests, ShutDownGuest, LockGuest, ReleaseGuest),
+                self.sources.answer,
+            ),
         }
 
     def tidy(self) -> None:
         """End and free what nobody comes for."""
         self.works.tidy()
+        self.sources.tidy()
         self._find_leftovers()
         passphrases = {each.url: each.passphrase for each in self._targets.all()}
         self._engines.free_leftovers(passphrases.get, self._clock.boottime_s())
@@ -219,6 +238,13 @@ class VaultService:
     def _save(self, asked: SaveDisks) -> VaultAnswer:
         if not asked.sizes_bytes:
             raise ValidationFailed((FieldError("/sizes_bytes", "missing", "names no disk"),))
+        return self._look_at_backup(asked)
+
+    def _copy(self, asked: CopyDisks) -> VaultAnswer:
+        check_disks(asked.disks)
+        return self._look_at_backup(asked)
+
+    def _look_at_backup(self, asked: SaveDisks | CopyDisks) -> VaultAnswer:
         known = self._targets.get(asked.target)
         if not known.is_used:
             self._targets.put(replace(known, is_used=True))
@@ -306,6 +332,8 @@ class VaultService:
                 "plan": asked.plan,
                 "is_repeated": is_repeated,
             }
+        if isinstance(asked, CopyDisks):
+            return self._copy_order(asked, access)
         if isinstance(asked, OfferDisks):
             return {
                 "do": "offer",
@@ -322,6 +350,25 @@ class VaultService:
             "vm": asked.vm,
             "backup": asked.backup,
             "is_repeated": is_repeated,
+        }
+
+    def _copy_order(self, asked: CopyDisks, access: Access) -> CopyOrder:
+        about = _about(asked.record)
+        return {
+            "do": "copy",
+            **access,
+            "vm": asked.vm,
+            "backup": asked.backup,
+            "route": self._routes.find(asked.place),
+            "key": asked.key,
+            "disks": [
+                {"name": disk.name, "ref": disk.ref, "size_bytes": disk.size_bytes}
+                for disk in asked.disks
+            ],
+            "at_rest": asked.at_rest,
+            "record": asked.record.decode(),
+            "vm_name": about.name,
+            "tenant": about.tenant,
         }
 
 

@@ -1,7 +1,8 @@
 """Tracks the backups, restores and verifications under way, and admits nodes to them.
 
 A restore outlives this process: the guest that runs from its backup connects again with the same
-token, and a new engine opens the backup. A backup does not; the next one reads what it missed.
+token, and a new engine opens the backup. A backup does not; the next one reads what it missed. A
+copy from an import source goes on from its last commit when it is asked for again.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from shared.clock import Clock
 from shared.errors import BackupDamaged, Disconnected, NovacronError, Unavailable
 from shared.problems import problem_of
 from shared.relay.link import TOKEN_BYTES
+from shared.source_calls import CopyDisks
 from shared.vault import OfferDisks, SaveDisks, Stage, VerifyBackup, WorkState
 from vault.engine.order_types import WorkOrder
 from vault.engines import ANSWER_LIMIT_S, Engine, Engines
@@ -42,7 +44,7 @@ FINISHED_KEPT_S = 3600.0
 UNUSED_LIMIT_S = 7 * 86400.0
 _SUFFIX = ".json"
 
-WorkRequest = SaveDisks | OfferDisks | VerifyBackup
+WorkRequest = SaveDisks | CopyDisks | OfferDisks | VerifyBackup
 
 
 class _Kept(Struct, frozen=True, kw_only=True):
@@ -63,7 +65,9 @@ class _Work:
     def __init__(self, request: WorkRequest, tokens: dict[str, str]) -> None:
         self.request = request
         self.tokens = tokens
-        self.state = WorkState(stage=Stage.WAITING)
+        disks = request.disks if isinstance(request, CopyDisks) else ()
+        total = sum(disk.size_bytes for disk in disks)
+        self.state = WorkState(stage=Stage.WAITING, bytes_total=total)
         self.engine: Engine | None = None
         self.opened = threading.Event()
         self.was_open = False
@@ -123,7 +127,7 @@ class Works:
             return {
                 work.request.backup
                 for work in self._works.values()
-                if not isinstance(work.request, SaveDisks)
+                if not isinstance(work.request, SaveDisks | CopyDisks)
                 and (work.request.target, work.request.vm) == (target, vm)
                 and work.state.stage is not Stage.DONE
             }
@@ -204,7 +208,7 @@ class Works:
     def _keep(self, work_id: str, work: _Work) -> None:
         """Store what the next process has to know of the work. Raises OSError."""
         request = work.request
-        if isinstance(request, VerifyBackup):
+        if isinstance(request, VerifyBackup | CopyDisks):
             return
         if isinstance(request, SaveDisks):
             request = replace(request, record=b"")
@@ -301,7 +305,7 @@ class Works:
 
 
 def _new_tokens(request: WorkRequest) -> dict[str, str]:
-    if isinstance(request, VerifyBackup):
+    if isinstance(request, VerifyBackup | CopyDisks):
         return {}
     disks = request.sizes_bytes if isinstance(request, SaveDisks) else request.disks
     return {disk: secrets.token_hex(TOKEN_BYTES) for disk in disks}

@@ -21,6 +21,9 @@ from vault.engine.repositories import Opened, Place, commit_deletion, reading, w
 
 RECORD = "vm.json"
 DISK_SUFFIX = ".raw"
+# Holds what a copy from an import source had when it broke off. It is no backup: no id has a dot,
+# and `borg list` hides it.
+UNFINISHED = "copy.checkpoint"
 DAY_S = 86400.0
 
 
@@ -69,7 +72,7 @@ def entries(place: Place, vm: str) -> list[dict[str, Any]]:
     """Return the entries of all backups of a VM, oldest first."""
     with reading(place, vm) as opened:
         names = [info.name for info in opened.manifest.archives.list(sort_by=["ts"])]
-        return [entry(find(opened, name)) for name in names]
+        return [entry(find(opened, name)) for name in names if name != UNFINISHED]
 
 
 def read_record(place: Place, vm: str, backup: str) -> str:
@@ -94,7 +97,10 @@ def _lack_of_room_explained(place: Place) -> Iterator[None]:
 def delete(
     place: Place, name: str, archives: Iterable[str], min_age_days: float
 ) -> Mapping[str, Any]:
-    """Delete archives that are old enough; return the names of those that are gone."""
+    """Delete archives that are old enough; return the names of those that are gone.
+
+    An unfinished copy goes with the last backup.
+    """
     deleted: list[str] = []
     kept: dict[str, str] = {}
     if not place.is_remote:
@@ -115,6 +121,10 @@ def delete(
             archive = find(opened, each)
             archive.delete(archive.stats)
             deleted.append(each)
-        if len(deleted) > 0:
+        is_left_alone = list(opened.manifest.archives) == [UNFINISHED]
+        if is_left_alone:
+            archive = find(opened, UNFINISHED)
+            archive.delete(archive.stats)
+        if deleted or is_left_alone:
             commit_deletion(place, name, opened)
     return {"deleted": deleted, "kept": kept}

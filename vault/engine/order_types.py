@@ -79,6 +79,36 @@ class SaveOrder(Access):
     is_repeated: bool
 
 
+class Route(TypedDict):
+    """The way to an import source: ssh's words up to the command, and ``place`` for the visitor."""
+
+    url: str
+    ssh: list[str]
+    authorized_line: str
+    place: dict[str, str]
+
+
+class SourceDisk(TypedDict):
+    name: str
+    ref: str
+    size_bytes: int
+
+
+class CopyOrder(Access):
+    """``key`` is the VM's at the source; the rest is as in ``SaveOrder``."""
+
+    do: Literal["copy"]
+    vm: str
+    backup: str
+    route: Route
+    key: str
+    disks: list[SourceDisk]
+    at_rest: bool
+    record: str
+    vm_name: str
+    tenant: str
+
+
 class OfferOrder(Access):
     do: Literal["offer"]
     vm: str
@@ -104,7 +134,7 @@ class ExtractOrder(Access):
     allow_damaged: bool
 
 
-WorkOrder = SaveOrder | OfferOrder | VerifyOrder
+WorkOrder = SaveOrder | CopyOrder | OfferOrder | VerifyOrder
 Order = (
     TargetOrder
     | ReadFileOrder

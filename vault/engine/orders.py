@@ -11,13 +11,15 @@ from collections.abc import Callable
 from typing import Any
 
 import borg
+from borg.repository import Repository
 
 from vault.engine import archives, leftovers, targets
 from vault.engine.channel import Channel
+from vault.engine.copy import copy
 from vault.engine.extract import extract
 from vault.engine.inbox import Inbox, follow
 from vault.engine.offer import offer
-from vault.engine.order_types import KeepFileOrder, Order, ReadFileOrder, RecordOrder
+from vault.engine.order_types import DeleteOrder, KeepFileOrder, Order, ReadFileOrder, RecordOrder
 from vault.engine.repositories import Place, compact
 from vault.engine.room import keep_reserve
 from vault.engine.save import save
@@ -41,16 +43,30 @@ def carry_out(order: Order, descriptors: list[int], channel: Channel) -> None:
     follow(channel, lambda _disk, connection: connection.close())
     if order["do"] == "verify":
         _reply(channel, verify(place, order["vm"], order["backup"], channel.send))
+    elif order["do"] == "copy":
+        _reply(channel, copy(place, order, channel.send))
+        _keep_reserve(place)
     elif order["do"] == "free":
         leftovers.free(place, order["vm"])
         _reply(channel, {})
     elif order["do"] == "delete":
-        name = order["vm"]
-        _reply(channel, archives.delete(place, name, order["backups"], order["min_age_days"]))
-        compact(place, name)
-        _keep_reserve(place)
+        _delete(place, order, channel)
     else:
         _reply(channel, _SHORT[order["do"]](place, order))
+
+
+def _delete(place: Place, order: DeleteOrder, channel: Channel) -> None:
+    name = order["vm"]
+    try:
+        result = archives.delete(place, name, order["backups"], order["min_age_days"])
+    except Repository.DoesNotExist:
+        if order["backups"]:
+            raise
+        _reply(channel, {"deleted": [], "kept": {}})  # an import that has never copied anything
+        return
+    _reply(channel, result)
+    compact(place, name)
+    _keep_reserve(place)
 
 
 def _keep_reserve(place: Place) -> None:

@@ -8,16 +8,15 @@ one chunk of zeros.
 from __future__ import annotations
 
 import json
-import stat
 import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from borg.archive import Archive
-from borg.item import Item
 
 from shared.clock import SystemClock
-from vault.engine import archives, damage, targets, unfinished
+from vault.engine import archives, targets, unfinished
+from vault.engine.chunks import ChunkStore, add_file
 from vault.engine.inbox import Inbox
 from vault.engine.nbd_client import Extent, NbdClient
 from vault.engine.nbd_protocol import ALLOCATION, CHANGES, IS_CHANGED, IS_ZERO
@@ -71,8 +70,7 @@ class _Copy:
         self._archive: Any = None
         self._started_at = SystemClock().now()
         self._started_s = self._reported_s = time.monotonic()
-        self._damaged = damage.damaged_chunks(opened.repository)
-        self._repaired: set[bytes] = set()
+        self._chunks = ChunkStore(opened)
         self._zeros: dict[int, bytes] = {}  # the chunk's id, by its length
         self._whole: dict[str, str] = {}  # why, for each disk that was read as a whole
         self._size = self._read = self._done = 0
@@ -105,13 +103,15 @@ class _Copy:
                 chunk = self._add_zeros(min(CHUNK_BYTES, client.size - number * CHUNK_BYTES))
             chunks.append(chunk)
         self._size += client.size
-        self._add_file(f"{disk}{archives.DISK_SUFFIX}", chunks, client.size)
+        add_file(self._archive, f"{disk}{archives.DISK_SUFFIX}", chunks, client.size)
 
     def finish(self, place: Place) -> dict[str, Any]:
         """Add the VM's record and commit; return the backup's entry for the index."""
         order = self._order
         record = order["record"].encode()
-        self._add_file(archives.RECORD, [self._store(record)] if record else [], len(record))
+        add_file(
+            self._archive, archives.RECORD, [self._store(record)] if record else [], len(record)
+        )
         is_full = not order["base"] or len(self._whole) == len(order["disks"])
         backup = {
             "id": order["backup"],
@@ -128,7 +128,7 @@ class _Copy:
         about = {"vm_name": order["vm_name"], "tenant": order["tenant"], "backup": backup}
         with committing(place, order["vm"], self._opened):
             self._archive.save(comment=json.dumps(about))
-        damage.note(self._opened.repository, repaired=self._repaired)
+        self._chunks.note_repairs()
         unfinished.clear(settings.home, unfinished.Unfinished(place.url, order["vm"]))
         return backup
 
@@ -165,9 +165,9 @@ class _Copy:
         if old.size != client.size:
             first = min(old.size, client.size) // CHUNK_BYTES
             changed[first:] = whole[first:]
-        if self._damaged:
+        if self._chunks.damaged:
             for number, chunk in enumerate(old.chunks[:count]):
-                changed[number] |= chunk.id in self._damaged
+                changed[number] |= chunk.id in self._chunks.damaged
         return changed
 
     def _add(self, data: bytearray | None, length: int) -> Any:
@@ -187,30 +187,7 @@ class _Copy:
         return entry
 
     def _store(self, data: bytes) -> Any:
-        chunk = self._opened.key.id_hash(data)
-        is_damaged = chunk in self._damaged
-        entry = self._opened.cache.add_chunk(
-            chunk, data, self._archive.stats, overwrite=is_damaged, wait=False
-        )
-        self._opened.repository.async_response(wait=False)  # raises what went wrong over there
-        if is_damaged:
-            self._damaged.discard(chunk)
-            self._repaired.add(chunk)
-        return entry
-
-    def _add_file(self, path: str, chunks: list[Any], size: int) -> None:
-        item = Item(
-            path=path,
-            mode=stat.S_IFREG | 0o600,
-            uid=0,
-            gid=0,
-            user="root",
-            group="root",
-            mtime=time.time_ns(),
-            chunks=chunks,
-            size=size,
-        )
-        self._archive.add_item(item)
+        return self._chunks.store(data, self._archive.stats)
 
 
 def _mark(chunks: bytearray, extents: list[Extent]) -> None:
