@@ -69,6 +69,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
         "Set conditions on which nodes can take which VMs.",
     ),
     "backup": ("backup.commands", "backup", "Back VMs up, and bring them back."),
+    "import": ("imports.commands", "imports", "Move VMs in from Proxmox VE, libvirt or files."),
     "standby": ("resources.standby", "standby", "Keep recent copies of VMs on other nodes."),
     "migration": ("vm.migration", "migration", "List, inspect and cancel live migrations."),
     "op": ("cluster.operations", "op", "List, await and cancel operations."),

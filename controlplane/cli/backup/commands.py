@@ -29,6 +29,8 @@ from controlplane.cli.core.listing import query_of, show_command, watch_list
 from controlplane.cli.core.output import Table
 from controlplane.cli.vm.actions import change
 
+_MANY_MOMENTS = "an import copied it from a running guest: it can be tried, but not restored"
+
 
 @click.group("backup")
 def backup() -> None:
@@ -132,7 +134,7 @@ def _table(backups: Sequence[BackupView], now: datetime) -> Table:
             each.vm_name,
             each.target_name,
             out.age(each.at, now),
-            each.mode,
+            f"{each.mode}, many moments" if each.many_moments else each.mode,
             f"{each.size_gib} GiB",
             out.size(each.kept_bytes),
             _checked(each),
@@ -168,6 +170,7 @@ def _fields(seen: BackupView, now: datetime) -> list[tuple[str, str]]:
         ("Made", f"{out.stamp(seen.at)} ({out.age(seen.at, now)} ago), in {seen.took_s:.0f} s"),
         ("Disks", f"{', '.join(seen.disks)}: {seen.size_gib} GiB"),
         ("Read", f"{seen.mode}, {out.size(seen.read_bytes)}{why}"),
+        *([("Many moments", _MANY_MOMENTS)] if seen.many_moments else []),
         ("Added to the target", out.size(seen.kept_bytes)),
         ("File systems frozen", "yes" if seen.quiesced else "no"),
         ("Plan", seen.plan_name or "none: it stays until somebody deletes it"),

@@ -34,7 +34,7 @@ from controlplane.cli.core.errors import (
 from controlplane.cli.core.terminal import Terminal
 from controlplane.cli.core.views import Listing, Page
 from shared import client_tls, http_answer
-from shared.errors import Unauthenticated
+from shared.errors import SourceUnreachable, Unauthenticated
 from shared.retry import Backoff
 from shared.tls import SCHEME, ProcessRole, clock_remedy, parse_identity
 
@@ -464,6 +464,8 @@ def _trace_in(traceparent: str) -> str:
 
 def _is_temporary(error: CliError) -> bool:
     if isinstance(error, ApiProblem):
+        if error.problem.code == SourceUnreachable.code:
+            return False  # No election explains it, and each attempt can take most of a minute.
         return error.problem.retryable or error.problem.status in {502, 503, 504}
     return not isinstance(error, Untrusted)
 

@@ -176,6 +176,7 @@ _EXIT_BY_CODE = {
     "unschedulable": Exit.UNSCHEDULABLE,
     "quota_exceeded": Exit.UNSCHEDULABLE,
     "drain_incomplete": Exit.PARTIAL,
+    "source_unreachable": Exit.ERROR,
 }
 _EXIT_BY_STATUS = {
     401: Exit.AUTH,
@@ -193,6 +194,7 @@ _HINT_BY_CODE = {
     "name_taken": "choose another one, or delete what has it and wait until that is gone",
     "upgrade_unfinished": "novacron cluster status, which shows what blocks the upgrade",
     "no_leader": "repeat in a few seconds; `novacron cluster status` shows the leader",
+    "source_unreachable": "check that the source runs, and that the vault reaches it by ssh",
 }
 _HINT_BY_STATUS = {
     401: "log in again: novacron login --user NAME, or --token-file FILE",

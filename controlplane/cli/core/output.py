@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 import json
+import re
 from collections.abc import Callable, Sequence
 from datetime import datetime
 
@@ -20,6 +21,8 @@ from controlplane.cli.core.views import Listing
 
 NOTHING = "-"
 _GAP = "   "
+# JSON may leave these control characters as they are, and terminals obey some of them.
+_UNESCAPED_CONTROLS = re.compile("[\\x7f-\\x9f]")
 _MIB = 1024 * 1024
 _IEC = ("B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
 _AGES = ((86400 * 2, 86400, "d"), (3600 * 2, 3600, "h"), (60 * 2, 60, "m"), (0, 1, "s"))
@@ -69,13 +72,13 @@ class Output:
     def json(self, body: bytes | msgspec.Raw) -> None:
         """Print JSON; escapes characters that stdout's encoding lacks, so that none is lost."""
         text = msgspec.json.format(bytes(body), indent=2).decode()
-        escaped = not self._terminal.shows(text)
+        escaped = not self._shows_json(text)
         self._terminal.print(json.dumps(json.loads(text), indent=2) if escaped else text)
 
     def json_line(self, body: msgspec.Raw) -> None:
         """Print JSON on one line, with the same escaping as ``json``."""
         text = bytes(body).decode()
-        self._terminal.print(text if self._terminal.shows(text) else json.dumps(json.loads(text)))
+        self._terminal.print(text if self._shows_json(text) else json.dumps(json.loads(text)))
 
     def listing(self, listing: Listing) -> None:
         self.json(msgspec.json.encode(listing))
@@ -86,6 +89,9 @@ class Output:
 
     def line(self, text: str) -> None:
         self._terminal.print(text)
+
+    def _shows_json(self, text: str) -> bool:
+        return self._terminal.shows(text) and not _UNESCAPED_CONTROLS.search(text)
 
     def _tint(self, text: str) -> str:
         return tint(text) if self._terminal.coloured else text

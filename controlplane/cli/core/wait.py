@@ -38,6 +38,26 @@ POLL_PERIOD_MIN_S = 0.5
 # A placement that takes longer than this waits for free resources.
 PLACING_S = 3.0
 
+# What the steps of imports do. Their notes are shown as they appear, and after a failure: an undo
+# can take ten minutes, and the notes hold the commands that a person can run meanwhile.
+_IMPORT_STEPS = {
+    "import.copy": {"admit": "waits for its turn"},
+    "vm.import": {
+        "place": "finds a node",
+        "stop": "the old guest shuts down",
+        "rest": "copies the rest",
+        "fetch": "the node gets the disks",
+        "use": "checks that the old guest is still off",
+        "run": "the guest starts here",
+        "follow": "the disks follow",
+    },
+    "import.back": {
+        "ask": "asks the source",
+        "stop": "the guest here shuts down",
+        "start": "the old guest starts",
+    },
+}
+
 SUCCEEDED = frozenset({"succeeded"})
 
 Done = Callable[[str, OperationView], None]
@@ -79,12 +99,14 @@ def run_operations(
     *,
     check: Check | None = None,
     read_only: bool = False,
+    as_list: bool = False,
 ) -> None:
     """Submit one operation for each name, wait for all, and print their results.
 
     An operation that ends in a state of ``wanted`` has succeeded, and ``done`` prints its sentence
     unless the output is JSON. With ``read_only`` the names are operation IDs, and ``submit`` only
-    reads them. Raises a single target's error unchanged, ``Several`` for several; Detached.
+    reads them. With ``as_list`` JSON is a list, also of one. Raises a single target's error
+    unchanged, ``Several`` for several; Detached.
     """
     failures: list[tuple[str, CliError]] = []
     started: list[Started] = []
@@ -105,7 +127,7 @@ def run_operations(
         if output.form is not Format.JSON:
             output.names([each.operation.id for each in started])
     if output.form is Format.JSON:
-        _print_json(output, bodies, single=len(names) == 1)
+        _print_json(output, bodies, single=len(names) == 1 and not as_list)
     if failures:
         raise failures[0][1] if len(names) == 1 else Several(failures, len(names))
 
@@ -168,7 +190,7 @@ def _await_all(
             if output.form is not Format.JSON:
                 done(each.name, operation)
                 for note in operation.notes:
-                    invocation.terminal.tell(f"{each.name}: {note}")
+                    invocation.terminal.tell(printable(f"{each.name}: {note}"))
         except Detached as error:
             rest = [later.operation for later in started[index:]]
             command = resume(*(operation.id for operation in rest))
@@ -294,6 +316,8 @@ class _Progress:
             self._terminal.status(f"{text}  {elapsed_s:.0f}s")
         elif not has_ended(operation):
             self._print_once(text)
+        if operation.kind in _IMPORT_STEPS and operation.state not in SUCCEEDED:
+            self._show_notes(operation)
         if operation.waits:
             self._print_once(f"{self._name} is waiting: {operation.waits}")
         elif operation.phase in {"place", "permit", "pending"} and elapsed_s >= PLACING_S:
@@ -306,13 +330,20 @@ class _Progress:
         if self._terminal.stderr_is_tty:
             self._terminal.status("")
 
+    def _show_notes(self, operation: OperationView) -> None:
+        if operation.error is not None and not has_ended(operation):
+            self._print_once(f"{self._name} is being undone: {operation.error.detail}")
+        for note in operation.notes:
+            if note != operation.waits:
+                self._print_once(f"{self._name}: {note}")
+
     def _print_once(self, text: str) -> None:
         if text in self._printed:
             return
         self._printed.add(text)
         if self._terminal.stderr_is_tty:
             self._terminal.status("")
-        self._terminal.tell(text)
+        self._terminal.tell(printable(text))
 
 
 def _describe(operation: OperationView) -> str:
@@ -321,6 +352,9 @@ def _describe(operation: OperationView) -> str:
         done = sum(step.state == "done" for step in operation.steps)
         steps = f" ({done}/{len(operation.steps)})" if operation.steps else ""
         words.append(printable(operation.phase) + steps)
+        does = _IMPORT_STEPS.get(operation.kind, {}).get(operation.phase)
+        if does is not None and operation.error is None:
+            words.append(does)
     progress = operation.progress
     if progress is not None and progress.percent is not None:
         words.append(f"{progress.percent:.0f}%")

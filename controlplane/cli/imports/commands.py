@@ -1,0 +1,110 @@
+"""Implements `novacron import`: lists and shows imports, and gathers the other commands."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+
+import click
+
+from controlplane.cli.answers.imports import ImportView
+from controlplane.cli.core import output as out
+from controlplane.cli.core.invocation import (
+    Invocation,
+    output_option,
+    pass_invocation,
+    watch_options,
+)
+from controlplane.cli.core.listing import show_command, watch_list
+from controlplane.cli.core.output import Table, printable
+from controlplane.cli.imports.copy import copy
+from controlplane.cli.imports.handover import back, confirm_old_off, start
+from controlplane.cli.imports.plans import duration
+from controlplane.cli.imports.removal import remove
+from controlplane.cli.imports.source import import_source
+
+_BOTH_RUN = "the old guest runs, too"
+
+
+@click.group("import")
+def imports() -> None:
+    """Move VMs in from Proxmox VE, libvirt or files, with a way back.
+
+    Begin with novacron import source create and import source vms; then come import copy and
+    import start. A source needs a backup target for its copies.
+    """
+
+
+@imports.command("ls")
+@output_option
+@watch_options
+@pass_invocation
+def list_imports(invocation: Invocation, form: str | None, watch: bool, interval: float) -> None:
+    """List imports, oldest first."""
+    watch_list(
+        invocation, form, "imports", (), ImportView, _table, watch=watch, interval_s=interval
+    )
+
+
+def _table(views: Sequence[ImportView], now: datetime) -> Table:
+    rows = tuple(
+        (
+            each.name,
+            each.source_name,
+            each.tenant_name,
+            each.phase,
+            f"{each.size_gib} GiB",
+            out.NOTHING if each.copy is None else f"{out.age(each.copy.at, now)} ago",
+            _progress(each),
+            _BOTH_RUN if each.old_runs_since else each.failure or out.NOTHING,
+        )
+        for each in views
+    )
+    columns = ("NAME", "SOURCE", "TENANT", "PHASE", "DISKS", "COPIED", "PROGRESS", "PROBLEM")
+    return Table(columns, rows, states=("PHASE",))
+
+
+def _progress(seen: ImportView) -> str:
+    progress, words = seen.progress, []
+    if progress is not None and progress.percent is not None:
+        words.append(f"{progress.percent:.0f}%")
+    if progress is not None and progress.eta_s is not None:
+        words.append(f"about {duration(progress.eta_s)} left")
+    return ", ".join(words) or out.NOTHING
+
+
+def _newest_copy(seen: ImportView, now: datetime) -> str:
+    if seen.copy is None:
+        return out.NOTHING
+    made = seen.copy
+    moments = "of many moments" if made.many_moments else "at rest"
+    sent = f"{out.size(made.read_bytes)} in {duration(made.took_s or 0)}"
+    return f"{made.id}, {moments}, {out.age(made.at, now)} ago, {sent}"
+
+
+def _fields(seen: ImportView, now: datetime) -> list[tuple[str, str]]:
+    since = seen.old_runs_since
+    fields = [
+        ("Name", seen.name),
+        ("Id", seen.id),
+        ("From", f"{seen.old_name} ({seen.key}) at {seen.source_name}"),
+        ("Tenant", seen.tenant_name),
+        ("Phase", seen.phase),
+        *([("Problem", f"{_BOTH_RUN}, since {out.stamp(since)}")] if since else []),
+        ("VM here", seen.vm),
+        ("Disks", f"{seen.size_gib} GiB"),
+        ("Copy", _newest_copy(seen, now)),
+        ("Operation", seen.operation),
+        ("Progress", _progress(seen)),
+        ("Failure", seen.failure),
+        ("Advice", seen.advice),
+        ("Created", out.stamp(seen.created_at)),
+    ]
+    # A line break in a source's text must not pass for a further field.
+    return [(label, printable(text or out.NOTHING)) for label, text in fields]
+
+
+imports.add_command(import_source, "source")
+imports.add_command(show_command("import", ImportView, _fields))
+for _command in (copy, start, back, confirm_old_off, remove):
+    imports.add_command(_command)

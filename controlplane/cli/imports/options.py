@@ -1,0 +1,74 @@
+"""Defines the options and the time limit that the commands of `novacron import` share."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from controlplane.cli.core.invocation import Invocation, KeyValue, once_each
+
+# The API waits up to 50 s for a source; this is added to the client's own limit.
+SOURCE_TIMEOUT_S = 60.0
+
+Pairs = tuple[tuple[str, str], ...]
+
+
+class NetworkPair(KeyValue):
+    """``THERE=HERE``; only the name at the source can contain an equals sign."""
+
+    name = "there=here"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> tuple[str, str]:
+        if isinstance(value, tuple):
+            return value
+        there, _, here = str(value).rpartition("=")
+        if not there:
+            self.fail(f"{value!r} is not of the form THERE=HERE, such as vmbr0=lan", param, ctx)
+        return there, here
+
+
+def _choose_tenant(context: click.Context, _: click.Parameter, tenant: str | None) -> None:
+    invocation = context.find_object(Invocation)
+    if tenant is None or invocation is None:
+        return
+    if not tenant:
+        raise click.UsageError("--tenant needs the name of a tenant")
+    if invocation.every_tenant:
+        raise click.UsageError("--tenant and --all-tenants exclude each other")
+    if invocation.tenant not in (None, tenant):
+        raise click.UsageError(f"--tenant is both {invocation.tenant!r} and {tenant!r}: give one")
+    invocation.tenant = tenant
+
+
+# The same as before the command, where `novacron --tenant` takes it.
+tenant_option = click.option(
+    "--tenant",
+    metavar="NAME",
+    expose_value=False,
+    callback=_choose_tenant,
+    help="Tenant that gets the VMs.",
+)
+network_option = click.option(
+    "--network",
+    "networks",
+    type=NetworkPair(),
+    multiple=True,
+    callback=once_each,
+    help="Network here for one there, such as vmbr0=lan. The source remembers it; vmbr0= forgets.",
+)
+pool_option = click.option(
+    "--pool", metavar="POOL", help="Storage pool for the disks. The source remembers it."
+)
+
+
+def remembered(networks: Pairs, pool: str | None) -> dict[str, Any]:
+    """Return the fields of a request for ``--network`` and ``--pool``."""
+    return given(networks={there: here or None for there, here in networks} or None, pool=pool)
+
+
+def given(**fields: Any) -> dict[str, Any]:
+    """Return the fields of the options that were given."""
+    return {name: value for name, value in fields.items() if value is not None}

@@ -1,0 +1,103 @@
+"""Implements `novacron import rm`, which ends an import and its way back."""
+
+from __future__ import annotations
+
+import click
+
+from controlplane.cli.answers.imports import ImportPlanView, ImportSourceView, ImportView
+from controlplane.cli.core.client import path_of
+from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
+from controlplane.cli.core.errors import ApiProblem, CliError, Exit
+from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation, yes_option
+from controlplane.cli.core.output import Format, printable
+from controlplane.cli.imports.options import SOURCE_TIMEOUT_S
+from controlplane.cli.imports.source import SOURCES
+
+# The phases in which a start has locked the old VM, or may have.
+_LOCKED = ("started", "stranded", "held")
+
+
+class _CannotEnd(CliError):
+    exit_code = Exit.CONFLICT
+
+
+@click.command("rm")
+@click.argument("name", metavar="IMPORT")
+@click.option(
+    "--confirm-off",
+    is_flag=True,
+    help="Say that the old guest is off for good, where its source cannot be asked.",
+)
+@yes_option
+@dry_run_option
+@output_option
+@pass_invocation
+def remove(
+    invocation: Invocation, name: str, confirm_off: bool, yes: bool, dry_run: bool, form: str | None
+) -> None:
+    """End an import, and with it the way back. No VM is deleted, here or there.
+
+    After a start, the old guest must be off; its VM stays locked. Copies of a guest that was off
+    stay as backups.
+    """
+    client, output = invocation.client, invocation.output(form)
+    answer = client.get(path_of("imports", name))
+    seen = answer.decode(ImportView)
+    source = client.get_as(ImportSourceView, path_of(SOURCES, seen.source))
+    if dry_run:
+        if why := _obstacle(invocation, seen, source, confirmed=confirm_off):
+            raise _CannotEnd(f"cannot end the import of {seen.name}: {why}")
+    else:
+        # The deletion is refused during an operation, and the word would count for that instead.
+        if confirm_off and seen.operation is None:
+            path = path_of("imports", seen.id, "actions", "confirm-off")
+            client.post(path, None, (), SOURCE_TIMEOUT_S)
+        answer = client.write("DELETE", path_of("imports", seen.id), None, SOURCE_TIMEOUT_S)
+    if output.form is Format.JSON:
+        output.json(answer.body)
+    elif output.form is Format.NAME:
+        output.line(seen.name)
+    else:
+        output.line(f"the import of {seen.name} {'would end' if dry_run else 'has ended'}")
+        for line in _what_stays(seen, source):
+            output.line(printable(f"  {line}"))
+
+
+def _what_stays(seen: ImportView, source: ImportSourceView) -> list[str]:
+    old = f"the old VM {seen.old_name} stays at {source.name}"
+    if seen.phase in _LOCKED:
+        lock = "" if source.kind == "files" else ", locked"
+        old += f"{lock}: keep it off, and delete it there when you need it no more"
+    lines = [old]
+    if seen.vm is not None:
+        lines.append("the VM here stays, without a way back")
+    if seen.copy is not None:
+        lines.append("copies at rest stay as backups (novacron backup ls); the others are deleted")
+    return lines
+
+
+def _obstacle(
+    invocation: Invocation, seen: ImportView, source: ImportSourceView, *, confirmed: bool
+) -> str:
+    """Return why the API would refuse the deletion, for which it has no plan; else empty."""
+    if seen.operation is not None:
+        return f"it is {seen.phase}: wait until {seen.operation} has ended"
+    if seen.phase in ("stranded", "held") and not confirmed:
+        return seen.advice
+    if seen.phase != "started" and not confirmed:
+        return ""
+    remedy = "if its old guest is off for good, say so (--confirm-off)"
+    path = path_of("imports", seen.id, "actions", "back")
+    try:
+        # The plan of the way back tells what the source says of the old guest now.
+        plan = invocation.client.post(path, None, DRY_RUN, SOURCE_TIMEOUT_S).decode(ImportPlanView)
+    except ApiProblem as error:
+        if error.problem.code not in ("source_unreachable", "source_failed"):
+            raise
+        return "" if confirmed else f"{error}; {remedy}"
+    if plan.power in ("running", "paused"):
+        return "its old guest runs: shut it down there"
+    is_gone = any(fault.code == "not_found" for fault in plan.faults)
+    if plan.power == "off" or is_gone or confirmed or source.kind == "files":
+        return ""
+    return f"{source.name} cannot tell whether its old guest runs; {remedy}"

@@ -1,0 +1,267 @@
+"""Implements `novacron import source`: the machines that VMs come from."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from datetime import datetime
+
+import click
+import msgspec
+
+from controlplane.cli.answers.imports import HostKeyView, ImportPlanView, ImportSourceView
+from controlplane.cli.core import output as out
+from controlplane.cli.core.client import Response, path_of
+from controlplane.cli.core.errors import ApiProblem, CliError
+from controlplane.cli.core.invocation import (
+    Invocation,
+    confirm,
+    for_each,
+    output_option,
+    pass_invocation,
+    yes_option,
+)
+from controlplane.cli.core.listing import show_created
+from controlplane.cli.core.named_resources import add_list_commands
+from controlplane.cli.core.output import Format, Table, printable
+from controlplane.cli.core.views import Page
+from controlplane.cli.imports.options import (
+    SOURCE_TIMEOUT_S,
+    Pairs,
+    given,
+    network_option,
+    pool_option,
+    remembered,
+    tenant_option,
+)
+from controlplane.cli.vm.options import option_hint
+
+SOURCES = "import-sources"
+_OPTION_OF_POINTER = {
+    "/name": "NAME",
+    "/url": "URL",
+    "/target": "--target",
+    "/host_key": "--host-key",
+    "/networks": "--network",
+    "/pool": "--pool",
+}
+
+
+def _check_fingerprint(_: click.Context, option: click.Parameter, text: str | None) -> str | None:
+    if text is not None and not text.startswith("SHA256:"):
+        raise click.BadParameter("write SHA256:..., as ssh-keygen -l shows it", param=option)
+    return text
+
+
+_host_key_option = click.option(
+    "--host-key",
+    "fingerprint",
+    metavar="FINGERPRINT",
+    callback=_check_fingerprint,
+    help="Accept the host key with this fingerprint, SHA256:..., without asking.",
+)
+
+
+# Its name is that of the collection in the API.
+@click.group("import-source")
+def import_source() -> None:
+    """Create and inspect import sources, the machines that VMs come from."""
+
+
+@import_source.command("create")
+@click.argument("name", metavar="NAME")
+@click.argument("url", metavar="URL")
+@click.option(
+    "--target", metavar="TARGET", help="Backup target for the copies.  [default: the only one]"
+)
+@network_option
+@pool_option
+@_host_key_option
+@yes_option
+@output_option
+@pass_invocation
+def create_source(
+    invocation: Invocation,
+    name: str,
+    url: str,
+    target: str | None,
+    networks: Pairs,
+    pool: str | None,
+    fingerprint: str | None,
+    yes: bool,
+    form: str | None,
+) -> None:
+    """Create a source: confirm its host key, and get the line for its authorized_keys.
+
+    URL is proxmox://USER@HOST, libvirt://USER@HOST or files://USER@HOST/DIRECTORY. The target's
+    vault goes there by ssh; the host needs python3 and qemu-nbd.
+    """
+    output, place = invocation.output(form), given(url=url, target=target)
+    with _naming_options():
+        host_key = _confirmed_key(invocation, place, fingerprint, yes=yes)
+        body = {"name": name, "host_key": host_key, **place, **remembered(networks, pool)}
+        answer = invocation.client.post(path_of(SOURCES), body, (), SOURCE_TIMEOUT_S)
+    show_created(output, answer, ImportSourceView, _place)
+    if output.form is Format.JSON:
+        return
+    created, tell = answer.decode(ImportSourceView), invocation.terminal.tell
+    tell("add this line to ~/.ssh/authorized_keys of the user there (Proxmox VE: of root):")
+    (output.line if output.form is Format.TABLE else tell)(printable(created.authorized_line))
+    tell("it lets the vault in: remove it when the last import has ended (novacron import rm)")
+    tell(f"next: novacron import source vms {created.name}")
+
+
+@import_source.command("set")
+@click.argument("name", metavar="NAME")
+@click.option("--confirm-host-key", is_flag=True, help="Show its present host key, to confirm it.")
+@_host_key_option
+@network_option
+@pool_option
+@yes_option
+@output_option
+@pass_invocation
+def change_source(
+    invocation: Invocation,
+    name: str,
+    confirm_host_key: bool,
+    fingerprint: str | None,
+    networks: Pairs,
+    pool: str | None,
+    yes: bool,
+    form: str | None,
+) -> None:
+    """Accept the new host key of a source, or change its networks or pool."""
+    output, path, body = invocation.output(form), path_of(SOURCES, name), remembered(networks, pool)
+    if not (body or confirm_host_key or fingerprint):
+        raise click.UsageError(
+            "say what to change: --confirm-host-key, --host-key, --network or --pool"
+        )
+    with _naming_options():
+        if confirm_host_key or fingerprint:
+            before = invocation.client.get_as(ImportSourceView, path)
+            invocation.terminal.tell(f"the key of {before.name} has been {before.fingerprint}")
+            place = {"url": before.url, "target": before.target}
+            body["host_key"] = _confirmed_key(invocation, place, fingerprint, yes=yes)
+        answer = invocation.client.write("PATCH", path, msgspec.json.encode(body), SOURCE_TIMEOUT_S)
+    if output.form is Format.JSON:
+        output.json(answer.body)
+        return
+    changed = answer.decode(ImportSourceView)
+    output.line(changed.name if output.form is Format.NAME else f"{changed.name} changed")
+
+
+@import_source.command("vms")
+@click.argument("name", metavar="NAME")
+@tenant_option
+@output_option
+@pass_invocation
+def list_vms(invocation: Invocation, name: str, form: str | None) -> None:
+    """List the VMs of a source, each with a verdict and its first reason.
+
+    ready: all of it comes over. losses: not all of it. refused: it cannot, as things are.
+    imported: it has come over. novacron import copy --dry-run tells everything about a VM.
+    """
+    output, answer = invocation.output(form), fetch_vms(invocation, name)
+    plans = answer.decode(Page[ImportPlanView]).items
+    if output.form is Format.JSON:
+        output.json(answer.body)
+    elif output.form is Format.NAME:
+        output.names([printable(plan.key) for plan in plans])
+    else:
+        columns = ("VM", "KEY", "KIND", "POWER", "DISKS", "VERDICT", "REASON")
+        output.table(Table(columns, tuple(map(_vm_row, plans)), states=("POWER", "VERDICT")))
+
+
+@import_source.command("rm")
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@yes_option
+@pass_invocation
+def forget_sources(invocation: Invocation, names: tuple[str, ...], yes: bool) -> None:
+    """Forget sources that have no imports. Nothing changes there."""
+
+    def forget(name: str) -> None:
+        gone = invocation.client.delete(path_of(SOURCES, name)).decode(ImportSourceView)
+        invocation.terminal.print(f"{name} deleted")
+        invocation.terminal.tell(
+            "remove this line from authorized_keys there, unless another source uses that login:"
+        )
+        invocation.terminal.tell(printable(gone.authorized_line))
+
+    for_each(names, forget)
+
+
+def fetch_vms(invocation: Invocation, source: str) -> Response:
+    return invocation.client.get(path_of(SOURCES, source, "vms"), (), SOURCE_TIMEOUT_S)
+
+
+def _confirmed_key(
+    invocation: Invocation, place: dict[str, str], fingerprint: str | None, *, yes: bool
+) -> str:
+    """Return the key that a machine shows, once the user has accepted it."""
+    path = path_of(SOURCES, "actions", "probe")
+    shown = invocation.client.post(path, place, (), SOURCE_TIMEOUT_S).decode(HostKeyView)
+    algorithm = shown.host_key.partition(" ")[0]
+    kind = next((each for each in ("ecdsa", "rsa") if each in algorithm), "ed25519")
+    compare = f"ssh-keygen -lf /etc/ssh/ssh_host_{kind}_key.pub"
+    shows = f"{place['url']} shows the host key {shown.fingerprint}"
+    if fingerprint is None:
+        invocation.terminal.tell(printable(shows))
+        invocation.terminal.tell(f"compare it on that machine: {compare}")
+        confirm(invocation, "Is that its key (in scripts: --host-key SHA256:...)?", yes=yes)
+    elif fingerprint != shown.fingerprint:
+        raise CliError(f"{shows}, not {fingerprint}", f"on that machine: {compare}")
+    return shown.host_key
+
+
+@contextmanager
+def _naming_options() -> Iterator[None]:
+    try:
+        yield
+    except ApiProblem as error:
+        error.hint = error.hint or option_hint(error, _OPTION_OF_POINTER)
+        raise
+
+
+def _vm_row(plan: ImportPlanView) -> tuple[str, ...]:
+    reasons = [fault.message for fault in plan.faults]
+    reasons = reasons or [f"loses {loss.what}" for loss in plan.losses] or [out.NOTHING]
+    more = f" (and {len(reasons) - 1} more)" if len(reasons) > 1 else ""
+    return (
+        plan.old_name,
+        plan.key,
+        plan.kind or out.NOTHING,
+        plan.power,
+        f"{plan.size_gib} GiB" if plan.size_gib else out.NOTHING,
+        plan.verdict,
+        reasons[0] + more,
+    )
+
+
+def _place(seen: ImportSourceView) -> str:
+    return printable(f"{seen.url}, copies go to {seen.target_name}")
+
+
+def _table(sources: Sequence[ImportSourceView], _: datetime) -> Table:
+    rows = tuple(
+        (x.name, x.url, x.target_name, out.labels(x.networks), x.pool, str(x.imports))
+        for x in sources
+    )
+    return Table(("NAME", "URL", "TARGET", "NETWORKS", "POOL", "IMPORTS"), rows)
+
+
+def _fields(seen: ImportSourceView) -> list[tuple[str, str]]:
+    return [
+        ("Name", seen.name),
+        ("Id", seen.id),
+        ("URL", seen.url),
+        ("Target", seen.target_name),
+        ("Host key", seen.fingerprint),
+        ("For authorized_keys", seen.authorized_line),
+        ("Networks", out.labels(seen.networks)),
+        ("Pool", seen.pool),
+        ("Imports", str(seen.imports)),
+        ("Created", out.stamp(seen.created_at)),
+    ]
+
+
+add_list_commands(import_source, "import source", ImportSourceView, _table, _fields)
