@@ -386,7 +386,13 @@ def _detach(domain: libvirt.virDomain, target: str) -> None:
         # long after the caller has given up.
         raise HypervisorError(PAUSED)
     xml = etree.tostring(disk_element(target, disk.paths[0], "", IoLimits()), encoding="unicode")
-    domain.detachDeviceFlags(xml, libvirt.VIR_DOMAIN_AFFECT_LIVE)
+    try:
+        domain.detachDeviceFlags(xml, libvirt.VIR_DOMAIN_AFFECT_LIVE)
+    except libvirt.libvirtError as error:
+        # Without ACPI's hot-plug, a guest takes five seconds for the last request, or still powers
+        # the slot up. It is asked again.
+        if "power indicator blinking" not in str(error):
+            raise
 
 
 def _live_disks(domain: libvirt.virDomain) -> list[_LiveDisk]:

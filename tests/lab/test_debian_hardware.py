@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.lab import layout
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.debian_guest import BOOT_LIMIT_S, NAME, make_debian_vm
 from tests.lab.novacron import Novacron
@@ -15,6 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 DRIVERS = (
     "cd /sys/class/net; for n in e*; do echo $n $(basename $(realpath $n/device/driver)); done"
 )
+BACK = "10.99.0.0/24"
 VOLUME = "/dev/disk/by-id/virtio-orders"
 
 
@@ -22,7 +24,9 @@ def test_nics_keep_their_names_with_old_devices_and_with_virtio(tmp_path: Path) 
     with Lab(LabPlan(nodes=2)) as lab:
         novacron = Novacron(lab.state())
         hardware = ("--hardware", "virtio-scsi,vmxnet3")
-        nics = ("office@ens192", "office@ens18")
+        # In one subnet, answers would leave by either NIC, and the guard would block some.
+        novacron("network", "create", "back", "--bridge", layout.GUEST_BRIDGE, "--subnet", BACK)
+        nics = ("office@ens192", "back@ens18")
         shell = make_debian_vm(novacron, tmp_path / "key", *hardware, nics=nics)
         shell.wait_reachable(BOOT_LIMIT_S)
         assert shell.run(DRIVERS).splitlines() == ["ens18 vmxnet3", "ens192 vmxnet3"]
