@@ -346,11 +346,11 @@ RULES: tuple[AlertRule, ...] = (
     AlertRule(
         name="old_guest_runs",
         figure="novacron_import_old_guest_runs",
-        by=("vm",),
+        by=("import",),
         above=0,
         for_s=0,
         severity=Severity.CRITICAL,
-        summary="The old guest of imported VM {vm} runs again at its source",
+        summary="The old guest of import {import} runs again at its source",
     ),
 )
 RULE_BY_NAME = {rule.name: rule for rule in RULES}

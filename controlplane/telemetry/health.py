@@ -97,7 +97,7 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         "VMs whose newest copy is older than four intervals of their standby.",
     ),
     "novacron_import_old_guest_runs": (
-        ("vm",),
+        ("import",),
         "1 if the old guest of an import runs, although the VM here has the right to.",
     ),
     "novacron_node_power_unreachable": (

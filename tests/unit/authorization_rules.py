@@ -9,6 +9,7 @@ from msgspec import Struct
 from controlplane.api.route import BASE, Route
 from shared.identity import WHOLE_CLUSTER, Role
 from tests.unit.api_world import new_vm
+from tests.unit.import_samples import URL
 
 EVERYONE, VIEWER, OPERATOR, ADMIN, NO_ROLE = range(5)
 
@@ -159,6 +160,20 @@ RULES: dict[str, Needs] = {
     "GET /standby-summary": READ,
     "GET /vms/{vm}/standby": READ,
     "POST /vms/{vm}/actions/start-from-standby": CHANGE,
+    "GET /import-sources": SEE_CELL,
+    "POST /import-sources": RULE_CELL,
+    "POST /import-sources/actions/probe": RULE_CELL,
+    "GET /import-sources/{import_source}": SEE_CELL,
+    "PATCH /import-sources/{import_source}": RULE_CELL,
+    "DELETE /import-sources/{import_source}": RULE_CELL,
+    "GET /import-sources/{import_source}/vms": CHANGE_CELL,
+    "GET /imports": SEE_CELL,
+    "POST /imports": CHANGE_CELL,
+    "GET /imports/{import}": SEE_CELL,
+    "DELETE /imports/{import}": CHANGE_CELL,
+    "POST /imports/{import}/actions/start": CHANGE_CELL,
+    "POST /imports/{import}/actions/back": CHANGE_CELL,
+    "POST /imports/{import}/actions/confirm-off": CHANGE_CELL,
     "GET /tenants": READ,
     "POST /tenants": RULE_CELL,
     "GET /tenants/{tenant}": READ,
@@ -276,6 +291,9 @@ BODIES: dict[str, dict[str, Any]] = {
     "PATCH /backup-plans/{backup_plan}": {"paused": True},
     "POST /standbys": {"name": "new", "labels": {"tier": "gold"}},
     "PATCH /standbys/{standby}": {"keep": 2},
+    "POST /import-sources": {"name": "new", "url": URL, "host_key": "ssh-ed25519 AAAA"},
+    "POST /import-sources/actions/probe": {"url": URL},
+    "POST /imports": {"source": "old", "vm": "100"},
     "POST /tenants": {"name": "new"},
     "POST /users": {"name": "new"},
     "POST /service-accounts": {"name": "new"},

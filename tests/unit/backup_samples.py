@@ -19,6 +19,7 @@ BACKUP = backups.Backup(
     kept_bytes=5,
     took_s=3.5,
     plan="backup-plan-1",
+    many_moments=True,
     verification=backups.Verification(
         at=AT, booted=True, problem="no console output", screenshot="backup-1.png"
     ),

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from shared.backups import Vault
 from shared.errors import Unavailable
+from shared.source_calls import ListVms, VmsFound
 from shared.vault import (
     Accepted,
     AdoptTarget,
@@ -19,6 +20,7 @@ from shared.vault import (
     VaultRequest,
 )
 from tests.unit.api_world import BORN, World
+from tests.unit.import_samples import FOUND
 
 PASSPHRASE = "seven wet owls"
 
@@ -42,6 +44,8 @@ class ScriptedVault:
                 return TargetMade(passphrase=PASSPHRASE)
             case AdoptTarget():
                 return TargetAdopted(series=self.found)
+            case ListVms():
+                return VmsFound(vms=(FOUND,))
         return Accepted()
 
 

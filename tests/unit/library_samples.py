@@ -38,6 +38,7 @@ from shared.protocol import FilesKept, FilesToDelete
 from shared.quotas import Quota
 from shared.restores import Restored
 from shared.taints import Taint, TaintEffect
+from tests.unit.import_samples import IMPORTS
 from tests.unit.standby_samples import SALVAGE, STANDBYS
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
@@ -250,6 +251,7 @@ LIBRARY: tuple[Struct, ...] = (
         salvage=SALVAGE,
     ),
     *STANDBYS,
+    *IMPORTS,
 )
 
 FAULTS = (ReportedFault(kind=NodeFaultKind.LIBVIRT_SILENT, why="it is silent"),)

@@ -47,6 +47,7 @@ from tests.unit.console_samples import CONSOLES
 from tests.unit.disk_move_samples import DISK_MOVE
 from tests.unit.history_samples import FIGURES, HISTORY, VM_ID
 from tests.unit.image_samples import IMAGES
+from tests.unit.import_samples import OLD_SELF
 from tests.unit.library_samples import (
     ADOPTION,
     AT,
@@ -172,6 +173,7 @@ VM = model.Vm(
     protected=True,
     uefi_variables=b"entries",
     uefi_restored=True,
+    old_self=OLD_SELF,
     adoption=ADOPTION,
     request=REQUEST,
     request_number=3,

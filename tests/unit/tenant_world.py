@@ -51,6 +51,8 @@ from shared.templates import Template
 from tests.unit.api_world import BORN, SECRET, SYSTEM, World
 from tests.unit.archived import TARGET, VAULT, archive
 from tests.unit.authorization_rules import USERS
+from tests.unit.import_samples import COPIED, SOURCE
+from tests.unit.import_world import add_import
 
 ALERT = Alert(
     id="alert-1",
@@ -204,9 +206,12 @@ class Cluster:
             world.state.revision,
         )
         world.state.put(VAULT, world.state.revision)
+        add_import(world)
         plan = BackupPlan(id="", name="all", created_at=BORN, targets=(TARGET.id,))
         return {
             "vault": VAULT.id,
+            "import_source": SOURCE.id,
+            "import": COPIED.id,
             "backup_target": world.apply(CreateBackupTarget(target=TARGET, by=SYSTEM)),
             "backup_plan": world.apply(CreateBackupPlan(plan=plan, by=SYSTEM)),
             "node": self.nodes[0],

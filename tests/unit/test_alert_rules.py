@@ -41,6 +41,7 @@ NAMES = {
     "plan": "nightly",
     "tenant": "red",
     "standby": "db",
+    "import": "web",
 }
 # Rules whose fault shows after a while: in an hour of history, or in the moment of a change.
 OWN_TESTS = {"pool_fills", "foreign_writes"}

@@ -8,6 +8,7 @@ from typing import Any
 import jsonschema
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from controlplane.api.openapi import build_document
 from controlplane.api.route import Route
@@ -19,6 +20,7 @@ from shared.codec import to_json
 from tests.unit.api_world import SYSTEM, World, new_vm
 from tests.unit.backup_samples import BACKUP
 from tests.unit.backup_world import world_with_vault
+from tests.unit.import_samples import COPIED, SOURCE
 from tests.unit.tenant_world import ALERT
 
 PUBLIC_KEY = (
@@ -130,6 +132,9 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
         world.apply(FireAlerts(alerts=(ALERT,), by=SYSTEM))
         series = BackupSeries(id="s", vm="vm-1", vm_name="old", target="t", backups=(BACKUP,))
         world.state.put(series, world.state.revision)
+        target_id = (await client.get("/api/v1/backup-targets/nightly")).json()["id"]
+        world.state.put(replace(SOURCE, target=target_id), world.state.revision)
+        world.state.put(COPIED, world.state.revision)
         await client.post("/api/v1/images", json={"name": "debian-12"})
         names = {"vm": "web-1", "node": "n1", "operation": moved["id"], "image": "debian-12"}
         names |= {
@@ -144,6 +149,8 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             "backup_target": "nightly",
             "backup_plan": "gold",
             "standby": "web",
+            "import_source": SOURCE.name,
+            "import": COPIED.name,
             "backup": BACKUP.id,
             "alert": "alert-1",
             "template": "web",

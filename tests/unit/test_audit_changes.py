@@ -39,6 +39,8 @@ HARMLESS = frozenset({"shared", "ssh_keys", "api_keys", "public_key", "key_id", 
 HARMLESS |= {"key"}
 # A guest's boot entries.
 HARMLESS |= {"uefi_variables"}
+# The public key of an import source.
+HARMLESS |= {"host_key"}
 # Here any text may be a secret, so each field is either listed as one or here.
 CREDENTIALS = (ApiKey, JoinToken, Admission, User, ServiceAccount, Session, LoginLink, SigningKey)
 OPEN = frozenset(

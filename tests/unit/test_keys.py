@@ -22,6 +22,7 @@ from shared.identity import (
     User,
 )
 from shared.images import Image
+from shared.imports import Import, ImportSource
 from shared.model import ApiKey, Cluster, IdempotencyRecord, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
@@ -69,7 +70,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     alerts = [Alert, AlertRoute, Silence]
     backups = [BackupPlan, BackupSeries, BackupTarget, Vault, Standby, StandbySeries]
     accounts = [Tenant, User, ServiceAccount, Session, LoginLink, Preferences, SigningKey, Share]
-    known = [*state, *library, *alerts, *backups, *accounts]
+    known = [*state, *library, *alerts, *backups, *accounts, Import, ImportSource]
     assert not set(below) - set(known), "add the new kind to this test"
     assert sorted(below, key=repr) == sorted(known, key=repr)
 

@@ -26,6 +26,7 @@ INSIDE_OTHERS = frozenset(
     | {"CpuFacts", "NumaCell", "PoolFacts", "VersionFacts", "Inventory", "OperationStep", "Sample"}
     | {"MigrationFacts", "DestinationLayout", "MigrationTarget", "FilesOffer", "MigrationOrder"}
     | {"MigrationReport", "AgentList", "Sighting", "DisksBefore", "ForeignLoad"}
+    | {"Blueprint", "Choices"}
     | {"OtherDomain", "StandbyCopy", "StandbyDisk"}
     | {"ImageOrder", "Seed"}
     | {"GuestFacts", "GuestInterface", "GuestFilesystem"}

@@ -155,7 +155,7 @@ def _checked_target(
 
 def _no_target(wanted: str | None, every: list[str]) -> FieldError:
     if not every:
-        message = "copies go into a backup target, and there is none yet: see docs/vm-backup.md"
+        message = "copies go into a backup target, and there is none yet: see docs/backup.md"
     elif wanted is None:
         message = f"say which backup target takes the copies: {', '.join(every)}"
     else:

@@ -47,7 +47,7 @@ groups:
       - record: novacron:vms_with_overdue_standby
         expr: max by (tenant, standby) (last_over_time(novacron_vms_with_overdue_standby[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:import_old_guest_runs
-        expr: max by (vm) (last_over_time(novacron_import_old_guest_runs[3m]) and on (instance) novacron:trusted_replica)
+        expr: max by (import) (last_over_time(novacron_import_old_guest_runs[3m]) and on (instance) novacron:trusted_replica)
       - alert: NovaCronNoLeader
         expr: (max(novacron_is_leader) or vector(0)) < 1
         for: 1m
@@ -241,5 +241,5 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The old guest of imported VM {{ $labels.vm }} runs again at its source"
+          summary: "The old guest of import {{ $labels.import }} runs again at its source"
           runbook_url: docs/runbooks/old-guest-runs.md
