@@ -32,6 +32,7 @@ from shared.model import (
 from shared.standbys import StandbySeries
 from shared.vm_properties import attempt_generation, files_of, is_deleted
 from shared.volumes import Volume
+from tests.sim.import_events import ImportEvent
 from tests.sim.team_ledger import TeamLedger
 
 
@@ -286,6 +287,7 @@ SimEvent = (
     | LostWrites
     | WrongCopy
     | WrongArrival
+    | ImportEvent
     | Died
 )
 Attempts = tuple[str, int]

@@ -20,6 +20,7 @@ from controlplane.commands.backup.backups import BACKUP
 from controlplane.commands.backup.restores import RESTORE, RESTORE_VOLUME
 from controlplane.commands.backup.verification import VERIFY
 from controlplane.commands.clone.clones import CLONE
+from controlplane.commands.imports.standing import BACK, COPY, START
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.node.fencing import FENCE
 from controlplane.commands.node.power_test import POWER_TEST
@@ -63,8 +64,10 @@ from shared.model import (
 )
 from shared.problems import problem
 from shared.states import OPERATION_ENDS, VmAction
+from tests.sim import saga_imports
 from tests.sim.backups import TARGETS, add_vault
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
+from tests.sim.import_witness import ImportWitness
 from tests.sim.invariants import Judge, Violation, everything_settles
 from tests.sim.kept_backups import keep_backup, write
 from tests.sim.ledger import Committed, SaidOff, SimEvent
@@ -104,6 +107,7 @@ class SagaWorld:
             random.Random(1),
             observe=self._observe,
         )
+        self.import_witness = ImportWitness(self.cluster, self.ledger)
         self.home, self.away = self.cluster.nodes
         self.kind = ""
         self.history: list[Operation] = []
@@ -181,7 +185,7 @@ class SagaWorld:
 
     def complaints(self) -> list[str]:
         found = [node.found() for node in self.cluster.nodes.values()]
-        return list(everything_settles(self.ledger, found))
+        return [*everything_settles(self.ledger, found), *self.import_witness.complaints()]
 
     def places(self) -> dict[str, tuple[str, str]]:
         """Return where each VM is, by name, and in which power."""
@@ -205,6 +209,7 @@ class SagaWorld:
             self._judge.take(event)
         except Violation as violation:
             self._violation = violation
+        self.import_witness.take(event)
         if isinstance(event, Committed) and self.kind:
             self._note(event)
 
@@ -395,6 +400,9 @@ SETUPS: dict[str, Setup] = {
     RESTORE_VOLUME: Setup(_backed_up_and_running, _restore_volume, back=("web",)),
     STANDBY_START: Setup(_lost_with_a_standby, _start_from_standby, back=("web",)),
     VERIFY: Setup(_backed_up_and_running, _verify, back=("web",)),
+    COPY: Setup(saga_imports.old_vm, saga_imports.copy),
+    START: Setup(saga_imports.copied_vm, saga_imports.start),
+    BACK: Setup(saga_imports.started_vm, saga_imports.take_back, back=("web",)),
 }
 
 # What disturbs a step: each makes another action (or undo) of one.

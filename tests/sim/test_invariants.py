@@ -39,6 +39,7 @@ from shared.model import (
 from shared.quotas import Quota
 from shared.standby_starts import Salvage, StandbyStart
 from shared.volumes import Volume
+from tests.sim.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport
 from tests.sim.invariants import (
     INVARIANTS,
     Judge,
@@ -310,6 +311,10 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
     "copy_is_the_disk": ((), WrongCopy("disk root differs")),
     "standby_start_is_proven": ((), commit(3, FROM_COPY)),
     "missing_minutes_are_kept": ((commit(3, SALVAGED),), Erased("a", "vm-a", "vm-a-root.qcow2")),
+    "never_both_guests": ((), BothGuests("web runs twice")),
+    "old_guest_is_proven_off": ((), UnprovenOff("nobody has said so")),
+    "new_guest_has_the_old_data": ((), WrongImport("disk root differs")),
+    "source_is_left_alone": ((), NeedlessOrder("shutdown of web")),
     "no_process_dies_by_itself": ((), Died("one", "KeyError()")),
 }
 

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from functools import cache
 from itertools import product
+from typing import Any
 
 import pytest
 
+from controlplane.commands.imports.standing import BACK, COPY, START
 from controlplane.sagas.context import Step
 from controlplane.sagas.workflows import SAGAS
 from shared.model import OperationState
@@ -36,15 +38,32 @@ FAILURES: dict[str, Wrap] = {"at once": fails_at_once, "after its effect": fails
 # The kill comes before the answer of the commit, or when the next step has just begun.
 KILLED_AFTER_S = (0.0, 0.02)
 WAYS = list(product(FAILURES, KILLED_AFTER_S))
+# Of imports, the short suite has the steps that act on a guest, failed and cancelled, and the
+# leader's death in the two sagas that have such steps.
+IMPORTS = (COPY, START, BACK)
+SHORT_STEPS = ((START, "stop"), (START, "use"), (BACK, "stop"), (BACK, "start"))
+SHORT_KILLS = ((START, 0.0), (BACK, 0.0))
+
+
+def case(kind: str, *values: object, short: bool = True, short_import: bool = False) -> Any:
+    """Return the parameters of a test; it belongs to the long suite unless it is short."""
+    is_short = short_import if kind in IMPORTS else short
+    return pytest.param(kind, *values, marks=() if is_short else pytest.mark.long)
+
+
 # All ways at all steps take minutes. The short suite has one at each step, by turns.
 INTERRUPTED_UNDOS = [
-    pytest.param(*step, *way, marks=() if way == WAYS[number % len(WAYS)] else pytest.mark.long)
+    case(*step, *way, short=way == WAYS[number % len(WAYS)])
     for number, step in enumerate(STEPS)
     for way in WAYS
 ]
+KILLS = [case(*kill, short_import=kill in SHORT_KILLS) for kill in product(SAGAS, KILLED_AFTER_S)]
 
 plain = cache(play)
-each_step = pytest.mark.parametrize(("kind", "step"), STEPS, ids=lambda value: value)
+each_step = pytest.mark.parametrize(("kind", "step"), [case(*step) for step in STEPS])
+each_step_with_imports = pytest.mark.parametrize(
+    ("kind", "step"), [case(*step, short_import=step in SHORT_STEPS) for step in STEPS]
+)
 each_failure = pytest.mark.parametrize("failure", FAILURES)
 
 
@@ -63,7 +82,7 @@ def test_an_action_may_be_called_twice(kind: str, step: str) -> None:
 
 
 @each_failure
-@each_step
+@each_step_with_imports
 def test_a_step_that_fails_is_undone_with_all_before_it(kind: str, step: str, failure: str) -> None:
     check_failed(step, play(kind, at_step(kind, step, FAILURES[failure])))
 
@@ -76,8 +95,7 @@ def test_an_undo_may_be_called_twice(kind: str, step: str, failure: str) -> None
     assert play(kind, both(fails, at_every_undo(kind, twice))).end == play(kind, fails).end
 
 
-@pytest.mark.parametrize("after_s", KILLED_AFTER_S)
-@pytest.mark.parametrize("kind", SAGAS)
+@pytest.mark.parametrize(("kind", "after_s"), KILLS)
 def test_new_leader_continues_a_saga_after_every_commit(kind: str, after_s: float) -> None:
     for commit in range(1, plain(kind).commits + 1):
         resumed = play(kind, kill=Kill(commit, after_s))
@@ -98,7 +116,7 @@ def test_new_leader_continues_an_undo_after_every_commit(
         assert resumed.end == (plain(kind) if resumed.turned else failed).end, commit
 
 
-@each_step
+@each_step_with_imports
 def test_a_saga_can_be_cancelled_until_its_point_of_no_return(kind: str, step: str) -> None:
     for cancelled in (cancelled_at_once, cancelled_at_its_end):
         accepted: list[bool] = []

@@ -36,6 +36,8 @@ I25 backups               backup_is_the_disk, backup_has_the_disks_alone
 I26 clones                clone_is_its_original; at rest: everything_settles
 I27 moves of disks        moved_disk_keeps_its_data; at rest: nothing_is_left_over
 I28 standbys              copy_is_the_disk, standby_start_is_proven, missing_minutes_are_kept
+I29 imports               never_both_guests, old_guest_is_proven_off, new_guest_has_the_old_data,
+                          source_is_left_alone; at rest: ImportWitness.complaints
 """
 
 from __future__ import annotations
@@ -47,6 +49,7 @@ from tests.sim.invariants import (
     clones,
     disk_moves,
     guests,
+    imports,
     losses,
     moves,
     records,
@@ -120,6 +123,10 @@ INVARIANTS: tuple[Invariant, ...] = (
     standbys.copy_is_the_disk,
     standbys.standby_start_is_proven,
     standbys.missing_minutes_are_kept,
+    imports.never_both_guests,
+    imports.old_guest_is_proven_off,
+    imports.new_guest_has_the_old_data,
+    imports.source_is_left_alone,
     teams.quota_is_kept,
     teams.usage_is_a_recount,
     teams.tenants_are_apart,

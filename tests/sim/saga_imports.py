@@ -1,0 +1,57 @@
+"""Sets the sagas of imports up in a ``SagaWorld``."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from controlplane.services.imports.imports import copy_vm, go_back, start_import
+from controlplane.services.imports.sources import create_import_source
+from controlplane.services.schemas.imports import (
+    ImportBack,
+    ImportStart,
+    NewImport,
+    NewImportSource,
+)
+from tests.sim.backups import TARGETS, add_vault
+from tests.sim.cluster import ADMIN
+
+if TYPE_CHECKING:
+    from tests.sim.saga_world import SagaWorld
+
+
+async def old_vm(world: SagaWorld) -> str:
+    """Return the name of a source, and of the VM that runs there."""
+    (await add_vault(world.cluster)).transfer_s = 0.5
+    old = world.import_witness.hosts.add_machine("libvirt", "web")
+    old.shutdown_s = 0.5
+    new = NewImportSource(
+        name=old.name, url=old.source.url, target=TARGETS[0], host_key=old.source.host_key
+    )
+    await create_import_source(world.cluster.context(), ADMIN, new)
+    return old.name
+
+
+async def copy(world: SagaWorld, name: str) -> None:
+    await copy_vm(world.cluster.context(), ADMIN, NewImport(source=name, vm=name))
+
+
+async def copied_vm(world: SagaWorld) -> str:
+    name = await old_vm(world)
+    await copy(world, name)
+    await world.until(lambda: not world.ledger.operations)
+    return name
+
+
+async def start(world: SagaWorld, name: str) -> None:
+    await start_import(world.cluster.context(), ADMIN, name, ImportStart(at_once=True))
+
+
+async def started_vm(world: SagaWorld) -> str:
+    name = await copied_vm(world)
+    await start_import(world.cluster.context(), ADMIN, name, ImportStart())
+    await world.until(lambda: not world.ledger.operations)
+    return name
+
+
+async def take_back(world: SagaWorld, name: str) -> None:
+    await go_back(world.cluster.context(), ADMIN, name, ImportBack())
