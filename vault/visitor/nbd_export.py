@@ -22,8 +22,11 @@ _FIXED_NEWSTYLE = 1
 _GO, _STRUCTURED_REPLY, _SET_META_CONTEXT = 7, 8, 10
 _ACK, _INFO, _OPTION_ERROR = 1, 3, 1 << 31
 _READ, _BLOCK_STATUS = 0, 7
+# Without this flag of a read, QEMU ends the connection at the first error instead of reporting it.
+_IN_ONE_PIECE = 4
 _LAST, _DATA, _STATUS, _ERROR = 1, 1, 5, 1 << 15
 _IS_ZERO = 2
+_REQUEST = struct.Struct(">IHHQQI")
 _ALLOCATION = b"base:allocation"
 
 REQUESTS_MAX = 8
@@ -125,7 +128,8 @@ class NbdExport:
     def _ask(self, command: int, offset: int, length: int) -> Reply:
         self._handle += 1
         reply = self._replies[self._handle] = Reply(offset, length if command == _READ else 0)
-        self._send(struct.pack(">IHHQQI", _REQUEST_MAGIC, 0, command, self._handle, offset, length))
+        flags = _IN_ONE_PIECE if command == _READ else 0
+        self._send(_REQUEST.pack(_REQUEST_MAGIC, flags, command, self._handle, offset, length))
         return reply
 
     def _await(self, reply: Reply) -> Reply:

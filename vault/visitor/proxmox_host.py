@@ -3,6 +3,7 @@
 Each of those programs takes a second to load, so a listing runs four of them for all VMs together.
 """
 
+import contextlib
 import json
 import re
 import tempfile
@@ -97,13 +98,14 @@ class ProxmoxHost(Host):
         deadline_s = time.monotonic() + SHUTDOWN_BEGIN_LIMIT_S
         with programs.changing(), tempfile.TemporaryFile() as said:
             process = programs.start_detached(words, stdout=said, stderr=said)
-            while process.poll() is None:
-                if _is_at_work(_tasks().get(key, []), "qmshutdown"):
-                    return
-                if time.monotonic() > deadline_s:
-                    process.kill()
-                time.sleep(0.1)
-            if process.returncode != 0:
+            with contextlib.ExitStack() as unless_begun:
+                unless_begun.callback(process.kill)
+                while process.poll() is None and time.monotonic() < deadline_s:
+                    if _is_at_work(_tasks().get(key, []), "qmshutdown"):
+                        unless_begun.pop_all()
+                        return
+                    time.sleep(0.1)
+            if process.wait() != 0:
                 said.seek(0)
                 reason = programs.last_words(said.read()) or "it did not begin"
                 raise VisitFailed(f"`qm shutdown {key}` failed: {reason}")
