@@ -53,7 +53,7 @@ def _check_fingerprint(_: click.Context, option: click.Parameter, text: str | No
     return text
 
 
-_host_key_option = click.option(
+_fingerprint_option = click.option(
     "--host-key",
     "fingerprint",
     metavar="FINGERPRINT",
@@ -76,7 +76,7 @@ def import_source() -> None:
 )
 @network_option
 @pool_option
-@_host_key_option
+@_fingerprint_option
 @yes_option
 @output_option
 @pass_invocation
@@ -113,8 +113,13 @@ def create_source(
 
 @import_source.command("set")
 @click.argument("name", metavar="NAME")
-@click.option("--confirm-host-key", is_flag=True, help="Show its present host key, to confirm it.")
-@_host_key_option
+@click.option(
+    "--confirm-host-key",
+    "confirm_key",
+    is_flag=True,
+    help="Show its present host key, to confirm it.",
+)
+@_fingerprint_option
 @network_option
 @pool_option
 @yes_option
@@ -123,7 +128,7 @@ def create_source(
 def change_source(
     invocation: Invocation,
     name: str,
-    confirm_host_key: bool,
+    confirm_key: bool,
     fingerprint: str | None,
     networks: Pairs,
     pool: str | None,
@@ -132,12 +137,12 @@ def change_source(
 ) -> None:
     """Accept the new host key of a source, or change its networks or pool."""
     output, path, body = invocation.output(form), path_of(SOURCES, name), remembered(networks, pool)
-    if not (body or confirm_host_key or fingerprint):
+    if not (body or confirm_key or fingerprint):
         raise click.UsageError(
             "say what to change: --confirm-host-key, --host-key, --network or --pool"
         )
     with _naming_options():
-        if confirm_host_key or fingerprint:
+        if confirm_key or fingerprint:
             before = invocation.client.get_as(ImportSourceView, path)
             invocation.terminal.tell(f"the key of {before.name} has been {before.fingerprint}")
             place = {"url": before.url, "target": before.target}
