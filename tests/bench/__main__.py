@@ -19,6 +19,7 @@ from tests.bench import (
     bench_failover,
     bench_footprint,
     bench_images,
+    bench_import,
     bench_login,
     bench_metrics,
     bench_migrate,
@@ -47,6 +48,7 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "migrate": bench_migrate.run,
     "backup": bench_backup.run,
     "storage": bench_storage.run,
+    "import": bench_import.run,
     "failover": bench_failover.run,
     "node-loss": bench_node_loss.run,
 }

@@ -54,6 +54,7 @@ _SECTORS_PER_MIB = 2_048
 _BIOS_START = 1 * _SECTORS_PER_MIB
 _ESP_START = 4 * _SECTORS_PER_MIB
 _ROOT_START = 36 * _SECTORS_PER_MIB
+ROOT_OFFSET = _ROOT_START * _SECTOR_SIZE
 # A GPT ends with a copy of itself.
 _ROOT_SIZE = _DISK_SIZE_MIB * _SECTORS_PER_MIB - _ROOT_START - _SECTORS_PER_MIB
 _ROOT_PARTITION = "6e6f7661-0000-4000-8000-000000000001"
@@ -158,7 +159,7 @@ def _build(scratch: Path) -> Path:
         *("mke2fs", "-q", "-F", "-t", "ext4", "-U", _ROOT_FILE_SYSTEM, "-d", root),
         # Newer than the boot loader, which could not read the file system with them.
         *("-O", "^metadata_csum_seed,^orphan_file"),
-        *("-E", f"offset={_ROOT_START * _SECTOR_SIZE}", disk, f"{_ROOT_SIZE // 2}k"),
+        *("-E", f"offset={ROOT_OFFSET}", disk, f"{_ROOT_SIZE // 2}k"),
     )
     image = scratch / "image"
     _run(

@@ -9,6 +9,7 @@ its disk once per boot only. Switches on its kernel command line:
     nova.address=A/B        gives the first NIC this address
     nova.reach=G,A          sends through the gateway G, and prints ``reached A`` once A answers
     nova.watchdog=S         starts its watchdog, which bites S seconds later: nobody feeds it
+    nova.no_count           leaves its disk alone, which it has booted from
     nova.pulse=S            instead of counting prints ``pulse <boot> <n> <n>`` every S seconds
 
 A pulse can be told from one that was torn: the number is there twice, beside the name of the boot
@@ -82,6 +83,7 @@ for word in $(cat /proc/cmdline); do
         nova.exit=*@*) leave="${word#nova.exit=}" ;;
         nova.address=*) address="${word#nova.address=}" ;;
         nova.reach=*) reach="${word#nova.reach=}" ;;
+        nova.no_count) no_count=1 ;;
         nova.pulse=*) pulse="${word#nova.pulse=}" ;;
         nova.watchdog=*) watchdog="${word#nova.watchdog=}" ;;
     esac
@@ -120,7 +122,7 @@ start_watchdog() {
 
 acpid -f -c /etc/acpi -l /dev/null >/dev/null 2>&1 &
 
-if [ -b /dev/vda ]; then
+if [ -b /dev/vda ] && [ -z "$no_count" ]; then
     boots=$(dd if=/dev/vda bs=16 count=1 2>/dev/null | tr -cd 0-9)
     boots=$((${boots:-0} + 1))
     printf '%-15d\\n' "$boots" | dd of=/dev/vda bs=512 conv=sync,fsync 2>/dev/null

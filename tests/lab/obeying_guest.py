@@ -53,14 +53,14 @@ class ObeyingGuest:
         self.node = node
         self.domain = domain
 
-    def wait_for_agent(self) -> None:
+    def wait_for_agent(self, limit_s: float = AGENT_LIMIT_S) -> None:
         """Return once the guest has booted and obeys. Raises LabError."""
         ping = json.dumps({"execute": "guest-ping"})
         words = ("virsh", "-c", self.node.libvirt_uri, "qemu-agent-command", "--timeout", "2")
         wait_until(
             lambda: attempt(*words, self.domain, ping).returncode == 0,
             f"the agent in {self.domain}",
-            limit_s=AGENT_LIMIT_S,
+            limit_s=limit_s,
         )
 
     def run(self, command: str, limit_s: float = COMMAND_LIMIT_S) -> str:
