@@ -156,7 +156,9 @@ async def test_networks_and_choices_are_remembered() -> None:
     world = ImportWorld()
     world.old.found = replace(FOUND, nics=(replace(NIC, network="vmbr1"),))
 
-    await world.copy(name="shop", networks={"vmbr1": "lan"}, choices={"windows": True})
+    await world.copy(
+        name="shop", networks={"vmbr1": "lan", "vmbr2": "lam"}, choices={"windows": True}
+    )
     await world.copy()
 
     source = await world.ask_api("GET", "/import-sources/old")

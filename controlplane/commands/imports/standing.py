@@ -15,7 +15,7 @@ from shared.errors import StateConflict
 from shared.identity import Tenant
 from shared.import_work import Hold
 from shared.imports import Import, ImportSource, Runs, SourceKind
-from shared.model import Operation, Vm
+from shared.model import DEFAULT_TENANT, Operation, Vm
 from shared.source_commands import to_start
 from shared.source_vms import OldGuest, OldPower
 from shared.vm_properties import is_deleted
@@ -73,11 +73,17 @@ def why_not_again(records: Records, record: Import) -> str:
     if vm is not None and hold_of(vm) is not Hold.NONE:
         return (
             f"the VM {vm.name!r} of the last try is still here, with all that was written to it: "
-            f"delete it first (novacron vm rm {vm.name})"
+            f"delete it first ({deletion_of(records, vm)})"
         )
     if vm is not None or record.runs is Runs.NEW:
         return f"it has been started here: the way back is novacron import back {record.name}"
     return ""
+
+
+def deletion_of(records: Records, vm: Vm) -> str:
+    """Return the command that deletes a VM, and not one of its name in another tenant."""
+    tenant = None if vm.tenant == DEFAULT_TENANT else records.find(Tenant, vm.tenant)
+    return f"novacron {'' if tenant is None else f'--tenant {tenant.name} '}vm rm {vm.name}"
 
 
 def why_unstoppable(

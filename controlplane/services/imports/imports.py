@@ -65,6 +65,7 @@ from shared.identity import Tenant
 from shared.import_work import Handover
 from shared.imports import Blueprint, Import, ImportSource, Runs, SourceKind
 from shared.model import DEFAULT_TENANT, Operation
+from shared.networks import Network
 from shared.source_calls import GuestsSeen, LookAtGuests
 from shared.source_commands import to_start
 from shared.source_vms import FoundVm, OldPower
@@ -123,9 +124,16 @@ async def _copy(
         choices=wishes.choices,
         blueprint=plan.blueprint,
     )
+    # The plan has checked those that the VM uses. A mistyped one is not remembered.
+    used = {nic.network for nic in found.nics}
+    networks = {
+        there: here
+        for there, here in new.networks.items()
+        if there in used or here is None or context.state.named(Network, here)
+    }
     return plan.view, RequestCopy(
         wanted=wanted,
-        networks=new.networks,
+        networks=networks,
         pool=new.pool,
         steps=COPYING.names,
         no_return=COPYING.no_return,

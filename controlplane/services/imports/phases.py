@@ -8,6 +8,7 @@ from controlplane.commands.imports.old_guests import may_be_freed
 from controlplane.commands.imports.standing import (
     COPY,
     START,
+    deletion_of,
     hold_of,
     series_of,
     source_of,
@@ -16,10 +17,9 @@ from controlplane.commands.imports.standing import (
 from controlplane.services.schemas.imports import ImportPhase
 from controlplane.state import ClusterState
 from shared.backup_work import BackupJournal
-from shared.identity import Tenant
 from shared.import_work import Hold
 from shared.imports import Import, Runs
-from shared.model import DEFAULT_TENANT, Operation
+from shared.model import Operation
 from shared.source_commands import to_start
 
 
@@ -61,14 +61,12 @@ def advice(state: ClusterState, record: Import, phase: ImportPhase) -> str:
             "its start was under way, and the old guest may be off and locked: start that again "
             f"({back}), and delete the VM here, whose disks are not whole"
         )
-    here, key = name if vm is None else vm.name, shlex.quote(record.key)
-    # Without it, the command would delete a VM of the same name in the default tenant.
-    tenant = state.find(Tenant, record.for_tenant) if record.for_tenant != DEFAULT_TENANT else None
-    delete = f"novacron {'' if tenant is None else f'--tenant {tenant.name} '}vm rm {here}"
+    if phase is ImportPhase.BACK and vm is not None:
+        return f"to try again, delete the VM here first ({deletion_of(state, vm)})"
+    key = shlex.quote(record.key)
     return {
         ImportPhase.NOT_COPIED: f"copy it: novacron import copy {source.name} {key}",
         ImportPhase.COPIED: f"bring it over: novacron import start {name}",
         ImportPhase.STARTED: f"keep it here ({end}), or go back ({back})",
-        ImportPhase.BACK: f"to try again, delete the VM here first ({delete})",
         ImportPhase.STRANDED: f"neither guest may run: {back}, or {to_start(source, record)}",
     }.get(phase, "")
