@@ -1,4 +1,4 @@
-"""What the API says of a VM at an import source, and what it refuses."""
+"""The API plans imports with all their faults, and refuses what could let both guests run."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from controlplane.api.route import Route
 from controlplane.api.routes import ROUTES
 from controlplane.commands.alert.alerts import FireAlerts
 from controlplane.services.schemas.requests import NoBody, NoQuery
-from shared.backups import BackupSeries
+from shared.backups import BackupSeries, BackupTarget
 from shared.codec import to_json
 from tests.unit.api_world import SYSTEM, World, new_vm
 from tests.unit.backup_samples import BACKUP
@@ -132,12 +132,12 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
         world.apply(FireAlerts(alerts=(ALERT,), by=SYSTEM))
         series = BackupSeries(id="s", vm="vm-1", vm_name="old", target="t", backups=(BACKUP,))
         world.state.put(series, world.state.revision)
-        target_id = (await client.get("/api/v1/backup-targets/nightly")).json()["id"]
-        world.state.put(replace(SOURCE, target=target_id), world.state.revision)
-        world.state.put(COPIED, world.state.revision)
+        (target,) = world.state.all_of(BackupTarget)
+        for record in (replace(SOURCE, target=target.record.id), COPIED):
+            world.state.put(record, world.state.revision)
         await client.post("/api/v1/images", json={"name": "debian-12"})
         names = {"vm": "web-1", "node": "n1", "operation": moved["id"], "image": "debian-12"}
-        names |= {
+        names |= {"import_source": SOURCE.name, "import": COPIED.name} | {
             "network": "lan",
             "ssh_key": "ada",
             "volume": "data",
@@ -149,8 +149,6 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             "backup_target": "nightly",
             "backup_plan": "gold",
             "standby": "web",
-            "import_source": SOURCE.name,
-            "import": COPIED.name,
             "backup": BACKUP.id,
             "alert": "alert-1",
             "template": "web",
