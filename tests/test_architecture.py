@@ -293,7 +293,6 @@ RESERVED: dict[str, dict[str, str]] = {
     },
     "uuid": {
         "shared/ids.py": "UUIDv5 is a hash: nothing is drawn",
-        "vault/visitor/formats/": "parses the UUIDs in foreign files: nothing is drawn",
         "agent/__main__.py": "the incarnation of a process",
         "controlplane/__main__.py": "the incarnation of a process",
         "standalone/simulated": "the incarnations of what shares this process",

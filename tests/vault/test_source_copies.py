@@ -32,11 +32,13 @@ from shared.vault import (
     BackupsDeleted,
     DeleteBackups,
     EndWork,
+    MakeTarget,
     OfferDisks,
     ReadRecord,
     RecordRead,
     Stage,
     TargetAdopted,
+    TargetMade,
     VerifyBackup,
     WorkState,
 )
@@ -59,7 +61,6 @@ _STALLED = """rm "$0"; python3 "$@" | {{
 @pytest.fixture(scope="module")
 def host(directory: Path) -> Iterator[SourceHost]:
     with source_host(directory, PlayedProxmox(directory).environment) as running:
-        (running.home / ".bashrc").write_text("printf 'Welcome, without an end of line'\n")
         yield running
 
 
@@ -161,6 +162,7 @@ def test_second_copy_brings_only_what_differs(
     assert is_copy_of(vault, directory, last, disk)
 
 
+@pytest.mark.long
 def test_copy_that_broke_off_goes_on_where_it_was(
     vault: VaultProcess, directory: Path, place: SourcePlace, host: SourceHost, disk: Path
 ) -> None:
@@ -189,6 +191,7 @@ def test_last_copy_fails_if_the_guest_was_started_meanwhile(
     await_true(lambda: not (directory / "backups" / request.vm).exists())
 
 
+@pytest.mark.long
 def test_files_are_listed_and_copied(
     vault: VaultProcess, directory: Path, host: SourceHost, disk: Path
 ) -> None:
@@ -332,3 +335,17 @@ def test_copies_are_backups_to_adoption_and_recovery(
     assert "was copied while its guest ran" in refused.stderr
     subprocess.run((*words, "--allow-many-moments"), cwd=ROOT, check=True)
     assert (directory / "kept.raw").stat().st_size == DISK_MIB * MIB
+
+
+@pytest.mark.long
+def test_copy_goes_on_in_a_target_behind_ssh(
+    vault: VaultProcess, directory: Path, place: SourcePlace, host: SourceHost
+) -> None:
+    ask(vault, MakeTarget(target="target-far", url=host.url("ssh", directory / "far")), TargetMade)
+    broken, whole = (replace(order(place, "far", each), target="target-far") for each in (1, 2))
+    stall(vault, host, broken, rest="true").touch()
+    failure(vault, broken)
+
+    assert copy(vault, whole).read_bytes == 5 * MIB
+    check = VerifyBackup(target="target-far", vm=whole.vm, backup=whole.backup, work="verify-far")
+    assert vault.until(check, Stage.DONE, Stage.FAILED).problem is None

@@ -41,6 +41,7 @@ SOURCE_NUMBERS = itertools.count()
 @pytest.fixture(scope="module")
 def host(directory: Path) -> Iterator[SourceHost]:
     with source_host(directory, PlayedProxmox(directory).environment) as running:
+        (running.home / ".bashrc").write_text("printf 'Welcome, without an end of line'\n")
         yield running
 
 
