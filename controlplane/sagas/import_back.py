@@ -76,6 +76,9 @@ async def _stop(context: StepContext) -> Outcome:
         if vm is not None and vm.status.migration is not None:
             why = f"{vm.status.migration.operation} migrates the VM: try again after it"
             raise StepFailed(problem("state_conflict", why))
+        if is_over:
+            why = "the VM here takes no shutdown at the moment: see novacron vm show, and try again"
+            raise StepFailed(problem("state_conflict", why, retryable=True))
         return Writes(stop_here)
     if vm is not None and journal.was_running and vm.spec.power is not Power.STOPPED:
         raise StepFailed(problem("superseded", "somebody has started the VM here again"))

@@ -95,8 +95,7 @@ async def _stop(context: StepContext) -> Outcome:
             request = ShutDownGuest(
                 place=visit.source.place, key=visit.record.key, decided=visit.decided
             )
-            await visit.ask(request, GuestsSeen)
-            return Writes(asked)
+            return Writes(asked(visit.guest_in(await visit.ask(request, GuestsSeen))))
         return await _locked(context, visit, handover)
     except Unavailable as away:
         if waits := await waited_for(context, away, AWAY_LIMIT):
@@ -111,7 +110,10 @@ async def _start_old(context: StepContext) -> Outcome:
     if not handover.touched:
         return Done(note_delay(""))
     if source.kind is SourceKind.FILES:
-        return Done(old_is_free(f"nothing runs here: {to_start(source, record)}"))
+        # Its copy stays the one at rest, unless the failure says that the files were in use.
+        fault = context.operation.error
+        has_run = fault is not None and fault.code == "old_guest_runs"
+        return Done(old_is_free(f"nothing runs here: {to_start(source, record)}", has_run=has_run))
     try:
         guest = await visit.release(start=record.was_running)
     except (Unavailable, StepFailed) as error:
@@ -120,7 +122,7 @@ async def _start_old(context: StepContext) -> Outcome:
         limit = timedelta() if handover.confirmed else RELEASE_LIMIT
         return await waited_for(context, error, limit, advice) or Done(old_is_left(str(error)))
     if not record.was_running:
-        return Done(old_is_free(""))
+        return Done(old_is_free("", has_run=guest.stamp != handover.stamp))
     if handover.is_off or guest.stamp != handover.stamp:
         return Done(old_is_free("the old guest was started again"))
     if context.is_over_limit(WATCH_LIMIT):

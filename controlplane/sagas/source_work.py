@@ -116,7 +116,8 @@ async def waited_for(
     The operation's note says why it waits, and the record's time since when.
     """
     operation = context.operation
-    if not is_waiting(context):
+    # An undo finds the note of the step that has failed, which lacks its advice.
+    if not any(note.startswith(NO_ANSWER) and note.endswith(advice) for note in operation.notes):
         return Writes(note_delay("; ".join(filter(None, (f"{NO_ANSWER}: {error}", advice)))))
     if context.parts.clock.now() - max(operation.updated_at, context.parts.since) > limit:
         return None

@@ -26,6 +26,7 @@ class ImportWitness:
         self.hosts = cluster.vaults.reached(ADDRESS).sources = OldHosts(self._take_effect)
         self.imports: dict[str, Import] = {}
         self._epoch = 0
+        self._was_restored = False
         # By VM here: its old one, the phase of its start, and the data that it may start with.
         self._origins: dict[str, OldMachine] = {}
         self._phases: dict[str, str] = {}
@@ -41,7 +42,7 @@ class ImportWitness:
             self._check_start(event)
         elif isinstance(event, RecordsLost):
             self.imports.clear()
-            self._epoch += 1
+            self._epoch, self._was_restored = -1, True
             # The backup may be older than a start, whose shutdown and lock no record knows then.
             self._left = dict.fromkeys(self.hosts.machines)
 
@@ -72,22 +73,23 @@ class ImportWitness:
         for key, record in self.imports.items():
             machine = self.hosts.machines[key]
             if self.operation_of(machine) is None:
-                yield from self._unsettled(record, machine, _hold(self.vm_of(machine)))
+                yield from self._unsettled(record, machine, self.vm_of(machine))
 
-    def _unsettled(self, record: Import, old: OldMachine, hold: Hold | None) -> Iterator[str]:
-        is_alert = old.runs and record.runs is Runs.NEW
+    def _unsettled(self, record: Import, old: OldMachine, vm: Vm | None) -> Iterator[str]:
+        is_held = vm is not None and _hold(vm) is Hold.RESTORED and _is_whole(vm)
+        is_alert = old.runs and (record.runs is Runs.NEW or is_held)
         if is_alert != (record.old_runs_since is not None):
             yield f"{old.name} has {'no' if is_alert else 'a false'} alert that its old guest runs"
-        if record.runs is Runs.NEITHER and old.runs:
+        if record.runs is Runs.NEITHER and old.runs and not is_held:
             yield f"{old.name} counts as stranded, and its old guest runs"
-        is_asked = not old.runs and not old.source.has_files
-        if record.runs is Runs.NEW and hold is Hold.RESTORED and is_asked:
+        if is_held and not old.runs and not old.source.has_files:
             yield f"{old.name} is still held, and its source can say that the old guest is off"
         if record.runs is not Runs.OLD or old.found.key in self._left:
             return
         if old.is_wanted and not old.runs:
             yield f"no guest of {old.name} runs, and nobody was told"
-        if old.locked or old.autostart != old.had_autostart:
+        # Only the records know that it had autostart, and a restore may have lost them.
+        if old.locked or (old.autostart != old.had_autostart and not self._was_restored):
             yield f"the old VM {old.name} has kept something of its lock"
 
     def _take_commit(self, commit: Committed) -> None:
@@ -151,11 +153,15 @@ class ImportWitness:
             elif vm is not None and _hold(vm) is Hold.NONE and not vm.deleting:
                 self._cluster.observe(BothGuests(f"{old.name} is started, and may start here"))
         elif is_of_now and record is not None and record.runs is Runs.OLD:
-            # An order that a person has overtaken, after its operation has given up.
-            if old.found.key not in self._left or _hold(vm) is Hold.RESTORED:
+            # A person may have overtaken a late order, and a restored record knows too little.
+            if old.found.key not in self._left:
                 self._cluster.observe(NeedlessOrder(f"{effect} of {old.name}, which may run"))
         elif is_of_now and self.operation_of(old) is not None and not old.source.has_files:
             self._left.pop(old.found.key, None)
+
+
+def _is_whole(vm: Vm) -> bool:
+    return not vm.deleting and not (vm.status.backup is not None and vm.status.backup.restores)
 
 
 def _hold(vm: Vm | None) -> Hold | None:

@@ -55,8 +55,9 @@ class NoteOldGuest(Struct, frozen=True, kw_only=True):
             transaction.put(replace(record, old_runs_since=transaction.now, rest=""))
             transaction.event("import.old_runs", record.id, self.by)
         else:
-            # A person has done what the failed operation could not.
-            transaction.put(replace(record, runs=Runs.OLD, rest="", failure=""))
+            # A person has done what the failed operation could not, or has deleted the held VM.
+            freed = replace(record, runs=Runs.OLD, rest="", failure="", old_runs_since=None)
+            transaction.put(freed)
             transaction.event("import.went_back", record.id, self.by)
 
 
@@ -128,9 +129,13 @@ def has_right_here(records: Records, record: Import) -> bool:
 
 
 def may_be_freed(vm: Vm) -> bool:
-    """Return whether only a restore of the control plane holds a VM back; its disks are whole."""
+    """Return whether only a restore of the control plane holds a VM back; its disks are whole.
+
+    One that is being deleted may be that of a failed start, which never had the right.
+    """
     claim = vm.status.backup
-    return hold_of(vm) is Hold.RESTORED and not (claim is not None and claim.restores)
+    is_whole = not vm.deleting and not (claim is not None and claim.restores)
+    return hold_of(vm) is Hold.RESTORED and is_whole
 
 
 def _lift_hold(transaction: Transaction, record: Import, by: Author) -> None:

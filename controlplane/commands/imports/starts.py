@@ -151,15 +151,16 @@ def touch(guest: OldGuest) -> Effect:
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         record = _import(transaction, operation)
-        # An earlier try may have left it off and locked.
-        is_left = record.runs is Runs.NEITHER and guest.locked
+        # An earlier try may have left it off, with or without the lock.
+        is_left = record.runs is Runs.NEITHER
+        is_owed = is_left and record.was_running and guest.power is OldPower.OFF
         transaction.put(
             replace(
                 record,
                 runs=Runs.NEITHER,
                 rest="",
-                was_running=guest.power is OldPower.RUNNING or (is_left and record.was_running),
-                autostart=guest.autostart or (is_left and record.autostart),
+                was_running=guest.power is OldPower.RUNNING or is_owed,
+                autostart=guest.autostart or (is_left and guest.locked and record.autostart),
             )
         )
         return replace(_changed(operation, touched=True, stamp=guest.stamp), notes=())
@@ -167,9 +168,13 @@ def touch(guest: OldGuest) -> Effect:
     return effect
 
 
-def asked(transaction: Transaction, operation: Operation) -> Operation:
-    """Record that the old guest was asked to shut down."""
-    return replace(_changed(operation, asked=True), notes=())
+def asked(guest: OldGuest) -> Effect:
+    """Record which run of the old guest was asked to shut down: an undo watches that one."""
+
+    def effect(transaction: Transaction, operation: Operation) -> Operation:
+        return replace(_changed(operation, asked=True, stamp=guest.stamp), notes=())
+
+    return effect
 
 
 def went_off(guest: OldGuest, uefi_variables: bytes) -> Effect:
@@ -197,12 +202,15 @@ def hand_over(transaction: Transaction, operation: Operation) -> Operation:
     return replace(operation, notes=())
 
 
-def old_is_free(note: str) -> Effect:
-    """Record that the old VM has no lock any more, and runs if it did."""
+def old_is_free(note: str, *, has_run: bool = True) -> Effect:
+    """Record that the old VM has no lock any more, and runs if it did.
+
+    ``has_run``: its guest may have run since it was copied.
+    """
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         record = _import(transaction, operation)
-        rest = "" if record.was_running else record.rest
+        rest = "" if has_run else record.rest
         transaction.put(replace(record, runs=Runs.OLD, rest=rest))
         return replace(operation, notes=(note,) if note else ())
 

@@ -144,7 +144,9 @@ def hand_back(transaction: Transaction, operation: Operation) -> Operation:
     if vm is not None:
         held = with_hold(vm, Hold.BACK)
         put_vm(transaction, replace(held, spec=replace(vm.spec, power=Power.STOPPED)))
-    transaction.put(replace(record, runs=Runs.NEITHER, rest="", old_runs_since=None))
+    # The old guest is to run from now on: also a later start that fails owes it that.
+    record = replace(record, runs=Runs.NEITHER, was_running=True)
+    transaction.put(replace(record, rest="", old_runs_since=None))
     return replace(operation, notes=())
 
 

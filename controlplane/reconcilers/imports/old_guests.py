@@ -6,6 +6,7 @@ A source that does not answer changes nothing: many are switched off once their 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections import defaultdict
 from datetime import datetime, timedelta
@@ -15,10 +16,17 @@ from controlplane.commands.imports.standing import vm_of
 from controlplane.commands.transaction import Author
 from controlplane.reconcilers.term_parts import TermParts
 from shared.backups import BackupTarget, Vault
-from shared.errors import LeadershipLost, NotFound, NovacronError, Unavailable
+from shared.errors import (
+    LeadershipLost,
+    NotFound,
+    NovacronError,
+    SourceFailed,
+    SourceUnreachable,
+    Unavailable,
+)
 from shared.imports import Import, ImportSource, Runs, SourceKind
 from shared.model import Operation
-from shared.source_calls import GuestsSeen, LockGuest, LookAtGuests, VmsFound
+from shared.source_calls import Decided, GuestsSeen, LockGuest, LookAtGuests, VmsFound
 from shared.source_vms import OldGuest, OldPower
 from shared.vault import VaultAnswer, VaultRequest
 
@@ -35,6 +43,7 @@ class WatchOldGuests:
     def __init__(self, term: TermParts) -> None:
         self._term = term
         self._answered_at: dict[str, datetime] = {}
+        self._overtaken: set[str] = set()
 
     async def reconcile(self) -> None:
         state, now = self._term.state, self._term.clock.now()
@@ -45,7 +54,8 @@ class WatchOldGuests:
         for stored in state.all_of(Import):
             record = stored.record
             is_idle = state.find(Operation, record.operation) is None
-            is_unsettled = record.runs is not Runs.OLD or has_right_here(state, record)
+            is_old = record.runs is Runs.OLD and record.old_runs_since is None
+            is_unsettled = not is_old or has_right_here(state, record)
             if is_idle and is_unsettled and record.source not in self._answered_at:
                 by_source[record.source].append(record)
         await asyncio.gather(*map(self._look, by_source.values()))
@@ -56,6 +66,7 @@ class WatchOldGuests:
             return
         request = LookAtGuests(place=source.place, keys=tuple(each.key for each in records))
         try:
+            await asyncio.gather(*(self._overtake_orders(source, each) for each in records))
             seen = await self._ask(source, request)
             assert isinstance(seen, GuestsSeen), "each request has one kind of answer"
             for record in records:
@@ -77,7 +88,9 @@ class WatchOldGuests:
     ) -> OldPower | None:
         """Return what has to be recorded of an old guest; None if nothing."""
         if guest is not None and guest.power in (OldPower.RUNNING, OldPower.PAUSED):
-            return OldPower.RUNNING if record.old_runs_since is None else None
+            has_alert = record.old_runs_since is not None
+            is_known = has_alert and has_right_here(self._term.state, record)
+            return None if is_known else OldPower.RUNNING
         if guest is not None and guest.power is OldPower.UNKNOWN:
             is_over = source.kind is SourceKind.FILES and record.old_runs_since is not None
             return OldPower.UNKNOWN if is_over else None
@@ -87,13 +100,31 @@ class WatchOldGuests:
             return OldPower.OFF if is_off else None
         return None if record.old_runs_since is None else OldPower.UNKNOWN
 
+    async def _overtake_orders(self, source: ImportSource, record: Import) -> None:
+        """Have the vault drop the orders from before a restore, once, for a VM that is held.
+
+        A person may free the VM while its source is away; no such order may start the old guest
+        when it is back. The vault takes note also of a request that does not reach the source.
+        """
+        vm, decided = vm_of(self._term.state, record), self._decided(record)
+        if vm is None or not may_be_freed(vm) or decided is None or record.id in self._overtaken:
+            return
+        request = LookAtGuests(place=source.place, keys=(record.key,), decided=decided)
+        with contextlib.suppress(SourceUnreachable, SourceFailed):
+            await self._ask(source, request)
+        self._overtaken.add(record.id)
+
+    def _decided(self, record: Import) -> Decided | None:
+        """Return the place of a request among all for an import; None if that has changed."""
+        stored, cluster = self._term.state.get(Import, record.id), self._term.state.cluster()
+        if stored is None or cluster is None or stored.record != record:
+            return None
+        return (cluster.epoch, stored.revision)
+
     async def _is_locked_off(self, source: ImportSource, record: Import) -> bool:
         """Lock an old guest: an order from before the restore may be on its way to start it."""
-        state = self._term.state
-        stored, cluster = state.get(Import, record.id), state.cluster()
-        if stored is None or cluster is None or stored.record != record:
+        if (decided := self._decided(record)) is None:
             return False
-        decided = (cluster.epoch, stored.revision)
         found = await self._ask(
             source, LockGuest(place=source.place, key=record.key, decided=decided)
         )

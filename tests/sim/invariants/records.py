@@ -10,6 +10,8 @@ from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.operations import CREATE, DELETE
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib
+from shared.backup_work import RestoreJournal
+from shared.backups import BackupSeries
 from shared.model import AuditRecord, FinishedOperation, IdempotencyRecord, Node, Operation, Vm
 from tests.sim.ledger import (
     Acknowledged,
@@ -150,8 +152,13 @@ def changes_are_audited(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{asked[change]} x {kind} of {target} has {audits[change]} audit records"
     touched = {r.id if r is not None else record_id for _, record_id, r in event.records}
     touched |= {r.target for _, _, r in event.records if isinstance(r, Operation)}
+    # The start of an import has the new VM as its target.
+    journals = (r.saga for _, _, r in event.records if isinstance(r, Operation))
+    touched |= {each.vm for each in journals if isinstance(each, RestoreJournal) and each.handover}
+    # A backup has no record of its own.
+    has_index = any(kind is BackupSeries for kind, _, _ in event.records)
     for action, subject in sorted(audits.keys() - asked.keys()):
-        if subject not in touched:
+        if subject not in touched and not (action == "backup.delete" and has_index):
             yield f"{action} of {subject} is audited, and nothing of it has changed"
 
 
