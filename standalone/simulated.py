@@ -54,10 +54,12 @@ from shared.vault import VAULT_PORT
 from shared.version import VERSION
 from standalone.ports import LOOPBACK, free_ports
 from standalone.simulated_node import Plug, run_node
+from standalone.simulated_source import add_source
 
 REPLICA = "replica-1"
 NODES = ("n1", "n2", "n3")
 VAULT = "v1"
+VAULT_ADDRESS = f"{LOOPBACK}:{VAULT_PORT}"
 # Small limits, because each node's copy of an image is in this process's memory.
 IMAGES = ImageSettings(size_gib_max=0.125, keep_free_gib=0.25)
 READY_POLL_S = 0.05
@@ -89,6 +91,7 @@ async def serve(stop: asyncio.Event, ready: Ready, plugs: Mapping[str, Plug] | N
             files.add_node(name, LOOPBACK)
         fabric, vaults = SimulatedFabric(), SimulatedVaults(SystemClock())
         fabric.vaults = vaults
+        add_source(vaults.reached(VAULT_ADDRESS))
         replica = _Replica(files, vaults)
         try:
             await replica.start()
@@ -219,7 +222,7 @@ class _Replica:
         vault = EnrolVault(
             token_id=await context.execute(token),
             name=VAULT,
-            address=f"{LOOPBACK}:{VAULT_PORT}",
+            address=VAULT_ADDRESS,
             key_sha256="",
             serial="",
             expires_at=context.clock.now() + VAULT_LIFETIME,

@@ -13,6 +13,7 @@ from controlplane.cli.core.login_link import browser_step
 from controlplane.cli.core.terminal import Terminal
 from standalone.first_template import make_first_template
 from standalone.simulated import Login, Ready, serve
+from standalone.simulated_source import SOURCE_URL
 from standalone.welcome import client_of
 
 CONTEXT = "simulated"
@@ -24,6 +25,11 @@ In another terminal:
   novacron vm ls
   novacron vm migrate web-1
   novacron top
+To import VMs from a simulated Proxmox VE:
+  novacron network create office --bridge br0
+  novacron backup target create main /backups
+  novacron import source create old {source}
+  novacron import source vms old
 {browser}
 Ctrl-C stops the cluster and deletes it."""
 
@@ -39,7 +45,7 @@ def run(terminal: Terminal, environ: Mapping[str, str]) -> None:
             with client_of(context, terminal) as client:
                 make_first_template(client)
                 browser = browser_step(client)
-            terminal.print(FIRST_STEPS.format(url=login.url, browser=browser))
+            terminal.print(FIRST_STEPS.format(url=login.url, source=SOURCE_URL, browser=browser))
 
         asyncio.run(_until_asked_to_stop(ready))
 

@@ -1,0 +1,77 @@
+"""Gives a simulated vault a machine with Proxmox VE, whose VMs get each verdict of an import."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.vaults.simulated import SimulatedVault
+from controlplane.vaults.simulated_sources import SimulatedSource
+from shared.hardware import DiskBus, NicModel
+from shared.source_vms import FoundDisk, FoundNic, FoundVm, Loss, Obstacle
+from shared.spec_parts import Firmware
+from shared.units import GIB
+
+SOURCE_URL = "proxmox://root@pve1"
+# Written blocks of each disk.
+BLOCKS = 64
+
+
+def add_source(vault: SimulatedVault) -> SimulatedSource:
+    """Let a vault reach the machine at ``SOURCE_URL``. A person still has to create its source."""
+    source = vault.sources.add(SOURCE_URL)
+    windows = replace(
+        _vm(102, "Office PC", (32,)),
+        firmware=Firmware.UEFI,
+        windows=True,
+        losses=(Loss(what="its TPM", means="BitLocker asks for its recovery key"),),
+    )
+    restarted = Obstacle(
+        code="managed_by_ha",
+        message="Proxmox's HA would start it again: run ha-manager remove vm:103 there first",
+    )
+    running = (
+        _vm(100, "shop", (8,)),
+        _vm(101, "orders", (8, 20)),
+        windows,
+        replace(_vm(103, "gateway", (4,)), obstacles=(restarted,)),
+    )
+    vms = [source.add(found) for found in running]
+    vms.append(source.add(_vm(104, "wiki", (4,)), runs=False))
+    for vm in vms:
+        for blocks in vm.disks.values():
+            blocks.update({number: number + 1 for number in range(BLOCKS)})
+    return source
+
+
+def _vm(number: int, name: str, disks_gib: tuple[int, ...]) -> FoundVm:
+    disks = tuple(
+        FoundDisk(
+            ref=f"scsi{index}",
+            place=f"local-lvm:vm-{number}-disk-{index}",
+            format="raw",
+            controller="virtio-scsi-single",
+            bus=DiskBus.VIRTIO_SCSI,
+            size_bytes=size_gib * GIB,
+            used_bytes=size_gib * GIB // 2,
+        )
+        for index, size_gib in enumerate(disks_gib)
+    )
+    nic = FoundNic(
+        card="virtio",
+        model=NicModel.VIRTIO_NET,
+        network="vmbr0",
+        mac=f"bc:24:11:00:00:{number:02x}",
+        slot=18,
+        guest_name="ens18",
+    )
+    return FoundVm(
+        key=str(number),
+        name=name,
+        kind="Proxmox VE",
+        vcpus=2,
+        cpu="x86-64-v2-AES",
+        memory_mib=512,
+        uuid=f"6f1c0d52-7a3e-4b9d-8c21-{number:012d}",
+        disks=disks,
+        nics=(nic,),
+    )
