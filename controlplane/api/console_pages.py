@@ -24,7 +24,7 @@ APP = "index.html"
 TERMINAL = "term.html"
 TERMINAL_PATH = "/console/term"
 SECTIONS = (
-    *("login", "overview", "vms", "nodes", "backups", "standbys"),
+    *("login", "overview", "vms", "nodes", "backups", "standbys", "imports"),
     *("activity", "library", "cluster", "access"),
 )
 READS = ("GET", "HEAD")

@@ -42,6 +42,7 @@ from shared.networks import Network
 from shared.samples import Sample
 from shared.spec_patch import BootPatch, SpecParts
 from shared.templates import Template
+from tests.console.sample_imports import add_imports
 from tests.running_vms import running_vm
 from tests.unit.api_world import CELL, SYSTEM, World
 from tests.unit.archived import TARGET, VAULT, archive
@@ -68,6 +69,7 @@ def fill(world: World, *, vms: int, nodes: int) -> None:
     if vms >= len(ROLES):
         _vary(world, node_ids)
     _back_up(world)
+    add_imports(world)
     if vms >= 4 * len(ROLES) and nodes >= 2:
         _stand_by(world)
     for object_id in (*node_ids, *list(world.state.vms)[:200]):

@@ -19,7 +19,7 @@ from controlplane.api.console_pages import ConsolePages
 from controlplane.console import files
 from tests.console.sample_cell import fill
 from tests.console.served_world import ServedWorld, served_world
-from tests.console.simulated_site import keep_moving, simulated_site
+from tests.console.simulated_site import keep_moving, prepare_imports, simulated_site
 
 STATIC = Path(files.__file__).parent / "static"
 LOOK_S = 0.3
@@ -34,6 +34,7 @@ def main(words: Sequence[str]) -> int:
     with contextlib.suppress(KeyboardInterrupt):
         if arguments.simulated:
             with simulated_site() as site:
+                prepare_imports(site)
                 _announce(site.url, site.token)
                 keep_moving(site, threading.Event())
         else:

@@ -19,7 +19,7 @@ from shared.identity import Role
 from tests.console.browser import Faults, chromium, log_in, settle
 from tests.console.sample_cell import fill
 from tests.console.served_world import ServedWorld, served_world
-from tests.console.simulated_site import SimulatedSite, simulated_site
+from tests.console.simulated_site import SimulatedSite, prepare_imports, simulated_site
 
 FIND_MS = 3000
 # Charts load their library after their figures.
@@ -39,6 +39,8 @@ class _Step(argparse.Action):
 def main(words: Sequence[str]) -> int:
     arguments = _arguments(words)
     with _site(arguments) as served, chromium(served.key_pin) as browser:
+        if isinstance(served, SimulatedSite):
+            prepare_imports(served)
         context = browser.new_context(
             viewport={"width": arguments.width, "height": arguments.height},
             color_scheme="dark" if arguments.dark else "light",

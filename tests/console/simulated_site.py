@@ -16,6 +16,8 @@ from msgspec import Struct
 
 from controlplane.api.auth import CONSOLE_HEADER
 from controlplane.cli.core.errors import CliError
+from standalone.simulated import VAULT
+from standalone.simulated_source import SOURCE_URL
 from tests.console.served_world import pin
 from tests.lab.simulated_demo import CellThread
 
@@ -78,6 +80,18 @@ def simulated_site() -> Iterator[SimulatedSite]:
     finally:
         cell.end()
         logging.disable(logging.NOTSET)
+
+
+def prepare_imports(site: SimulatedSite) -> None:
+    """Make the source ``old`` of the simulated Proxmox VE, with a target and a network for it."""
+    with site.client() as client:
+        target = {"name": "main", "vault": VAULT, "url": "/backups"}
+        client.post("/backup-targets", json=target).raise_for_status()
+        client.post("/networks", json={"name": "office", "bridge": "br0"}).raise_for_status()
+        shown = client.post("/import-sources/actions/probe", json={"url": SOURCE_URL})
+        host_key = shown.raise_for_status().json()["host_key"]
+        source = {"name": "old", "url": SOURCE_URL, "host_key": host_key}
+        client.post("/import-sources", json=source).raise_for_status()
 
 
 def keep_moving(site: SimulatedSite, end: threading.Event) -> None:

@@ -27,6 +27,7 @@ PAGES = (
     "/nodes/n1",
     "/backups",
     "/standbys",
+    "/imports?source=old",
     "/activity",
     "/library",
     "/cluster",
@@ -41,9 +42,10 @@ every_page = pytest.mark.parametrize("path", PAGES)
 def test_no_page_is_left_out() -> None:
     listed = re.findall(r"path: /(.+?)/, load", text("controlplane/console/static/app/pages.js"))
     patterns = [re.compile(each.replace("(?<", "(?P<").replace(r"\/", "/")) for each in listed]
+    paths = [each.partition("?")[0] for each in PAGES]
 
     assert len(patterns) >= len(PAGES)
-    assert [each.pattern for each in patterns if not any(map(each.match, PAGES))] == []
+    assert [each.pattern for each in patterns if not any(map(each.match, paths))] == []
 
 
 @every_page

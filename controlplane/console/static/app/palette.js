@@ -7,6 +7,7 @@ import { go, nodePath, vmPath } from "./core/router.js";
 import { forbidden, may } from "./core/session.js";
 import { table, tables } from "./core/store.js";
 import { SECTIONS } from "./pages.js";
+import { pathOf } from "./parts/events.js";
 import { withValue } from "./parts/fields.js";
 import { Icon } from "./parts/icon.js";
 import { Dialog } from "./parts/overlay.js";
@@ -25,15 +26,15 @@ import { Dialog } from "./parts/overlay.js";
 const SHOWN_MAX = 12;
 /** @type {import("./core/store.js").LibraryKind[]} */
 const LIBRARY = ["image", "volume", "network", "template", "flavor", "ssh-key"];
+/** @type {import("./core/store.js").Kind[]} */
+const SEARCHED = ["vm", "node", "import", "import-source", ...LIBRARY];
 
 /** @param {{close: () => void, early: () => string}} props `early`: what was typed before the focus was here */
 export function Palette({ close, early }) {
   const [text, setText] = useState("");
   useEffect(() => setText(early()), []);
   const [chosen, setChosen] = useState(0);
-  const versions = [table("vm"), table("node"), ...LIBRARY.map((kind) => table(kind))].map(
-    (each) => each.version.value,
-  );
+  const versions = SEARCHED.map((kind) => table(kind).version.value);
   const found = useMemo(() => search(text), [text, ...versions]);
   const here = Math.min(chosen, found.length - 1);
   /** @param {Entry | undefined} entry */
@@ -132,6 +133,11 @@ function* entries(words) {
       yield { text: row.name, about: kind, run: () => go(path) };
     }
   }
+  for (const kind of /** @type {const} */ (["import", "import-source"])) {
+    for (const { id, name } of tables[kind].all()) {
+      yield { text: name, about: kind.replace("-", " "), run: () => go(pathOf(kind, id, name)) };
+    }
+  }
 }
 
 /**
@@ -139,18 +145,18 @@ function* entries(words) {
  * @template {"vm" | "node"} K
  * @param {K} kind
  * @param {string} noun
- * @param {(row: Rows[K]) => string} pathOf
+ * @param {(row: Rows[K]) => string} pageOf
  * @param {(row: Rows[K]) => import("./actions/vm.js").Action[]} actionsOf
  * @param {string[]} words
  * @returns {Generator<Entry>}
  */
-function* objects(kind, noun, pathOf, actionsOf, words) {
+function* objects(kind, noun, pageOf, actionsOf, words) {
   for (const row of tables[kind].all()) {
     const addresses = "addresses" in row ? row.addresses : [];
     const names = `${row.name.toLowerCase()} ${addresses.join(" ")}`;
     if (!words.some((word) => names.includes(word))) continue;
     const about = [noun, ...addresses].join(" ");
-    yield { text: row.name, about, addresses, icon: "dot", run: () => go(pathOf(row)) };
+    yield { text: row.name, about, addresses, icon: "dot", run: () => go(pageOf(row)) };
     if (words.length < 2) continue;
     for (const action of actionsOf(row)) {
       yield {

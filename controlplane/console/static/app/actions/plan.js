@@ -8,8 +8,9 @@ import { Icon } from "../parts/icon.js";
 
 /** @import { CandidateView, PlacementView, PlanView } from "../api" */
 /**
+ * @template [Plan=PlanView]
  * @typedef {object} Answer
- * @property {PlanView | null} plan the newest one, also while a later request is refused
+ * @property {Plan | null} plan the newest one, also while a later request is refused
  * @property {ApiProblem | null} problem
  * @property {boolean} isOld the answer is for an earlier form of the request
  * @property {() => void} end stops planning, until something changes
@@ -19,17 +20,19 @@ const TYPING_MS = 300;
 
 /**
  * Plan a write again after each change of its body, once nothing was typed for a moment.
+ * @template [Plan=PlanView]
  * @param {string} path
  * @param {unknown} body null waits
  * @param {unknown} [again] plans again when it changes
- * @returns {Answer}
+ * @param {string} [tenant] instead of the chosen one
+ * @returns {Answer<Plan>}
  */
-export function usePlan(path, body, again) {
-  const text = body === null ? "" : `${path} ${JSON.stringify(body)}`;
+export function usePlan(path, body, again, tenant) {
+  const text = body === null ? "" : `${path} ${tenant} ${JSON.stringify(body)}`;
   const hasAsked = useRef(false);
   const latest = useRef(new AbortController());
   const [answer, setAnswer] = useState({
-    plan: /** @type {PlanView | null} */ (null),
+    plan: /** @type {Plan | null} */ (null),
     problem: /** @type {ApiProblem | null} */ (null),
     text: "",
   });
@@ -39,8 +42,8 @@ export function usePlan(path, body, again) {
     latest.current = ending;
     const ask = async () => {
       try {
-        const options = { query: { dry_run: true }, signal: ending.signal };
-        const plan = /** @type {PlanView} */ (await send("POST", path, body, options));
+        const options = { query: { dry_run: true }, signal: ending.signal, tenant };
+        const plan = /** @type {Plan} */ (await send("POST", path, body, options));
         setAnswer({ plan, problem: null, text });
       } catch (error) {
         if (isAborted(error)) return;

@@ -30,6 +30,7 @@ import { signal } from "../../vendor/ui.js";
 /**
  * @typedef {object} ReadOptions
  * @property {Query} [query]
+ * @property {boolean} [isSlow] the answer may take a minute, and is asked for only once
  * @property {AbortSignal} [signal]
  */
 /**
@@ -37,6 +38,7 @@ import { signal } from "../../vendor/ui.js";
  * @property {Query} [query]
  * @property {string} [key] the idempotency key; make it when a dialog opens
  * @property {string} [ifMatch] refuses the write if the object has changed since this revision
+ * @property {string} [tenant] instead of the chosen one
  * @property {number} [waitS] answer only once the operation has ended, or after this time
  * @property {AbortSignal} [signal]
  */
@@ -48,6 +50,7 @@ const WRITE_LIMIT_MS = 30_000;
 const SHOW_WAIT_MS = 1000;
 /** A read that has no answer by then is asked again. */
 const READ_LIMIT_MS = 15_000;
+const SLOW_READ_LIMIT_MS = 60_000;
 /** Answers after which a read is asked again: the replica is a little behind, or has no leader. */
 const READ_TRIES = 3;
 
@@ -86,6 +89,15 @@ export class ApiProblem extends Error {
 /** @param {unknown} error */
 export function isAborted(error) {
   return error instanceof DOMException && error.name === "AbortError";
+}
+
+/**
+ * Tell whether a failure ends by itself within seconds. A silent import source needs a person.
+ * @param {unknown} error
+ * @returns {error is ApiProblem}
+ */
+function isBrief(error) {
+  return error instanceof ApiProblem && error.retryable && error.code !== "source_unreachable";
 }
 
 /** @param {string} moment */
@@ -154,7 +166,7 @@ export async function read(path, options = {}) {
   if (newest) sent["X-Novacron-Min-Revision"] = newest;
   for (let attempt = 1; ; attempt++) {
     try {
-      const limit = AbortSignal.timeout(READ_LIMIT_MS);
+      const limit = AbortSignal.timeout(options.isSlow ? SLOW_READ_LIMIT_MS : READ_LIMIT_MS);
       const response = await answered(address(path, options.query), {
         headers: sent,
         signal: options.signal ? AbortSignal.any([options.signal, limit]) : limit,
@@ -163,7 +175,7 @@ export async function read(path, options = {}) {
       const etag = response.headers.get("ETag") ?? "";
       return { data: await response.json(), moment, etag };
     } catch (error) {
-      const again = error instanceof ApiProblem && error.retryable && attempt < READ_TRIES;
+      const again = isBrief(error) && !options.isSlow && attempt < READ_TRIES;
       if (!again) throw error;
       await pause(RETRY_MS[attempt - 1] ?? 0, options.signal);
     }
@@ -196,6 +208,7 @@ export async function send(method, path, body, options = {}) {
   const sent = headers();
   sent["Idempotency-Key"] = options.key ?? newKey();
   if (body !== undefined) sent["Content-Type"] = "application/json";
+  if (options.tenant) sent["X-Novacron-Tenant"] = options.tenant;
   if (options.ifMatch) sent["If-Match"] = options.ifMatch;
   if (options.waitS) sent.Prefer = `wait=${options.waitS}`;
   const started = performance.now();
@@ -215,7 +228,7 @@ export async function send(method, path, body, options = {}) {
         return await response.json();
       } catch (error) {
         const isOver = performance.now() - started > WRITE_LIMIT_MS;
-        if (!(error instanceof ApiProblem) || !error.retryable || isOver) throw error;
+        if (!isBrief(error) || isOver) throw error;
         if (waiting.value && error.code !== "no_answer") {
           waiting.value = "the cluster is choosing a leader: your change is sent again";
         }

@@ -42,6 +42,9 @@ const WORDS = {
   clean: "deleting that guest",
   snapshot: "taking a snapshot of the original",
   judge: "recording the result",
+  rest: "copying the rest",
+  ask: "asking its source",
+  start: "starting the old guest",
 };
 /** What a step means in operations of one kind only. @type {Record<string, string>} */
 const WORDS_OF_KIND = {
@@ -52,6 +55,10 @@ const WORDS_OF_KIND = {
   "vm.move_disk finish": "clearing up",
   "vm.clone copy": "copying the disks of the original",
   "vm.standby_start switch": "taking the copy over",
+  "import.copy copy": "reading its disks at the source",
+  "vm.import stop": "shutting the old guest down",
+  "vm.import use": "making sure that the old guest is off",
+  "import.back stop": "shutting the guest here down",
 };
 const UNDO = "undo-";
 

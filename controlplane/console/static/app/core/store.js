@@ -15,7 +15,7 @@ import { may } from "./session.js";
 /**
  * Kinds whose names are those of their lists and permissions.
  * @typedef {LibraryKind | "tenant" | "user" | "service-account" | "vault" | "backup-target"
- *   | "backup-plan" | "standby"} PlainKind
+ *   | "backup-plan" | "standby" | "import-source" | "import"} PlainKind
  */
 /** @typedef {"vm" | "node" | "operation" | "alert" | PlainKind} Kind */
 /**
@@ -32,6 +32,7 @@ import { may } from "./session.js";
  * @property {Record<string, string | number>} [query]
  * @property {number} [limit] the size of a page
  * @property {number} [keep] newest rows that are kept; all if left out
+ * @property {boolean} [isUnstreamed] the stream does not carry its rows: `refresh` reads them
  */
 
 /** Lists of many rows are sorted anew this often at most; the rows themselves change at once. */
@@ -65,6 +66,8 @@ export class Table {
     this.version = signal(0);
     this.changedAt = 0;
     this.timer = 0;
+    /** Calls of `refresh` that no list has answered yet. */
+    this.refreshes = 0;
     this.state = signal(/** @type {"idle" | "loading" | "ready" | "failed"} */ ("idle"));
     this.problem = signal(/** @type {ApiProblem | null} */ (null));
   }
@@ -137,6 +140,20 @@ export class Table {
       if (!(error instanceof ApiProblem)) throw error;
       this.problem.value = error;
       this.state.value = "failed";
+    }
+  }
+
+  /** Read a list that is in use again; calls during a read share the next one. */
+  async refresh() {
+    if (this.state.peek() === "idle" || this.refreshes++) return;
+    try {
+      while (this.refreshes) {
+        const answered = this.refreshes;
+        await this.reload();
+        this.refreshes -= answered;
+      }
+    } finally {
+      this.refreshes = 0;
     }
   }
 
@@ -218,10 +235,11 @@ export class Table {
  * Return the table of a kind whose list needs nothing else.
  * @template {PlainKind} K
  * @param {K} kind
+ * @param {boolean} [isUnstreamed]
  * @returns {Table<Rows[K]>}
  */
-function plain(kind) {
-  return new Table(kind, { path: `/${kind}s`, reads: `${kind}s:read` });
+function plain(kind, isUnstreamed) {
+  return new Table(kind, { path: `/${kind}s`, reads: `${kind}s:read`, isUnstreamed });
 }
 
 /** @type {{[K in Kind]: Table<Rows[K]>}} */
@@ -253,6 +271,9 @@ export const tables = {
   "backup-target": plain("backup-target"),
   "backup-plan": plain("backup-plan"),
   standby: plain("standby"),
+  // A stream takes at most 17 kinds, and the phase of an import changes without its record.
+  "import-source": plain("import-source", true),
+  import: plain("import", true),
 };
 
 /**

@@ -186,7 +186,9 @@ async function readStream(signal, handle, opened) {
   signal.addEventListener("abort", end);
   let timer = window.setTimeout(end, OPEN_MS);
   try {
-    const kinds = Object.values(tables).filter((each) => each.isAllowed);
+    const kinds = Object.values(tables).filter(
+      (each) => each.isAllowed && !each.source.isUnstreamed,
+    );
     const query = {
       objects: kinds.map((each) => each.kind),
       progress: may("operations:read"),
@@ -245,6 +247,9 @@ function take(frames) {
       else if (frame.event === "resync") void reloadAll();
       else if (frame.event === "" && frame.data) news.push(frame.data);
       if (frame.id) position = frame.id;
+    }
+    for (const kind of new Set(news.map((each) => each.object_kind))) {
+      if (tableOf(kind)?.source.isUnstreamed) void tableOf(kind)?.refresh();
     }
     if (news.length) events.value = [...news.reverse(), ...events.peek()].slice(0, EVENTS_MAX);
     if (moves.length) noteProgress(moves);

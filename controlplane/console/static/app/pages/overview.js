@@ -256,6 +256,9 @@ const NEXT = {
   vm_data_unreachable: { label: "See why", tab: "placement" },
   vm_crashed: { label: "See its console", tab: "console&kind=serial" },
   vm_start_hangs: { label: "See its console", tab: "console&kind=serial" },
+  import_old_guest_runs: { label: "See what to do" },
+  import_stranded: { label: "See what to do" },
+  import_held: { label: "See what to do" },
 };
 /** Where several objects with the same problem are, and what has no page of its own. */
 const LISTS = /** @type {Record<string, string>} */ ({
@@ -264,6 +267,7 @@ const LISTS = /** @type {Record<string, string>} */ ({
   replica: "/cluster",
   cluster: "/cluster",
   image: "/library?tab=image",
+  import: "/imports",
 });
 
 /** @param {{finding: FindingView}} props */

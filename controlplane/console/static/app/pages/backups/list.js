@@ -58,10 +58,12 @@ function Row({ backup, withVm }) {
   const made = [
     h(Ago, { key: "at", at: backup.at }),
     !backup.plan && h("small", { key: "plan", class: "quiet" }, " by hand"),
+    backup.many_moments && [" ", h(ManyMoments, { key: "moments" })],
   ];
+  const isCopy = backup.vm.startsWith("import-");
   const vm = backup.vm_exists
     ? h("a", { href: `/vms/${segment(backup.vm_name)}?tab=backups` }, backup.vm_name)
-    : [backup.vm_name, h("small", { class: "quiet" }, " deleted")];
+    : [backup.vm_name, h("small", { class: "quiet" }, isCopy ? " import" : " deleted")];
   return h(
     "tr",
     null,
@@ -75,8 +77,14 @@ function Row({ backup, withVm }) {
   );
 }
 
+/** Marks the copy that an import has made of a running guest. */
+export function ManyMoments() {
+  const title = "copied while its guest ran: it can be tried, but not restored";
+  return h(Badge, { look: "idle", title }, "Of many moments");
+}
+
 /** @param {{backup: BackupView}} props */
-function Checked({ backup }) {
+export function Checked({ backup }) {
   const { verification, check_failure: failure } = backup;
   if (!verification && failure) {
     return h(Badge, { look: "warn", icon: "alert", title: failure.detail }, "The check failed");
@@ -126,16 +134,17 @@ function Actions({ backup }) {
     { label: "Delete…", icon: "cross", danger: true, not, run: remove },
   ];
   return [
-    h(
-      Button,
-      {
-        key: "restore",
-        not,
-        label: `Restore ${name}`,
-        onClick: () => void openDialog((close) => h(RestoreDialog, { backup, close })),
-      },
-      "Restore…",
-    ),
+    !backup.many_moments &&
+      h(
+        Button,
+        {
+          key: "restore",
+          not,
+          label: `Restore ${name}`,
+          onClick: () => void openDialog((close) => h(RestoreDialog, { backup, close })),
+        },
+        "Restore…",
+      ),
     h(Button, {
       key: "more",
       look: "quiet",

@@ -33,6 +33,7 @@ const WORK = {
   "vm.clone": "It is being made as a clone",
   "vm.snapshot": "A snapshot is being taken",
   "vm.standby_start": "It starts from a copy",
+  "vm.import": "It is being brought over from its source",
 };
 
 /** @param {{row: VmRow, vm: VmView | undefined}} props `vm` is undefined until it is read */

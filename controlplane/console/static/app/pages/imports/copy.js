@@ -1,0 +1,171 @@
+/** The dialog that copies one VM of a source, and plans again after each change of its form. */
+
+import { h, useRef, useState } from "../../../vendor/ui.js";
+import { usePlan } from "../../actions/plan.js";
+import { tenant as chosenTenant, send } from "../../core/api.js";
+import { Button } from "../../parts/button.js";
+import { SelectField, TextField } from "../../parts/fields.js";
+import { choices } from "../../parts/form.js";
+import { Dialog, openDialog } from "../../parts/overlay.js";
+import { ProblemBand } from "../../parts/page.js";
+import { mappedNetworks, unmappedNetworks } from "./networks.js";
+import { useOrder } from "./order.js";
+import { Plan, whyNot } from "./plan.js";
+
+/** @import { ImportSourceView, ImportView, NewImportInput } from "../../api" */
+/** @typedef {{key: string, old_name: string}} OldVm */
+/** What is in the form; an empty or missing value changes nothing. @typedef {Record<string, string>} Values */
+
+const HARDWARE = [
+  { name: "firmware", label: "Firmware", values: ["bios", "uefi"] },
+  {
+    name: "disk_bus",
+    label: "Disk controller",
+    values: ["virtio-blk", "virtio-scsi", "pvscsi", "lsi-sas", "sata"],
+  },
+  {
+    name: "nic_model",
+    label: "Network cards",
+    values: ["virtio-net", "vmxnet3", "e1000", "e1000e"],
+  },
+  { name: "windows", label: "Clock and devices for Windows", values: ["yes", "no"] },
+];
+
+/** @param {ImportSourceView} source @param {OldVm} vm @param {ImportView} [record] its import */
+export function planCopy(source, vm, record) {
+  openDialog((close) => h(CopyDialog, { source, vm, record, close }));
+}
+
+/** @param {{source: ImportSourceView, vm: OldVm, record?: ImportView, close: () => void}} props */
+function CopyDialog({ source, vm, record, close }) {
+  const [values, setValues] = useState(
+    /** @type {Values} */ ({ tenant: record?.tenant_name || chosenTenant.value || "default" }),
+  );
+  const [networks, setNetworks] = useState(/** @type {Values} */ ({}));
+  const [round, setRound] = useState(0);
+  const order = orderOf(source, vm, values, networks);
+  const { tenant } = values;
+  /** @type {import("./plan.js").Answer} */
+  const answer = usePlan("/imports", order, round, tenant);
+  const { plan } = answer;
+  const { problem, run, forget } = useOrder(async (key) => {
+    await send("POST", "/imports", order, { key, tenant });
+    close();
+  });
+  // A network stays in the form after the plan has ceased to miss it.
+  const seen = useRef(/** @type {Map<string, string>} */ (new Map())).current;
+  for (const there of plan ? unmappedNetworks(plan) : []) seen.set(there, "");
+  for (const [there, here] of plan ? mappedNetworks(plan, source) : []) seen.set(there, here);
+  /** @param {string} name */
+  const bound = (name) => ({
+    value: values[name] ?? "",
+    onChange: (/** @type {string} */ value) => {
+      forget();
+      setValues({ ...values, [name]: value });
+    },
+  });
+  const unchanged = record ? "as in the last copy" : "as it is there";
+  const tenants = choices("tenant").filter((each) => each.value !== "default");
+  const form = h(
+    "form",
+    { onSubmit: (/** @type {Event} */ event) => event.preventDefault() },
+    h(TextField, { label: "Name here", placeholder: plan?.name, ...bound("name") }),
+    h(SelectField, {
+      label: "Tenant",
+      // The API takes a request for the default tenant as one that keeps the import's.
+      options: [
+        ...(isOfTenant(record) ? [] : [{ value: "default", label: "default" }]),
+        ...tenants,
+      ],
+      ...bound("tenant"),
+    }),
+    [...seen].map(([there, here]) =>
+      h(SelectField, {
+        key: there,
+        label: `Network for ${there}`,
+        value: networks[there] ?? here,
+        options: choices("network", here ? undefined : "choose one"),
+        onChange: (value) => setNetworks({ ...networks, [there]: value }),
+      }),
+    ),
+    h(TextField, {
+      label: "Pool for the disks",
+      placeholder: plan?.spec?.disks[0]?.pool,
+      ...bound("pool"),
+    }),
+    h(SelectField, {
+      label: "Flavor",
+      hint: "its vCPUs and memory",
+      options: choices("flavor", unchanged),
+      ...bound("flavor"),
+    }),
+    h(TextField, {
+      label: "Addresses",
+      hint: "those that the guest has by itself",
+      ...bound("addresses"),
+    }),
+    h(
+      "details",
+      { class: "section" },
+      h("summary", null, "Firmware and hardware"),
+      HARDWARE.map(({ name, label, values: all }) => {
+        const options = all.map((value) => ({ value, label: value }));
+        options.unshift({ value: "", label: unchanged });
+        return h(SelectField, { key: name, label, options, ...bound(name) });
+      }),
+    ),
+  );
+  return h(
+    Dialog,
+    {
+      title: `Copy ${vm.old_name} from ${source.name}`,
+      onClose: close,
+      wide: true,
+      actions: [
+        h("span", { class: "keys-hint quiet" }, "The old guest runs on, and notices nothing."),
+        h(Button, { onClick: close }, "Cancel"),
+        h(Button, { look: "primary", not: whyNot(answer), onClick: run }, "Copy"),
+      ],
+    },
+    h(ProblemBand, { problem }),
+    h(
+      "div",
+      { class: "create import-form" },
+      form,
+      h(Plan, { answer, source: source.name, retry: () => setRound(round + 1) }),
+    ),
+  );
+}
+
+/** @param {ImportView | undefined} record */
+function isOfTenant(record) {
+  return !!record?.tenant_name && record.tenant_name !== "default";
+}
+
+/**
+ * @param {ImportSourceView} source
+ * @param {OldVm} vm
+ * @param {Values} values
+ * @param {Values} networks
+ */
+function orderOf(source, vm, values, networks) {
+  /** @param {string} name */
+  const given = (name) => values[name]?.trim() || undefined;
+  return /** @type {NewImportInput} */ ({
+    source: source.id,
+    vm: vm.key,
+    name: given("name"),
+    pool: given("pool"),
+    networks: Object.fromEntries(Object.entries(networks).filter(([, here]) => here)),
+    choices: {
+      flavor: given("flavor"),
+      addresses: given("addresses")
+        ?.split(/[\s,]+/)
+        .filter(Boolean),
+      firmware: given("firmware"),
+      disk_bus: given("disk_bus"),
+      nic_model: given("nic_model"),
+      windows: values.windows ? values.windows === "yes" : undefined,
+    },
+  });
+}

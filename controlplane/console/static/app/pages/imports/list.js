@@ -1,0 +1,168 @@
+/** The imports, those that need a person first: phase, newest copy, progress, and what comes next. */
+
+import { h, useEffect, useRef } from "../../../vendor/ui.js";
+import { figuresOf } from "../../actions/drain_progress.js";
+import { tenant } from "../../core/api.js";
+import { bytes, gib, sentence } from "../../core/format.js";
+import { useRead } from "../../core/read.js";
+import { place, vmPath } from "../../core/router.js";
+import { may } from "../../core/session.js";
+import { stepInWords } from "../../core/steps.js";
+import { table, tables } from "../../core/store.js";
+import { isEnded, progress } from "../../core/stream.js";
+import { OperationState } from "../../parts/badge.js";
+import { Button } from "../../parts/button.js";
+import { openDialog } from "../../parts/overlay.js";
+import { Ago, Band, Card, Loading, ProblemBand } from "../../parts/page.js";
+import { answerOf } from "../backups/answer.js";
+import { Checked, ManyMoments } from "../backups/list.js";
+import { PictureDialog } from "../backups/picture.js";
+import { Actions } from "./actions.js";
+import { PhaseOfImport } from "./words.js";
+
+/** @import { BackupView, ImportView } from "../../api" */
+
+/** @type {Record<string, string>} */
+const NEXT = {
+  copied: "Try the copy, then start the VM. The newer its copy is, the shorter it is down.",
+  started: "End the import to keep it here, or go back to the old guest.",
+  back: "The VM here keeps what was written to it, and does not start. To try again, delete it.",
+};
+
+/** @type {Record<string, string>} */
+const ALARMS = {
+  stranded: "No guest runs, and the old one may be locked.",
+  held: "The cluster was restored, and does not know which guest may run.",
+};
+
+export function ImportList() {
+  const { data, problem, reload } = answerOf(table("import"));
+  const records = (data?.items ?? []).toSorted((one, other) => +isBad(other) - +isBad(one));
+  const trialOf = trialsOfCopies();
+  return h(
+    Card,
+    { title: "VMs on their way in" },
+    h(ProblemBand, { problem, retry: reload }),
+    !data && !problem && h(Loading, { rows: 3 }),
+    data?.items.length === 0 &&
+      h("p", { class: "quiet" }, "None yet. An import begins with the copy of a VM at a source."),
+    h(
+      "ul",
+      { class: "imports", "aria-label": "Imports" },
+      records.map((record) => h(Line, { key: record.id, record, trial: trialOf(record) })),
+    ),
+  );
+}
+
+/** @param {ImportView} record */
+function isBad(record) {
+  return !!record.old_runs_since || record.phase in ALARMS;
+}
+
+/** @typedef {{isOpen: boolean, ended: string}} Trial `ended`: the id of the last one that has */
+
+/** Return what tells whether the newest copy of an import is being tried, or was. */
+function trialsOfCopies() {
+  const checks = table("operation")
+    .all()
+    .filter((each) => each.kind === "backup.verify");
+  return (/** @type {ImportView} */ { copy }) => {
+    const own = checks.filter((each) => each.target === copy?.id);
+    return { isOpen: !own.every(isEnded), ended: own.findLast(isEnded)?.id ?? "" };
+  };
+}
+
+/** @param {{record: ImportView, trial: Trial}} props */
+function Line({ record, trial }) {
+  const isLinked = place.value.query.get("import") === record.name;
+  const element = useRef(/** @type {HTMLLIElement | null} */ (null));
+  useEffect(() => {
+    if (isLinked) element.current?.scrollIntoView({ block: "nearest" });
+  }, [isLinked]);
+  const vm = tables.vm.rows.get(record.vm ?? "")?.value;
+  const isOwn = record.tenant_name === (tenant.value || "default") || !record.tenant_name;
+  const from = `${record.old_name === record.name ? "" : `${record.old_name} `}from ${record.source_name}`;
+  const about = [from, gib(record.size_gib), !isOwn && `for ${record.tenant_name}`];
+  return h(
+    "li",
+    { ref: element, "aria-label": record.name, "aria-current": isLinked ? "true" : undefined },
+    h(
+      "div",
+      { class: "operation-head" },
+      h(PhaseOfImport, { record }),
+      h("strong", null, vm ? h("a", { href: vmPath(vm) }, record.name) : record.name),
+      h("span", { class: "quiet" }, about.filter(Boolean).join(" · ")),
+      may("imports:write") && h(Actions, { record }),
+    ),
+    h(
+      "div",
+      { class: "import-more" },
+      record.operation && h(Now, { record, id: record.operation }),
+      h(NewestCopy, { record, trial }),
+      record.failure &&
+        h(Band, { look: "bad" }, h("strong", null, "The last try failed: "), record.failure),
+      h(Advice, { record }),
+    ),
+  );
+}
+
+/** The step under way, with its figures. @param {{record: ImportView, id: string}} props */
+function Now({ record, id }) {
+  const operation = tables.operation.rows.get(id)?.value;
+  const live = progress.value.get(id);
+  const figures = live?.progress ?? record.progress;
+  const left = (figures?.eta_s ?? 0) >= 1 ? " left" : "";
+  return h(
+    "div",
+    { class: "operation-now" },
+    operation?.state === "cancelling" && h(OperationState, { state: operation.state }),
+    operation && sentence(stepInWords(operation.phase, operation.kind)),
+    figures && h("progress", { max: 100, value: figures.percent, "aria-label": record.name }),
+    h("span", { class: "quiet" }, figures ? figuresOf(figures) + left : live?.detail),
+  );
+}
+
+/** @param {{record: ImportView, trial: Trial}} props */
+function NewestCopy({ record, trial }) {
+  const { copy } = record;
+  // Only copies that were tried are read: a list of many imports would ask as often.
+  const path = copy && trial.ended ? `/backups/${copy.id}` : null;
+  const backup = /** @type {BackupView | undefined} */ (useRead(path, [trial.ended]).data);
+  if (!copy) return null;
+  const check = backup?.verification;
+  const show = () =>
+    backup && check && openDialog((close) => h(PictureDialog, { backup, at: check.at, close }));
+  return h(
+    "div",
+    null,
+    h(
+      "span",
+      { class: "quiet" },
+      "Newest copy ",
+      h(Ago, { at: copy.at }),
+      `, ${bytes(copy.read_bytes)} sent `,
+    ),
+    copy.many_moments && h(ManyMoments, {}),
+    " ",
+    trial.isOpen ? "It is being tried…" : backup && h(Checked, { backup }),
+    !trial.isOpen &&
+      check?.screenshot &&
+      may("vms:console") &&
+      h(Button, { look: "quiet", onClick: show }, "See its screen"),
+  );
+}
+
+/** The API's advice names commands; where a button does the same, the page has its own words.
+ * @param {{record: ImportView}} props
+ */
+function Advice({ record }) {
+  const { phase, advice, operation, old_runs_since: since } = record;
+  if (isBad(record)) {
+    const alarm = since
+      ? ["Somebody has started the old guest, seen ", h(Ago, { at: since }), "."]
+      : ALARMS[phase];
+    return h(Band, { look: "bad" }, h("strong", null, alarm), h("div", null, sentence(advice)));
+  }
+  if (operation) return advice && h(Band, { look: "warn" }, sentence(advice));
+  return h("div", { class: "quiet" }, NEXT[phase]);
+}

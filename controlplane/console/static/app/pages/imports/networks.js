@@ -1,0 +1,39 @@
+/** Finds the networks that a VM has at its source. Its plan names them only within texts. */
+
+/** @import { ImportPlanView, ImportSourceView } from "../../api" */
+
+/** The end of the fault about a network without one here; a shell's quotes may surround it. */
+const OPTION = /--network '?(.+)=NAME'?$/;
+
+/** Return the network there that a fault misses one for. @param {ImportPlanView["faults"][number]} fault */
+function networkOf({ pointer, code, message }) {
+  if (pointer !== "/networks" || code !== "missing") return undefined;
+  return OPTION.exec(message)?.[1]?.replaceAll(`'"'"'`, "'");
+}
+
+/** Return the networks there that have none here yet. @param {ImportPlanView} plan */
+export function unmappedNetworks(plan) {
+  return plan.faults.flatMap((fault) => networkOf(fault) ?? []);
+}
+
+/** Return the faults of a plan, without the command's option for networks. @param {ImportPlanView} plan */
+export function faultsInWords(plan) {
+  return plan.faults.map((fault) => {
+    const there = networkOf(fault);
+    return there ? `choose a network for ${there}` : fault.message;
+  });
+}
+
+/**
+ * Return the networks there that have one here: a remembered one, or that of the same name.
+ * @param {ImportPlanView} plan
+ * @param {ImportSourceView} source
+ * @returns {[string, string][]}
+ */
+export function mappedNetworks(plan, source) {
+  const cards = plan.parts.filter((each) => each.part.startsWith("NIC "));
+  const sameNames = (plan.spec?.nics ?? []).map(({ network }) => [network, network]);
+  return Object.entries({ ...Object.fromEntries(sameNames), ...source.networks }).filter(
+    ([there]) => cards.some((card) => `, ${card.was}, `.includes(`, ${there}, `)),
+  );
+}

@@ -1,0 +1,200 @@
+/** The dialogs that add an import source, confirm its host key, and change what it remembers. */
+
+import { h, useEffect, useState } from "../../../vendor/ui.js";
+import { ApiProblem, segment, send } from "../../core/api.js";
+import { setQuery } from "../../core/router.js";
+import { Button, Copy } from "../../parts/button.js";
+import { choices, openForm } from "../../parts/form.js";
+import { Dialog, openDialog } from "../../parts/overlay.js";
+import { Band, Facts, ProblemBand } from "../../parts/page.js";
+import { useOrder } from "./order.js";
+
+/** @import { HostKeyView, ImportSourceView } from "../../api" */
+/** @typedef {import("../../parts/form.js").FormField} FormField */
+
+const PROBE = "/import-sources/actions/probe";
+
+export function addSource() {
+  openForm({
+    title: "Add source",
+    verb: "Read its host key",
+    text: "The target's vault goes there by ssh. The machine needs python3 and qemu-nbd.",
+    fields: [
+      { name: "name", label: "Name", required: true },
+      {
+        name: "url",
+        label: "Where",
+        hint: "proxmox://root@HOST, libvirt://root@HOST or files://USER@HOST/DIRECTORY",
+        required: true,
+      },
+      {
+        name: "target",
+        label: "Backup target for the copies",
+        type: "choice",
+        options: () => choices("backup-target"),
+      },
+    ],
+    send: async (values, key) => {
+      const target = values.target || choices("backup-target")[0]?.value;
+      const place = { url: values.url.trim(), target };
+      const wanted = { ...place, name: values.name.trim() };
+      return { wanted, shown: await send("POST", PROBE, place, { key }) };
+    },
+    after: (found) => void openDialog((close) => h(NewKeyDialog, { ...found, close })),
+  });
+}
+
+/**
+ * @param {{wanted: {name: string, url: string, target: string}, shown: HostKeyView,
+ *   close: () => void}} props
+ */
+function NewKeyDialog({ wanted, shown, close }) {
+  const { problem, run } = useOrder(async (key) => {
+    const order = { ...wanted, host_key: shown.host_key };
+    const source = await send("POST", "/import-sources", order, { key });
+    close();
+    showLine(source);
+  });
+  return h(
+    Dialog,
+    {
+      title: `Confirm the host key of ${wanted.name}`,
+      onClose: close,
+      actions: [
+        h(Button, { onClick: close, autofocus: true }, "Cancel"),
+        h(Button, { look: "primary", onClick: run }, "It is the same: add"),
+      ],
+    },
+    h(ProblemBand, { problem }),
+    h("p", null, h("code", null, wanted.url), " shows this key:"),
+    h(Fingerprint, { shown }),
+  );
+}
+
+/** A key, and how to compare it with the machine's own. @param {{shown: HostKeyView}} props */
+function Fingerprint({ shown }) {
+  const kind = ["ecdsa", "rsa"].find((each) => shown.host_key.split(" ")[0]?.includes(each));
+  const command = `ssh-keygen -lf /etc/ssh/ssh_host_${kind ?? "ed25519"}_key.pub`;
+  return [
+    h("p", { key: "key", class: "secret" }, h("code", null, shown.fingerprint)),
+    h("p", { key: "how" }, "Compare it with what this command prints on that machine:"),
+    h(
+      "p",
+      { key: "command", class: "secret" },
+      h("code", null, command),
+      h(Copy, { text: command, label: "Copy the command" }),
+    ),
+  ];
+}
+
+/** Show the line that lets the vault in. @param {ImportSourceView} source */
+export function showLine(source) {
+  const line = source.authorized_line;
+  openDialog((close) => {
+    const list = () => {
+      close();
+      setQuery({ source: source.name, import: "" });
+    };
+    return h(
+      Dialog,
+      {
+        title: `Let the vault into ${source.name}`,
+        onClose: close,
+        actions: [
+          h(Button, { onClick: close }, "Later"),
+          h(Button, { look: "primary", onClick: list }, "It is there: show VMs"),
+        ],
+      },
+      h(
+        "p",
+        null,
+        "Add this line to ",
+        h("code", null, "~/.ssh/authorized_keys"),
+        " of the user in ",
+        h("code", null, source.url),
+        ". Delete it there once the last import has ended.",
+      ),
+      h(
+        "p",
+        { class: "secret" },
+        h("code", null, line),
+        h(Copy, { text: line, label: "Copy the line" }),
+      ),
+    );
+  });
+}
+
+/** @param {ImportSourceView} source */
+export function checkHostKey(source) {
+  openDialog((close) => h(ChangedKeyDialog, { source, close }));
+}
+
+/** @param {{source: ImportSourceView, close: () => void}} props */
+function ChangedKeyDialog({ source, close }) {
+  const [shown, setShown] = useState(/** @type {HostKeyView | ApiProblem | null} */ (null));
+  const probe = () =>
+    send("POST", PROBE, { url: source.url, target: source.target }).then(setShown, setShown);
+  useEffect(() => void probe(), []);
+  const other = shown instanceof Error || shown?.host_key === source.host_key ? null : shown;
+  const { problem, run } = useOrder(async (key) => {
+    const order = { host_key: other?.host_key };
+    await send("PATCH", `/import-sources/${segment(source.id)}`, order, { key });
+    close();
+  });
+  return h(
+    Dialog,
+    {
+      title: `Host key of ${source.name}`,
+      onClose: close,
+      actions: [
+        h(Button, { onClick: close, autofocus: true }, other ? "Cancel" : "Close"),
+        other && h(Button, { look: "danger", onClick: run }, "It is the same: trust it"),
+      ],
+    },
+    h(ProblemBand, { problem }),
+    !shown && h(Band, { look: "info" }, "Reading the key that the machine shows now…"),
+    shown instanceof ApiProblem
+      ? h(ProblemBand, { problem: shown, retry: probe })
+      : shown && !other && h(Band, { look: "good" }, "The machine shows the confirmed key."),
+    other && [
+      h(
+        Band,
+        { look: "warn" },
+        "The machine shows another key. It was installed again, or another machine answers for it.",
+      ),
+      h(Fingerprint, { shown: other }),
+    ],
+    h(Facts, { facts: [["Confirmed key", h("code", null, source.fingerprint)]] }),
+  );
+}
+
+/**
+ * Change the networks and the pool that the VMs of a source get.
+ * @param {ImportSourceView} source
+ * @param {string[]} [unmapped] networks there that have none here yet
+ * @param {() => void} [after]
+ */
+export function changeDefaults(source, unmapped = [], after) {
+  const networks = [...new Set([...Object.keys(source.networks), ...unmapped])].sort();
+  /** @type {FormField[]} */
+  const fields = networks.map((there) => ({
+    name: `network ${there}`,
+    label: `Network for ${there}`,
+    type: "choice",
+    options: () => choices("network", "none yet"),
+  }));
+  const known = Object.entries(source.networks).map(([there, here]) => [`network ${there}`, here]);
+  openForm({
+    title: `Networks and pool for ${source.name}`,
+    verb: "Change",
+    text: "Its VMs get these here, unless their plan says otherwise.",
+    values: { ...Object.fromEntries(known), pool: source.pool },
+    fields: [...fields, { name: "pool", label: "Pool for the disks", required: true }],
+    send: (values, key) => {
+      const pairs = networks.map((there) => [there, values[`network ${there}`] || null]);
+      const order = { networks: Object.fromEntries(pairs), pool: values.pool.trim() };
+      return send("PATCH", `/import-sources/${segment(source.id)}`, order, { key });
+    },
+    after,
+  });
+}
