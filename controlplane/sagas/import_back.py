@@ -34,10 +34,11 @@ from controlplane.sagas.context import (
 from controlplane.sagas.source_work import Visit, waited_for
 from shared.errors import Unavailable
 from shared.imports import SourceKind
-from shared.model import Power, Vm
+from shared.model import Power, Vm, VmPhase
 from shared.problems import problem, problem_of
 from shared.source_commands import to_start
 from shared.source_vms import OldPower
+from shared.states import vm_phase
 
 # The guest runs here meanwhile, and somebody waits for the answer.
 ASK_LIMIT = timedelta(seconds=30)
@@ -90,6 +91,10 @@ async def _stop(context: StepContext) -> Outcome:
             "node back, or confirm that it is off (novacron node confirm-off)"
         )
         raise StepFailed(problem("node_unreachable", detail, retryable=True))
+    # No guest runs during this wait, which can take minutes: the operation says why.
+    has_ended = vm is not None and vm_phase(vm) is VmPhase.STOPPED
+    if has_ended and why not in context.operation.notes:
+        return Writes(note_delay(why))
     return Waits(why)
 
 

@@ -27,6 +27,8 @@ Disks = dict[str, dict[int, int]]
 OnEffect = Callable[["OldMachine", str, Question], None]
 
 BLOCKS = 8
+# The vault gives a request up after three minutes.
+LATE_MAX_S = 170.0
 
 
 class Trouble(enum.Enum):
@@ -36,7 +38,6 @@ class Trouble(enum.Enum):
     HANGS = "hangs"
     LOSES_ANSWERS = "acts, and loses its answers"
     LATE = "gets its orders late"
-    REPEATS = "gets its orders once more, late"
     STARTS_AGAIN = "starts a guest right after it has said off"
     OTHER_DISKS = "tells of other disks"
 
@@ -121,6 +122,7 @@ class OldHosts(SimulatedSources):
         super().__init__()
         self.machines: dict[str, OldMachine] = {}
         self._on_effect = on_effect
+        self._orders: list[tuple[float, OldMachine, Question]] = []
 
     def add_machine(self, kind: str, name: str, *, runs: bool = True) -> OldMachine:
         """Add a source of a kind with one VM; both have the name."""
@@ -138,7 +140,9 @@ class OldHosts(SimulatedSources):
         host, is_look = machine.source, isinstance(request, LookAtGuests)
         if is_look and request.decided is not None:
             machine.told_off = None
-        if host.trouble in (Trouble.LATE, Trouble.REPEATS):
+        if not is_look:
+            self._orders.append((asyncio.get_running_loop().time(), machine, request))
+        if host.trouble is Trouble.LATE:
             asyncio.get_running_loop().call_later(host.late_s, self._arrive, machine, request)
         if host.trouble in (Trouble.HANGS, Trouble.LATE):
             raise Unavailable(f"the vault still waits for {host.url}: ask again")
@@ -151,6 +155,14 @@ class OldHosts(SimulatedSources):
             if host.trouble is Trouble.STARTS_AGAIN:
                 machine.start_by_hand()
         return answer
+
+    def repeat_orders(self, machine: OldMachine) -> None:
+        """Have the last minutes' orders for a VM arrive once more, as from a deposed leader."""
+        since_s = asyncio.get_running_loop().time() - LATE_MAX_S
+        self._orders = [each for each in self._orders if each[0] >= since_s]
+        for _, meant, order in self._orders:
+            if meant is machine:
+                self._arrive(machine, order)
 
     def _arrive(self, machine: OldMachine, request: Question) -> None:
         with contextlib.suppress(NovacronError):

@@ -25,6 +25,7 @@ from tests.sim.faults.healing import heal
 from tests.sim.faults.injector import Faults, Pair
 from tests.sim.faults.kinds import FAULTS, FAULTS_OF_MOVES
 from tests.sim.images import add_image
+from tests.sim.imports import Imports
 from tests.sim.invariants import (
     INVARIANTS,
     Check,
@@ -75,7 +76,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     migrations, and half of the faults are theirs. ``crowded``: more VMs stop and start than fit.
     ``clones``, ``disk_moves`` and ``stopped_moves`` come only beside ``backups``, for which guests
     write. So do ``standbys``, and only in the seeds with one of these remainders of 3: they make a
-    seed half as long again.
+    seed half as long again. So do imports, in one of ``imports_every`` seeds; with 0 in none.
     """
 
     operations: int = 60
@@ -86,6 +87,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     clones: bool = True
     disk_moves: bool = True
     standbys: tuple[int, ...] = (1,)
+    imports_every: int = 6
     stopped_moves: bool = True
     restarts: int = 3
     moves: bool = False
@@ -144,6 +146,7 @@ class _Run:
         self._standbys: Standbys | None = None
         self._stopped_moves: StoppedMoves | None = None
         self._restarts: Restarts | None = None
+        self._imports: Imports | None = None
 
     async def main(self) -> Outcome:
         loop = asyncio.get_running_loop()
@@ -246,6 +249,10 @@ class _Run:
                 self._stopped_moves = StoppedMoves(cluster, self._judge.ledger, self._seed)
                 self._stopped_moves.client.outcomes = workload.client.outcomes
                 tasks.create_task(self._stopped_moves.run(self._settings.duration_s))
+            if cluster.settings.backups and _has_imports(self._seed, self._settings.imports_every):
+                self._imports = Imports(cluster, self._judge.ledger, self._seed)
+                self._imports.client.outcomes = workload.client.outcomes
+                tasks.create_task(self._imports.run(self._settings.duration_s))
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
             elif self._settings.teams.tenants:  # until an upgrade's end there is one tenant
@@ -274,6 +281,8 @@ class _Run:
                 self._stop(Violation("everything_settles", "; ".join(complaints)))
                 return
             await workload.delete_what_does_not_fit()
+            if self._imports is not None:
+                self._imports.end_watches()
             await asyncio.sleep(SETTLE_LOOK_S)
 
     async def _complaints(self, cluster: SimCluster) -> list[str]:
@@ -289,6 +298,7 @@ class _Run:
                 *everything_settles(self._judge.ledger, found),
                 *replicas_agree(self._judge.ledger, states),
                 *await self._forgotten(cluster),
+                *(() if self._imports is None else self._imports.witness.complaints()),
             ]
             if complaints:
                 return complaints
@@ -336,6 +346,8 @@ class _Run:
         if self._stopped_moves is not None and self._violation is None:
             for arrival in self._stopped_moves.faults(event):
                 self._observe(arrival)
+        if self._imports is not None and self._violation is None:
+            self._imports.take(event)
         if self._aim is not None:
             self._aim.take(event)
         if self._faults is not None:
@@ -354,6 +366,11 @@ class _Run:
         error = context.get("exception")
         if "future" not in context and "task" not in context:
             self._observe(Died("a callback", f"{context['message']}: {error!r}"))
+
+
+def _has_imports(seed: int, every: int) -> bool:
+    """Return whether a seed has imports: by default none that has standbys, or an upgrade."""
+    return every > 0 and (seed - 2) % every == 0
 
 
 def _shape(rng: random.Random, *, backups: bool) -> ClusterSettings:

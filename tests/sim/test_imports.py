@@ -29,6 +29,7 @@ from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.disaster import Disaster
 from tests.sim.import_witness import ImportWitness
 from tests.sim.invariants import Violation
+from tests.sim.kept_backups import contents, write
 from tests.sim.ledger import SimEvent
 from tests.sim.old_hosts import Trouble
 from tests.sim.process import adopt_by_context
@@ -287,3 +288,67 @@ async def test_order_from_before_a_restore_starts_no_old_guest_that_a_person_has
 
     assert hold_of(it.witness.vm_of(it.old)) is Hold.NONE
     assert not it.old.runs
+
+
+@story
+async def test_way_back_says_why_it_waits_after_the_guest_here_has_ended(it: ImportBench) -> None:
+    start = await it.begin_start("fetch")
+    backup = await it.disaster.back_up()
+    await it.end_of(start)
+    await it.restore(backup)
+    await it.until(lambda: it.record.runs is Runs.NEW and not it.judge.ledger.operations)
+
+    back = await it.begin_back()
+    await asyncio.sleep(30)
+
+    assert "may still carry out a start" in "".join(it.judge.ledger.operations[back.id].notes)
+    assert not it.old.runs
+
+
+@story
+async def test_start_takes_a_persons_word_for_a_source_that_dies_after_the_rest_was_copied(
+    it: ImportBench,
+) -> None:
+    start = await it.begin_start("fetch")
+    it.host.is_away = True
+    await asyncio.sleep(60)
+    assert not it.witness.new_guests(it.old)
+
+    await confirm_off(it.cluster.context(), ADMIN, NAME)
+
+    assert await it.end_of(start) is OperationState.SUCCEEDED
+    assert it.witness.new_guests(it.old)
+
+
+@story
+async def test_stranded_import_starts_from_its_last_copy_without_its_source(
+    it: ImportBench,
+) -> None:
+    first = await it.begin_start("fetch")
+    it.host.is_away = True
+    await it.cancel(first)
+    await it.end_of(first)
+    assert it.record.runs is Runs.NEITHER
+
+    second = await start_import(it.cluster.context(), ADMIN, NAME, ImportStart(confirm_off=True))
+
+    assert await it.end_of(second) is OperationState.SUCCEEDED
+    assert it.witness.new_guests(it.old)
+
+
+@story
+async def test_way_back_keeps_what_was_written_while_the_disks_still_followed(
+    it: ImportBench,
+) -> None:
+    start = await start_import(it.cluster.context(), ADMIN, NAME, ImportStart(at_once=True))
+    ledger, node = it.judge.ledger, it.cluster.nodes["node-1"]
+    await it.until(lambda: ledger.vms[start.target].disks_before is not None)
+    write(node, ledger.vms[start.target], {99: 1})
+    expected = {"root": {**it.old.disks["scsi0"], 99: 1}}
+
+    back = await it.begin_back()
+    await it.until(lambda: back.id in ledger.finished)
+    assert start.id not in ledger.finished
+
+    await it.settled()
+    assert contents(node, ledger.vms[start.target]) == expected

@@ -133,7 +133,7 @@ def run_here_again(transaction: Transaction, operation: Operation) -> Operation:
         status = without_condition(vm.status, PLACED)
         spec = replace(vm.spec, power=Power.RUNNING)
         put_vm(transaction, replace(vm, spec=spec, request=None, status=status))
-    return operation
+    return replace(operation, notes=())
 
 
 def hand_back(transaction: Transaction, operation: Operation) -> Operation:

@@ -93,7 +93,7 @@ def erased_was_deleted(before: Ledger, event: SimEvent) -> Iterator[str]:
         return
     event = _with_owner(before, event)
     vm = before.vms.get(event.vm_id)
-    if vm is not None and event.volume and not _is_needed(vm, event):
+    if vm is not None and event.volume and not _is_needed(before, vm, event):
         return
     if names_volume(event.volume) or event.vm_id.startswith(_OF_STANDBYS):
         return  # It belongs to no VM; ``standbys.py`` has invariants for it.
@@ -136,7 +136,7 @@ def last_copy_is_kept(before: Ledger, event: SimEvent) -> Iterator[str]:
     vm = before.vms.get(event.vm_id)
     if vm is None or vm.deleting or before.has_earlier(event.node, ("remove", vm.id, "")):
         return
-    if not _is_needed(vm, event):
+    if not _is_needed(before, vm, event):
         return
     if event.shared:
         yield f"{event.volume} was removed from a pool that all nodes share"
@@ -174,9 +174,17 @@ def _with_owner(ledger: Ledger, erased: Erased) -> Erased:
     return erased
 
 
-def _is_needed(vm: Vm, erased: Erased) -> bool:
+def _is_needed(ledger: Ledger, vm: Vm, erased: Erased) -> bool:
     """Return whether the guest or a snapshot needs the volume that was erased."""
     if vm.status.backup is not None and vm.status.backup.restores and not may_have_disks(vm):
         return False  # It is still being fetched from a backup.
+    if (erased.node, vm.id) not in ledger.running and _is_followed_into(vm, erased.volume):
+        return False  # Its guest has ended meanwhile: the node copies the disk again, at rest.
     files = {file.name for file in all_files(vm.id, vm.spec, vm.disks)}
     return erased.volume in files and not erased.merged
+
+
+def _is_followed_into(vm: Vm, volume: str) -> bool:
+    """Return whether a disk that reads from a vault is still being copied into a file."""
+    lazy = () if vm.disks_before is None else vm.disks.lazy
+    return any(volume in each.files for each in vm.disks.files if each.disk in lazy)

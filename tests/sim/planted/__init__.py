@@ -20,6 +20,7 @@ from tests.sim.invariants import (
     disk_moves,
     everything_settles,
     guests,
+    imports,
     losses,
     moves,
     records,
@@ -33,6 +34,7 @@ from tests.sim.planted import (
     control_plane,
     fencing,
     free_vms,
+    importing,
     migrations,
     moving_disks,
     standby_starts,
@@ -91,12 +93,14 @@ BACKUPS = SimulationSettings(
     clones=False,
     disk_moves=False,
     standbys=(),
+    imports_every=0,
     stopped_moves=False,
     restarts=0,
 )
 STOPPED_MOVES = replace(BACKUPS, stopped_moves=True, operations=12, duration_s=150.0)
 CLONES = replace(BACKUPS, clones=True, operations=12, duration_s=150.0)
 DISK_MOVES = replace(BACKUPS, disk_moves=True, operations=12, duration_s=150.0)
+IMPORTS = replace(BACKUPS, imports_every=1, operations=4, duration_s=150.0)
 STANDBYS = replace(
     BACKUPS, standbys=(0, 1, 2), operations=16, losses=LossSettings(count=3), duration_s=300.0
 )
@@ -221,6 +225,14 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(old_files_go_before_the_commit, guests.erased_was_deleted, among=STOPPED_MOVES),
     PlantedBug(free_vms.old_node_is_not_awaited, guests.single_runner, among=RESTARTS),
     PlantedBug(free_vms.refused_starts_are_ends, guests.single_runner, first=2, among=RESTARTS),
+    PlantedBug(importing.way_back_does_not_wait, imports.never_both_guests, among=IMPORTS),
+    PlantedBug(
+        importing.silent_source_is_off, imports.old_guest_is_proven_off, first=3, among=IMPORTS
+    ),
+    PlantedBug(
+        importing.stamps_are_not_compared, imports.new_guest_has_the_old_data, among=IMPORTS
+    ),
+    PlantedBug(importing.late_orders_are_carried_out, imports.never_both_guests, among=IMPORTS),
 )
 
 

@@ -1,0 +1,74 @@
+"""Bugs planted in imports."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from typing import Any
+from unittest.mock import patch
+
+from msgspec.structs import replace
+
+from controlplane.cluster_backup import restoration
+from controlplane.commands.imports import way_back
+from controlplane.commands.imports.starts import handover_of
+from controlplane.sagas import import_back
+from controlplane.sagas.source_work import Visit
+from controlplane.vaults.simulated_sources import SimulatedSources
+from shared.errors import Unavailable
+from shared.model import Vm
+from shared.source_vms import OldGuest, OldPower
+
+
+@contextlib.contextmanager
+def way_back_does_not_wait() -> Iterator[None]:
+    """The old guest is started as soon as the one here was asked to shut down."""
+    with contextlib.ExitStack() as planted:
+        for module in (way_back, import_back):
+            planted.enter_context(patch.object(module, "why_not_ended", lambda *_: ""))
+        yield
+
+
+def silent_source_is_off() -> AbstractContextManager[Any]:
+    """A source that does not answer the last question counts as one that says "off"."""
+    look = Visit.look
+
+    async def hopeful(visit: Any) -> OldGuest:
+        try:
+            return await look(visit)
+        except Unavailable:
+            operation = visit._context.operation
+            if operation.phase != "use":
+                raise
+            return OldGuest(power=OldPower.OFF, locked=True, stamp=handover_of(operation).stamp)
+
+    return patch.object(Visit, "look", hopeful)
+
+
+def stamps_are_not_compared() -> AbstractContextManager[Any]:
+    """An old guest that is off again counts as one that has not run since its disks were copied."""
+    look = Visit.look
+
+    async def forgetful(visit: Any) -> OldGuest:
+        guest, operation = await look(visit), visit._context.operation
+        if operation.phase != "use":
+            return guest
+        return replace(guest, stamp=handover_of(operation).stamp)
+
+    return patch.object(Visit, "look", forgetful)
+
+
+def late_orders_are_carried_out() -> AbstractContextManager[Any]:
+    """The vault carries out an order for an old guest, although it has had a later one."""
+    return patch.object(SimulatedSources, "admit", lambda *_: None)
+
+
+def restore_holds_no_import() -> AbstractContextManager[Any]:
+    """A restored control plane trusts what its backup says of the right to run."""
+    convert = restoration._Work._vm
+
+    def trusting(work: Any, vm: Vm) -> Vm:
+        return replace(convert(work, vm), old_self=vm.old_self)
+
+    return patch.object(restoration._Work, "_vm", trusting)
