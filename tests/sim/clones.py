@@ -38,6 +38,8 @@ class Clones:
         self._made = 0
         # By clone: what its original's files had before they were read.
         self._expected: dict[str, dict[str, Blocks]] = {}
+        # Clones of a VM that ran twice after a lie about its node: one guest writes to the files.
+        self._excused: set[str] = set()
 
     async def run(self, duration_s: float) -> None:
         loop = asyncio.get_running_loop()
@@ -90,6 +92,9 @@ class Clones:
         if not isinstance(journal, CloneJournal) or not journal.files:
             return
         pools = {disk.name: disk.pool for disk in self._ledger.vms[journal.original].spec.disks}
+        runs = ((vm_id, generation) for (_, vm_id), generation in self._ledger.running.items())
+        if any(each[0] == journal.original and each in self._ledger.disowned for each in runs):
+            self._excused.add(operation.target)
         storage = self._node(journal.source).state.storage
         self._expected[operation.target] = {
             each.disk: storage.read(PoolFile(pool=pools[each.disk], name=each.files[-1]))
@@ -101,7 +106,7 @@ class Clones:
         for file in written_files(clone.id, clone.spec, clone.disks):
             if not node.state.storage.is_whole(file):
                 yield f"{clone.name} may start, and {file.name} is not whole"
-        if contents(node, clone) != self._expected.get(clone.id):
+        if clone.id not in self._excused and contents(node, clone) != self._expected.get(clone.id):
             yield f"{clone.name} has other data than its original had"
 
     def _node(self, node_id: str) -> SimNode:
