@@ -56,9 +56,10 @@ class OldHost:
         self.lab = lab
         self.node = LightNode(name=NAME, address=layout.node_address(layout.NODES_MAX - 1))
         self.node.prepare()
-        # It has no certificates for migrations.
+        # It has no certificates for migrations. Nor can its libvirt tell by the machine's uptime
+        # that the owners of files which it remembers are from before a power failure.
         conf = self.node.directory / "etc-libvirt" / "qemu.conf"
-        conf.write_text(re.sub(r".*_tls_.*\n", "", conf.read_text()))
+        conf.write_text(re.sub(r".*_tls_.*\n", "", conf.read_text()) + "remember_owner = 0\n")
         share_capabilities(self.node)
         self.node.inside(_SSH_DIR).mkdir()
         make_key(self.node.inside(_SSH_DIR) / "key")

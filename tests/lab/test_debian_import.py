@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import socket
 from pathlib import Path
 
@@ -51,10 +52,10 @@ def is_reached() -> bool:
 def test_debian_keeps_its_data_address_and_firmware_variables(tmp_path: Path) -> None:
     root, data = tmp_path / "root", tmp_path / "data"
     run("qemu-img", "convert", "-O", "raw", str(ensure_debian_image()), str(root))
-    disable = "mkdir /etc/cloud/cloud-init.disabled"
+    data.touch()
+    disable = f"write {data} /etc/cloud/cloud-init.disabled"
     run("debugfs", "-w", "-R", disable, f"{root}?offset={ROOT_OFFSET}")
-    with data.open("wb") as file:
-        file.truncate(GIB)
+    os.truncate(data, GIB)
     with import_cell() as cell:
         old = cell.old.define(WEB, root, data, memory_mib=512, uefi=True)
         old.wait_for_agent(BOOT_LIMIT_S)
