@@ -21,14 +21,19 @@ def to_stop(source: ImportSource, key: str, name: str) -> tuple[str, ...]:
     return ()
 
 
-def to_start(source: ImportSource, record: Import) -> str:
-    """Return how a person starts an old guest again."""
-    machine = urlsplit(source.url).hostname
+def to_release(source: ImportSource, record: Import) -> tuple[str, ...]:
+    """Return the commands that unlock an old VM and start it."""
     if source.kind is SourceKind.PROXMOX:
-        return f"on {machine}, run: qm unlock {record.key}; qm start {record.key}"
+        return (f"qm unlock {record.key}", f"qm start {record.key}")
     if source.kind is SourceKind.LIBVIRT:
         domain = shlex.quote(record.old_name)
-        autostart = f"; virsh autostart {domain}" * record.autostart
-        title = f"virsh desc {domain} --config --title ''"
-        return f"on {machine}, run: virsh start {domain}; {title}{autostart}"
+        autostart = (f"virsh autostart {domain}",) * record.autostart
+        return (f"virsh start {domain}", f"virsh desc {domain} --config --title ''", *autostart)
+    return ()
+
+
+def to_start(source: ImportSource, record: Import) -> str:
+    """Return how a person starts an old guest again."""
+    if commands := to_release(source, record):
+        return f"on {urlsplit(source.url).hostname}, run: {'; '.join(commands)}"
     return f"start {record.old_name!r} where it ran before"

@@ -222,6 +222,9 @@ async def _locked(context: StepContext, visit: Visit, handover: Handover) -> Out
     if _is_off(visit, handover, found.guest):
         _check_unchanged(visit.record, found)
         return Done(went_off(found.guest, found.uefi_variables))
+    if found.guest.power is OldPower.OFF and found.obstacles:
+        # Its host does not let it be locked.
+        _check_unchanged(visit.record, found)
     if is_waiting(context):
         return Writes(note_delay(""))
     if not handover.asked:

@@ -57,7 +57,7 @@ def test_vm_comes_over_with_every_block_and_goes_back(cell: ImportCell, tmp_path
 
 
 def _ova(folder: Path, raw: Path) -> tuple[str, ...]:
-    make_ova(folder / "ova.ova", [raw], name="ova")
+    make_ova(folder / "ova.ova", [raw])
     return ("--network", "VM Network=office")
 
 

@@ -166,6 +166,14 @@ async def test_networks_and_choices_are_remembered() -> None:
     assert (world.record.name, world.record.blueprint.spec.hardware.windows) == ("shop", True)
 
 
+async def test_nic_without_a_network_there_can_get_one() -> None:
+    world = ImportWorld()
+    world.old.found = replace(FOUND, nics=(replace(NIC, network=""),))
+
+    assert "--network unnamed=NAME" in (await plan(world))["faults"][0]["message"]
+    assert (await plan(world, networks={"unnamed": "lan"}))["verdict"] == "ready"
+
+
 async def test_two_vms_of_one_name_are_told_apart_by_their_keys() -> None:
     world = ImportWorld()
     world.there.add(replace(FOUND, key="101"))

@@ -297,7 +297,7 @@ def test_confirm_off_during_a_start_follows_the_same_operation(cli: Cli, api: Re
 def test_back_is_planned_and_begun(cli: Cli, api: RealApi) -> None:
     asyncio.run(api.world.start())
     assert cli.run("import", "back", "web-shop", "--dry-run") == 0
-    assert "At the source: qm unlock 100; qm start 100" in cli.stdout
+    assert "At the source: qm unlock 100 qm start 100" in " ".join(cli.stdout.split())
     assert cli.run("import", "back", "web-shop", "--no-wait", "-o", "json") == 0
     assert json.loads(cli.stdout)["kind"] == "import.back"
 

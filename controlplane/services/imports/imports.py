@@ -36,6 +36,7 @@ from controlplane.services.imports.plans import Planned, plan_vm, refused, wishe
 from controlplane.services.imports.sources import IMPORT_SOURCES, source_vms
 from controlplane.services.operation_starts import check_room, start_operation
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
+from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.imports import (
     CopyView,
     ImportBack,
@@ -66,8 +67,8 @@ from shared.import_work import Handover
 from shared.imports import Blueprint, Import, ImportSource, Runs, SourceKind
 from shared.model import DEFAULT_TENANT, Operation
 from shared.networks import Network
-from shared.source_calls import GuestsSeen, LookAtGuests
-from shared.source_commands import to_start
+from shared.source_calls import Decided, GuestsSeen, LookAtGuests
+from shared.source_commands import to_release, to_start
 from shared.source_vms import FoundVm, OldPower
 from shared.vault import BackupsDeleted, DeleteBackups
 
@@ -259,8 +260,11 @@ async def plan_back(
     plan = replace(
         _recorded(context, record, BACK),
         power=power or OldPower.UNKNOWN,
-        at_source=(to_start(source, record),),
-        notes=(note,),
+        at_source=to_release(source, record),
+        notes=(
+            note,
+            *(f"afterwards, {to_start(source, record)}",) * (source.kind is SourceKind.FILES),
+        ),
     )
     if power is None:
         gone = f"{source.name!r} no longer has the VM {record.old_name!r}"
@@ -284,9 +288,14 @@ async def confirm_off(context: Context, principal: Principal, reference: str) ->
 
     Raises Forbidden, NotFound, StateConflict, and what committing raises.
     """
-    record = find_item(context, principal, IMPORTS, reference).record
+    stored = find_item(context, principal, IMPORTS, reference)
+    record = stored.record
+    # The vault then drops any order to start the old guest that is still on its way. An operation
+    # under way sees to that itself.
+    is_idle = context.state.find(Operation, record.operation) is None
+    decided = (epoch_of(context.state), stored.revision) if is_idle else None
     with contextlib.suppress(Unavailable, SourceFailed):
-        _check_not_running(record, await _old_power(context, record))
+        _check_not_running(record, await _old_power(context, record, decided))
     command = ConfirmOldOff(import_id=record.id, by=principal.author)
     return item_after(context, IMPORTS, await context.execute(command))
 
@@ -338,10 +347,12 @@ async def _the_vm(context: Context, source: ImportSource, wanted: str) -> FoundV
     return matches[0]
 
 
-async def _old_power(context: Context, record: Import) -> OldPower | None:
+async def _old_power(
+    context: Context, record: Import, decided: Decided | None = None
+) -> OldPower | None:
     """Return the power of an old guest now; None if its VM is gone. Raises as ``ask_vault``."""
     source = source_of(context.state, record)
-    request = LookAtGuests(place=source.place, keys=(record.key,))
+    request = LookAtGuests(place=source.place, keys=(record.key,), decided=decided)
     guest = (await ask_vault(context, source.target, request, GuestsSeen)).guests.get(record.key)
     return None if guest is None else guest.power
 

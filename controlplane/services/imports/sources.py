@@ -8,6 +8,8 @@ import binascii
 import hashlib
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from controlplane.commands.imports.sources import (
     ChangeImportSource,
     CreateImportSource,
@@ -41,6 +43,8 @@ from shared.source_vms import FoundVm
 
 # Clients and proxies wait a minute for an answer. Proxmox VE takes seconds for each question.
 LIST_LIMIT_S = 50.0
+# What people call the network of a NIC that is in none there.
+UNNAMED = "unnamed"
 
 
 @needs(write_permission(ImportSource))
@@ -128,7 +132,11 @@ async def list_source_vms(context: Context, principal: Principal, reference: str
 async def source_vms(context: Context, source: ImportSource, *wanted: str) -> tuple[FoundVm, ...]:
     """Return all VMs of a source, or those of some names or keys. Raises as ``ask_vault``."""
     request = ListVms(place=source.place, wanted=wanted)
-    return (await ask_vault(context, source.target, request, VmsFound, LIST_LIMIT_S)).vms
+    found = await ask_vault(context, source.target, request, VmsFound, LIST_LIMIT_S)
+    return tuple(
+        replace(vm, nics=tuple(replace(nic, network=nic.network or UNNAMED) for nic in vm.nics))
+        for vm in found.vms
+    )
 
 
 def _checked_target(
