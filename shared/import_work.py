@@ -5,6 +5,8 @@ docs/decisions/0047-imports.md has the table of which guest may run at each step
 
 from __future__ import annotations
 
+from datetime import datetime
+
 from msgspec import Struct
 
 from shared.open_enum import OpenEnum
@@ -52,16 +54,17 @@ class OldSelf(Struct, frozen=True, kw_only=True, gc=False):
 class Handover(Struct, frozen=True, kw_only=True, gc=False):
     """The part of a restore by which a VM takes over from its old guest.
 
-    ``touched``: the old one may have been asked to shut down, or locked. ``asked``: it was, and has
-    ``shutdown_s`` for that. ``is_off``: it was seen off, with ``stamp``. ``confirmed``: a person
-    has said that it is off. ``without_source``: the source is dead, and an earlier copy is used.
+    ``touched``: the old one may have been asked to shut down, or locked. It has ``shutdown_s``
+    for that, and was last asked at ``asked_at``. ``is_off``: it was seen off, with ``stamp``.
+    ``confirmed``: a person has said that it is off. ``without_source``: the source is dead, and an
+    earlier copy is used.
     """
 
     shutdown_s: int
     confirmed: bool = False
     without_source: bool = False
     touched: bool = False
-    asked: bool = False
+    asked_at: datetime | None = None
     is_off: bool = False
     stamp: str = ""
 

@@ -53,6 +53,8 @@ from shared.vm_properties import PLACED, condition
 PLACE_LIMIT = timedelta(minutes=2)
 # For a vault or source that does not answer. Meanwhile no guest runs, but the undo needs both, too.
 AWAY_LIMIT = timedelta(minutes=2)
+# A guest that boots does not hear its power button, and Windows only wakes its screen at first.
+ASK_AGAIN = timedelta(seconds=20)
 # With the disks on the node, a person gets time to say that a silent source is off.
 ASK_LIMIT = timedelta(minutes=10)
 # A guest that was asked to shut down may still do so for this long, and is started again then.
@@ -91,11 +93,8 @@ async def _stop(context: StepContext) -> Outcome:
             guest = await visit.look()
             _check_untouched(visit, handover, guest)
             return Writes(touch(guest))
-        if visit.record.was_running and not handover.asked:
-            request = ShutDownGuest(
-                place=visit.source.place, key=visit.record.key, decided=visit.decided
-            )
-            return Writes(asked(visit.guest_in(await visit.ask(request, GuestsSeen))))
+        if visit.record.was_running and handover.asked_at is None:
+            return await _ask_to_shut_down(visit)
         return await _locked(context, visit, handover)
     except Unavailable as away:
         if waits := await waited_for(context, away, AWAY_LIMIT):
@@ -213,6 +212,11 @@ def _check_untouched(visit: Visit, handover: Handover, guest: OldGuest) -> None:
         raise StepFailed(problem("old_guest_runs", why))
 
 
+async def _ask_to_shut_down(visit: Visit) -> Outcome:
+    request = ShutDownGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
+    return Writes(asked(visit.guest_in(await visit.ask(request, GuestsSeen))))
+
+
 async def _locked(context: StepContext, visit: Visit, handover: Handover) -> Outcome:
     request = LockGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
     vms = (await visit.ask(request, VmsFound)).vms
@@ -227,7 +231,7 @@ async def _locked(context: StepContext, visit: Visit, handover: Handover) -> Out
         _check_unchanged(visit.record, found)
     if is_waiting(context):
         return Writes(note_delay(""))
-    if not handover.asked:
+    if handover.asked_at is None:
         raise StepFailed(problem("old_guest_runs", "the old guest is not off any more"))
     if context.is_over_limit(timedelta(seconds=handover.shutdown_s)):
         why = (
@@ -235,6 +239,8 @@ async def _locked(context: StepContext, visit: Visit, handover: Handover) -> Out
             "give it more time (--shutdown-timeout), or shut it down yourself first"
         )
         raise StepFailed(problem("old_guest_runs", why))
+    if context.parts.clock.now() - handover.asked_at > ASK_AGAIN:
+        return await _ask_to_shut_down(visit)
     return await look_again("the old guest is shutting down")
 
 

@@ -32,7 +32,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 # Longer than ssh waits for a connection, and the vault for an answer.
 CUT_S = 12.0
-SHUTDOWN_S = 45
 END_LIMIT_S = 420.0
 
 
@@ -88,8 +87,7 @@ each_fault = pytest.mark.parametrize("fault", FAULTS)
 def test_one_guest_runs_after_a_fault_in_the_start(
     cell: ImportCell, blocks: OldBlocks, step: str, fault: str
 ) -> None:
-    # A guest that boots after its host's power failure does not hear the power button.
-    ended = struck(cell, step, fault, lambda: cell.act("start", shutdown_timeout_s=SHUTDOWN_S))
+    ended = struck(cell, step, fault, lambda: cell.act("start"))
 
     check(cell, blocks, runs_here=ended.state == "succeeded")
     if ended.state != "succeeded":

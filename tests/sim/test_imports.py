@@ -135,6 +135,17 @@ def story(tell: Callable[[ImportBench], Awaitable[None]]) -> Callable[[], None]:
 
 
 @story
+async def test_old_guest_that_has_not_heard_is_asked_again(it: ImportBench) -> None:
+    it.old.shutdown_s = None
+    start = await it.begin_start("stop")
+    await asyncio.sleep(5)
+
+    it.old.shutdown_s = 2.0
+
+    assert await it.end_of(start) is OperationState.SUCCEEDED
+
+
+@story
 async def test_start_fails_after_a_person_has_run_the_old_guest(it: ImportBench) -> None:
     start = await it.begin_start("fetch")
 

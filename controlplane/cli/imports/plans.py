@@ -86,9 +86,6 @@ def _times(plan: ImportPlanView) -> list[str]:
 def _at_source(plan: ImportPlanView) -> Sequence[str]:
     if plan.faults and not plan.parts and plan.action != BACK:
         return ()
-    if plan.action == BACK:
-        # The API words it for a person who has to do it.
-        return [each.partition(", run: ")[2] or each for each in plan.at_source]
     if plan.action != COPY:
         return plan.at_source or ("nothing is changed",)
     return ("the copy only reads", *(f"at import start: {each}" for each in plan.at_source))

@@ -172,7 +172,7 @@ def asked(guest: OldGuest) -> Effect:
     """Record which run of the old guest was asked to shut down: an undo watches that one."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
-        return replace(_changed(operation, asked=True, stamp=guest.stamp), notes=())
+        return replace(_changed(operation, asked_at=transaction.now, stamp=guest.stamp), notes=())
 
     return effect
 

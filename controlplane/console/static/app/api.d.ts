@@ -1383,16 +1383,16 @@ export interface HaSpec {
 
 /**
  * The part of a restore by which a VM takes over from its old guest. `touched`: the old one may
- * have been asked to shut down, or locked. `asked`: it was, and has `shutdown_s` for that.
- * `is_off`: it was seen off, with `stamp`. `confirmed`: a person has said that it is off.
- * `without_source`: the source is dead, and an earlier copy is used.
+ * have been asked to shut down, or locked. It has `shutdown_s` for that, and was last asked at
+ * `asked_at`. `is_off`: it was seen off, with `stamp`. `confirmed`: a person has said that it is
+ * off. `without_source`: the source is dead, and an earlier copy is used.
  */
 export interface Handover {
   shutdown_s: number;
   confirmed: boolean;
   without_source: boolean;
   touched: boolean;
-  asked: boolean;
+  asked_at: string | null;
   is_off: boolean;
   stamp: string;
 }
