@@ -23,6 +23,7 @@ from tests.lab.layout import (
 CONTROLLERS_PORT = f"{VETH_PREFIX}power"
 # What guests are connected through, inside a node; NovaCron's own traffic takes `eth0`.
 GUEST_UPLINK = "eth1"
+_BRIDGE_MAC = "02:00:00:00:00:01"
 
 
 def create_bridges(replicas: int) -> None:
@@ -35,7 +36,8 @@ def create_bridges(replicas: int) -> None:
 
 
 def _create_bridge(name: str, addresses: list[str]) -> None:
-    run("ip", "link", "add", name, "type", "bridge")
+    # Otherwise it takes the lowest MAC of its ports, and one node's end cuts all others off.
+    run("ip", "link", "add", name, "address", _BRIDGE_MAC, "type", "bridge")
     for address in addresses:
         run("ip", "address", "add", f"{address}/{PREFIX_LENGTH}", "dev", name)
     run("ip", "link", "set", name, "up")

@@ -72,6 +72,7 @@ def test_debian_keeps_its_data_address_and_firmware_variables(tmp_path: Path) ->
         wait_until_up(new)
         assert new.run(FACTS) == facts
         blocks.check(new)
+        new.run("rm /writes-blocks")  # Its writer was ended by the shutdown.
         written_here = NumberedBlocks(cell.lab, new.domain, ("vdb",))
         written_here.start(new)
 
