@@ -2,8 +2,8 @@
 
 They are part of ``shared/vault.py``. The vault waits some seconds for the source; then it refuses
 with ``unavailable``, and the same request waits on for the same answer. A source that cannot be
-reached, or refuses the vault's key, is ``source_unreachable``; one that answers with a fault, or
-shows another host key, ``source_failed``.
+reached is ``source_unreachable``. One that answers with a fault, refuses the vault's key or shows
+another host key is ``source_failed``: it is not dead.
 """
 
 from __future__ import annotations

@@ -11,7 +11,11 @@ from shared.imports import Import, ImportSource, SourceKind
 def to_stop(source: ImportSource, key: str, name: str) -> tuple[str, ...]:
     """Return all that the start of an import does at its source."""
     if source.kind is SourceKind.PROXMOX:
-        return (f"qm shutdown {key}, never by force", f"qm set {key} --lock migrate")
+        return (
+            f"qm shutdown {key}, never by force",
+            f"qm set {key} --lock migrate",
+            "its LVM and RBD volumes are activated, to be read",
+        )
     if source.kind is SourceKind.LIBVIRT:
         domain = shlex.quote(name)
         return (

@@ -85,7 +85,7 @@ class Obstacle(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class FoundVm(Struct, frozen=True, kw_only=True, gc=False):
-    """``key`` tells it from all others of its source for good: an id, a UUID or a relative path.
+    """``key`` tells it from all others of its source: an id, a UUID or a relative path.
 
     ``kind`` is the form of its definition, such as OVA. Bare disks have no ``vcpus`` and no
     ``memory_mib``. ``disks`` begin with the one that it boots from. ``uuid`` is the one that its

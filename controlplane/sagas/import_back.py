@@ -10,7 +10,7 @@ from datetime import timedelta
 
 from controlplane.commands.backup.backups import note_delay
 from controlplane.commands.imports.copies import note_failure
-from controlplane.commands.imports.standing import BACK
+from controlplane.commands.imports.standing import BACK, why_no_return
 from controlplane.commands.imports.way_back import (
     hand_back,
     is_back,
@@ -36,8 +36,8 @@ from shared.errors import Unavailable
 from shared.imports import SourceKind
 from shared.model import Power, Vm, VmPhase
 from shared.problems import problem, problem_of
+from shared.source_calls import ListVms
 from shared.source_commands import to_start
-from shared.source_vms import OldPower
 from shared.states import vm_phase
 
 # The guest runs here meanwhile, and somebody waits for the answer.
@@ -49,18 +49,17 @@ RELEASE_LIMIT = timedelta(minutes=10)
 
 
 async def _ask(context: StepContext) -> Outcome:
-    """Make sure that the source answers, and still has the old VM."""
+    """Make sure that the source answers, and could start the old VM."""
     visit = Visit(context)
     if visit.source.kind is SourceKind.FILES:
         return Done(note_delay(""))
     try:
-        guest = await visit.look()
+        found = await visit.vm(ListVms(place=visit.source.place, wanted=(visit.record.key,)))
     except Unavailable as away:
         if waits := await waited_for(context, away, ASK_LIMIT):
             return waits
         raise StepFailed(problem_of(away)) from away
-    if guest.power is OldPower.UNKNOWN:
-        why = f"{visit.source.name!r} cannot tell how the old VM is: has it moved elsewhere?"
+    if why := why_no_return(visit.record, found):
         raise StepFailed(problem("source_failed", why))
     return Done(note_delay(""))
 

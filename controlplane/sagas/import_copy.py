@@ -1,6 +1,6 @@
 """Copies the disks of a VM at an import source into a backup target, while its guest runs.
 
-The vault does all of it. Nothing at the source changes, so nothing there has to be undone.
+The vault does all of it. It only reads at the source, so nothing there has to be undone.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ from shared.import_work import Handover
 from shared.imports import Import, SourceKind
 from shared.model import Vm
 from shared.problems import problem, problem_of
-from shared.source_calls import GuestsSeen, LockGuest, ShutDownGuest, VmsFound
+from shared.source_calls import GuestsSeen, LockGuest, ShutDownGuest
 from shared.source_commands import to_start
 from shared.source_vms import FoundVm, OldGuest, OldPower
 from shared.vm_properties import PLACED, condition
@@ -219,10 +219,7 @@ async def _ask_to_shut_down(visit: Visit) -> Outcome:
 
 async def _locked(context: StepContext, visit: Visit, handover: Handover) -> Outcome:
     request = LockGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
-    vms = (await visit.ask(request, VmsFound)).vms
-    found = next((each for each in vms if each.key == visit.record.key), None)
-    if found is None:
-        raise visit.gone()
+    found = await visit.vm(request)
     if _is_off(visit, handover, found.guest):
         _check_unchanged(visit.record, found)
         return Done(went_off(found.guest, found.uefi_variables))

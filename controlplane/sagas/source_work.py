@@ -15,8 +15,17 @@ from shared.imports import Import, ImportSource
 from shared.model import StepState
 from shared.problems import problem
 from shared.protocol import MigrationProgress
-from shared.source_calls import CopyDisks, Decided, GuestsSeen, LookAtGuests, ReleaseGuest
-from shared.source_vms import OldGuest, OldPower
+from shared.source_calls import (
+    CopyDisks,
+    Decided,
+    GuestsSeen,
+    ListVms,
+    LockGuest,
+    LookAtGuests,
+    ReleaseGuest,
+    VmsFound,
+)
+from shared.source_vms import FoundVm, OldGuest, OldPower
 from shared.vault import Accepted, EndWork, Stage, VaultAnswer, VaultRequest, WorkState
 
 A = TypeVar("A", bound=VaultAnswer)
@@ -68,13 +77,21 @@ class Visit:
             raise StepFailed(problem("old_not_started", why + " and locked" * guest.locked))
         return guest
 
+    async def vm(self, request: ListVms | LockGuest) -> FoundVm:
+        """Return the old VM as the answer to a request describes it."""
+        vms = (await self.ask(request, VmsFound)).vms
+        found = next((each for each in vms if each.key == self.record.key), None)
+        if found is None:
+            raise self._gone()
+        return found
+
     def guest_in(self, seen: GuestsSeen) -> OldGuest:
         guest = seen.guests.get(self.record.key)
         if guest is None:
-            raise self.gone()
+            raise self._gone()
         return guest
 
-    def gone(self) -> StepFailed:
+    def _gone(self) -> StepFailed:
         why = f"{self.source.name!r} no longer has the VM {self.record.old_name!r}"
         return StepFailed(problem("not_found", why))
 

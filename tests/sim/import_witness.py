@@ -82,7 +82,7 @@ class ImportWitness:
             yield f"{old.name} has {'no' if is_alert else 'a false'} alert that its old guest runs"
         if record.runs is Runs.NEITHER and old.runs and not is_held:
             yield f"{old.name} counts as stranded, and its old guest runs"
-        if is_held and not old.runs and not old.source.has_files:
+        if is_held and not old.runs and old.locked and not old.source.has_files:
             yield f"{old.name} is still held, and its source can say that the old guest is off"
         if record.runs is not Runs.OLD or old.found.key in self._left:
             return

@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 from functools import wraps
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
 from controlplane.commands.imports import way_back
 from controlplane.commands.imports.standing import hold_of
 from controlplane.services.history.operations import cancel_operation
@@ -22,7 +24,8 @@ from controlplane.services.schemas.views import OperationView
 from shared.errors import StateConflict
 from shared.import_work import Hold
 from shared.imports import Import, Runs
-from shared.model import OperationState
+from shared.model import OperationState, Power
+from shared.source_vms import Obstacle
 from tests.sim.backups import TARGETS, add_vault
 from tests.sim.bench import Bench
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
@@ -143,6 +146,31 @@ async def test_old_guest_that_has_not_heard_is_asked_again(it: ImportBench) -> N
     it.old.shutdown_s = 2.0
 
     assert await it.end_of(start) is OperationState.SUCCEEDED
+
+
+@story
+async def test_guest_here_runs_on_if_the_old_one_has_lost_its_disk(it: ImportBench) -> None:
+    await it.end_of(await it.begin_start())
+    gone = Obstacle(code="missing", message="its disk is gone")
+    it.old.found = replace(it.old.found, obstacles=(gone,))
+
+    assert await it.end_of(await it.begin_back()) is OperationState.FAILED
+    (vm,) = it.judge.ledger.vms.values()
+    assert (hold_of(vm), vm.spec.power, it.old.runs) == (Hold.NONE, Power.RUNNING, False)
+
+
+@story
+async def test_restore_leaves_the_choice_to_a_person_after_a_way_back(it: ImportBench) -> None:
+    await it.end_of(await it.begin_start())
+    backup = await it.disaster.back_up()
+    await it.end_of(await it.begin_back())
+    it.old.stop_by_hand()
+
+    await it.restore(backup)
+    await asyncio.sleep(90)
+
+    (vm,) = it.judge.ledger.vms.values()
+    assert (hold_of(vm), it.old.locked) == (Hold.RESTORED, False)
 
 
 @story

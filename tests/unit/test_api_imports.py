@@ -16,9 +16,11 @@ from shared.boot_entries import KNOWN_LOADERS
 from shared.errors import StateConflict
 from shared.hardware import DiskBus
 from shared.imports import Import
+from shared.model import Vm
 from shared.source_vms import Obstacle
 from shared.spec_parts import Firmware
 from tests.unit.api_world import SYSTEM, new_vm
+from tests.unit.archived import archive
 from tests.unit.import_samples import COPIED, FOUND
 from tests.unit.import_world import ImportWorld
 
@@ -73,7 +75,10 @@ async def test_plan_keeps_what_the_guest_knows_and_changes_nothing() -> None:
     assert (found["verdict"], found["name"], found["node_name"]) == ("ready", "web-shop", "n1")
     assert (spec["hardware"]["disk_bus"], spec["disks"][0]["size_gib"]) == ("virtio-scsi", 2)
     assert (spec["nics"][0]["mac"], spec["nics"][0]["slot"]) == (NIC.mac, 18)
-    assert found["at_source"] == ["qm shutdown 100, never by force", "qm set 100 --lock migrate"]
+    assert found["at_source"][:2] == [
+        "qm shutdown 100, never by force",
+        "qm set 100 --lock migrate",
+    ]
     assert found["down_at_once_s"] < found["down_s"]
     assert (world.state.revision, world.old.runs) == (before, True)
 
@@ -253,6 +258,42 @@ async def test_started_vm_is_the_old_one_and_keeps_its_way_back() -> None:
     assert (await world.ask_api("DELETE", "/backup-targets/nightly"))["code"] == "in_use"
     world.there.add(replace(FOUND, key="101", name="twin", nics=()))
     assert "has its UUID" in (await plan(world, vm="twin"))["faults"][0]["message"]
+
+
+async def test_unreachable_files_never_start_from_an_earlier_copy() -> None:
+    world = ImportWorld("files://me@nas/srv/vms")
+    await world.copy(many_moments=False)
+    world.there.is_away = True
+
+    refused = await world.ask_api("POST", f"{IMPORT}/actions/start", {"confirm_off": True})
+
+    assert (refused["code"], world.state.vms) == ("source_unreachable", {})
+
+
+async def test_other_vm_under_the_same_id_is_neither_copied_nor_stopped() -> None:
+    world = ImportWorld()
+    await world.copy()
+    world.old.found = replace(FOUND, uuid=FOUND.uuid.replace("0100", "0200"))
+
+    assert faults(await plan(world)) == [("/vm", "another_vm")]
+    assert faults(await world.ask_api("POST", f"{IMPORT}/actions/start", {})) == [
+        ("/vm", "another_vm")
+    ]
+
+
+async def test_restored_twin_and_old_guest_keep_each_other_out() -> None:
+    world = ImportWorld()
+    await world.start()
+    vm = world.vm
+    backups = archive(world.vaults, vm, world.ids.new("backup"), {})
+    world.state.put(backups, world.state.revision)
+    world.state.remove(Vm, vm.id)
+
+    restore = f"/backups/{backups.backups[0].id}/actions/restore"
+    refused = await world.ask_api("POST", restore, {"keep_addresses": True})
+    assert faults(refused) == [("/keep_addresses", "not_allowed")]
+    await world.ask_api("POST", "/vms", new_vm(nics=[{"network": "lan", "mac": NIC.mac}]))
+    assert "has its MAC" in (await world.ask_api("POST", f"{IMPORT}/actions/back", {}))["detail"]
 
 
 async def test_import_ends_only_when_the_old_guest_is_off() -> None:

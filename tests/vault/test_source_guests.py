@@ -193,7 +193,7 @@ def test_failed_logins_name_their_remedy(
         ask(vault, ListVms(place=place), VmsFound)
 
     host.authorized_keys.unlink()
-    with pytest.raises(SourceUnreachable) as refusal:
+    with pytest.raises(SourceFailed) as refusal:
         ask(vault, ListVms(place=place), VmsFound)
     assert str(refusal.value).endswith(f"authorized_keys there: {line}")
 

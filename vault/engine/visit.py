@@ -134,7 +134,7 @@ class Visit:
             )
         if status == _SSH_FAILED and b"Permission denied (" in self._said:
             remedy = "Add this line to .ssh/authorized_keys there"
-            return Fault(UNREACHABLE, f"{url}: {reason} {remedy}: {self._route['authorized_line']}")
+            return Fault(FAILED, f"{url}: {reason} {remedy}: {self._route['authorized_line']}")
         if status is None or status < 0 or status == _SSH_FAILED:
             return Fault(UNREACHABLE, f"{url} cannot be reached: {reason or 'ssh has ended'}")
         if status == _NO_SUCH_COMMAND:

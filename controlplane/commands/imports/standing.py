@@ -17,12 +17,14 @@ from shared.import_work import Hold
 from shared.imports import Import, ImportSource, Runs, SourceKind
 from shared.model import DEFAULT_TENANT, Operation, Vm
 from shared.source_commands import to_start
-from shared.source_vms import OldGuest, OldPower
+from shared.source_vms import FoundVm, OldGuest, OldPower
 from shared.vm_properties import is_deleted
 
 COPY, START, BACK = "import.copy", "vm.import", "import.back"
 # Begins the note of an operation that waits for a source or a vault.
 NO_ANSWER = "no answer yet"
+# Obstacles that are one for the old host, too.
+_KEEP_FROM_STARTING = frozenset({"locked", "missing", "no_disk", "unreadable"})
 
 
 def import_id_of(operation: Operation) -> str:
@@ -109,6 +111,28 @@ def why_unstoppable(
         )
     if confirmed and guest.power is OldPower.RUNNING:
         return "its old guest runs: without --confirm-off it is asked to shut down"
+    return ""
+
+
+def why_another(record: Import, found: FoundVm) -> str:
+    """Return why the VM that has an import's key is not its own: ids and paths are used again."""
+    if not record.blueprint.uuid or found.uuid.lower() in ("", record.blueprint.uuid):
+        return ""
+    return (
+        f"{found.key} is another VM now than the one that was copied as {record.name!r}, by its "
+        f"UUID: end that import (novacron import rm {record.name})"
+    )
+
+
+def why_no_return(record: Import, found: FoundVm) -> str:
+    """Return why an old guest could not take over again; empty if nothing speaks against it."""
+    if why := why_another(record, found):
+        return why
+    if found.guest.power is OldPower.UNKNOWN:
+        return "its source cannot tell how the old VM is: has it moved elsewhere?"
+    faults = [each.message for each in found.obstacles if each.code in _KEEP_FROM_STARTING]
+    if faults and found.guest.power is not OldPower.RUNNING:
+        return f"the old VM could not start: {'; '.join(faults)}"
     return ""
 
 

@@ -79,6 +79,10 @@ def _why_no_way(transaction: Transaction, record: Import) -> str:
         return "its old guest has the right to run already"
     if holder := holder_of_uuid(transaction.all_of(Vm), record.blueprint.uuid, record.vm):
         return f"VM {holder.name!r} has its UUID, and may be the same guest: delete that first"
+    for nic in record.blueprint.spec.nics:
+        twin = transaction.find(Vm, transaction.vm_id_by_mac(nic.mac or "") or "")
+        if twin is not None and twin.id != record.vm:
+            return f"VM {twin.name!r} has its MAC, and may be the same guest: delete that first"
     if vm is not None and vm.status.unproven is not None:
         return "its node is not known yet since the cluster was restored"
     if vm is not None and vm.status.migration is not None:

@@ -26,7 +26,7 @@ from shared.errors import (
 )
 from shared.imports import Import, ImportSource, Runs, SourceKind
 from shared.model import Operation
-from shared.source_calls import Decided, GuestsSeen, LockGuest, LookAtGuests, VmsFound
+from shared.source_calls import Decided, GuestsSeen, LookAtGuests
 from shared.source_vms import OldGuest, OldPower
 from shared.vault import VaultAnswer, VaultRequest
 
@@ -95,7 +95,8 @@ class WatchOldGuests:
             is_over = source.kind is SourceKind.FILES and record.old_runs_since is not None
             return OldPower.UNKNOWN if is_over else None
         vm = vm_of(self._term.state, record)
-        if vm is not None and may_be_freed(vm):
+        # An old guest that has lost its lock may have taken over again, and have the newer data.
+        if vm is not None and may_be_freed(vm) and (guest is None or guest.locked):
             is_off = guest is None or await self._is_locked_off(source, record)
             return OldPower.OFF if is_off else None
         return None if record.old_runs_since is None else OldPower.UNKNOWN
@@ -122,14 +123,13 @@ class WatchOldGuests:
         return (cluster.epoch, stored.revision)
 
     async def _is_locked_off(self, source: ImportSource, record: Import) -> bool:
-        """Lock an old guest: an order from before the restore may be on its way to start it."""
+        """Look once more, after any order from before the restore that is to start it."""
         if (decided := self._decided(record)) is None:
             return False
-        found = await self._ask(
-            source, LockGuest(place=source.place, key=record.key, decided=decided)
-        )
-        assert isinstance(found, VmsFound), "each request has one kind of answer"
-        return all(vm.guest.power is OldPower.OFF and vm.guest.locked for vm in found.vms)
+        request = LookAtGuests(place=source.place, keys=(record.key,), decided=decided)
+        seen = await self._ask(source, request)
+        assert isinstance(seen, GuestsSeen), "each request has one kind of answer"
+        return all(guest.power is OldPower.OFF and guest.locked for guest in seen.guests.values())
 
     async def _ask(self, source: ImportSource, request: VaultRequest) -> VaultAnswer:
         target = self._term.state.find(BackupTarget, source.target)

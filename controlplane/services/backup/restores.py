@@ -55,8 +55,8 @@ from controlplane.state import ClusterState
 from shared.backups import ArchivedVm, Backup, BackupSeries, BackupTarget
 from shared.cloud_init import SealedSeed
 from shared.errors import FieldError, NotFound, Unavailable, ValidationFailed
-from shared.imports import is_import_id
-from shared.model import Vm
+from shared.imports import Import, is_import_id
+from shared.model import Vm, VmSpec
 from shared.names import Labels
 from shared.spec_patch import merged
 from shared.vault import ReadRecord, RecordRead
@@ -202,8 +202,8 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
     spec = copied_spec(archived, found.backup.disks, keep_addresses=order.keep_addresses)
     spec = without_deleted_references(state, tenant, spec)
     faults: list[FieldError] = []
-    if order.keep_addresses and is_import_id(found.series.vm):
-        message = "the old guest of this copy may still use them: see novacron import start"
+    if order.keep_addresses and _has_old_guest(state, found.series, spec):
+        message = "the VM was imported, and its old guest may use them: see novacron import ls"
         faults.append(FieldError("/keep_addresses", "not_allowed", message))
     if order.spec is not None:
         if order.spec.disks is not UNSET:
@@ -225,6 +225,13 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
     if faults:
         raise ValidationFailed(tuple(faults))
     return new
+
+
+def _has_old_guest(state: ClusterState, series: BackupSeries, spec: VmSpec) -> bool:
+    """Return whether a backup is an import's copy, or has a MAC of a VM whose import goes on."""
+    macs = {nic.mac for nic in spec.nics if nic.mac}
+    specs = (stored.record.blueprint.spec for stored in state.all_of(Import))
+    return is_import_id(series.vm) or any(nic.mac in macs for old in specs for nic in old.nics)
 
 
 def _free_name(state: ClusterState, tenant: str, name: str) -> str:

@@ -18,6 +18,7 @@ from controlplane.commands.imports.standing import (
     series_of,
     source_of,
     vm_of,
+    why_no_return,
     why_unstoppable,
 )
 from controlplane.commands.imports.starts import StartImport
@@ -216,6 +217,8 @@ def _without_source(
     context: Context, record: Import, away: SourceUnreachable, *, confirmed: bool
 ) -> ImportPlanView:
     """Plan a start from the last copy, for a source that is dead. Raises SourceUnreachable."""
+    if source_of(context.state, record).kind is SourceKind.FILES:
+        raise away  # Its files may be newer than any copy, and a person's word is always needed.
     series = series_of(context.state, record)
     copy = next(
         (each for each in (series.backups if series else ()) if each.id == record.rest), None
@@ -255,20 +258,19 @@ async def plan_back(
 ) -> ImportPlanView:
     """Return what the way back would do. Raises Forbidden, NotFound, Unavailable, SourceFailed."""
     record = find_item(context, principal, IMPORTS, reference).record
-    source, power = source_of(context.state, record), await _old_power(context, record)
-    note = "what was written here stays in the VM here, which never starts again"
+    source = source_of(context.state, record)
     plan = replace(
         _recorded(context, record, BACK),
-        power=power or OldPower.UNKNOWN,
         at_source=to_release(source, record),
-        notes=(
-            note,
-            *(f"afterwards, {to_start(source, record)}",) * (source.kind is SourceKind.FILES),
-        ),
+        notes=("what was written here stays in the VM here, which never starts again",),
     )
-    if power is None:
-        gone = f"{source.name!r} no longer has the VM {record.old_name!r}"
-        plan = refused(plan, FieldError("/vm", "not_found", gone))
+    if source.kind is SourceKind.FILES:
+        plan = replace(plan, notes=(*plan.notes, f"afterwards, {to_start(source, record)}"))
+    else:
+        found = await _the_vm(context, source, record.key)
+        plan = replace(plan, power=found.guest.power)
+        if why := why_no_return(record, found):
+            plan = refused(plan, FieldError("/vm", "source_failed", why))
     return refused(plan, *await _refusal(context, _back(record, order, principal)))
 
 

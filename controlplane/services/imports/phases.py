@@ -48,13 +48,17 @@ def advice(state: ClusterState, record: Import, phase: ImportPhase) -> str:
     back, end = f"novacron import back {name}", f"novacron import rm {name}"
     if (operation := state.find(Operation, record.operation)) is not None:
         return "; ".join(operation.notes)
+    if record.old_runs_since is not None and phase is ImportPhase.HELD:
+        return (
+            f"the old guest runs, and may have taken over before the restore: confirm that ({back})"
+        )
     if record.old_runs_since is not None:
         return f"the old guest runs, too: shut it down there, or go back to it ({back})"
     if phase is ImportPhase.HELD and vm is not None and may_be_freed(vm):
         return (
-            f"the VM here may start once {source.name!r} has said that the old guest is off; if it "
-            f"cannot be asked, say so yourself (novacron import confirm-off {name}), or go back "
-            f"({back})"
+            f"the VM here may start once {source.name!r} has said that the old guest is off and "
+            f"locked; otherwise choose the guest here (novacron import confirm-off {name}), or the "
+            f"old one ({back})"
         )
     if phase is ImportPhase.HELD:
         return (

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.imports.standing import COPY, series_of, why_not_again
+from controlplane.commands.imports.standing import COPY, series_of, why_another, why_not_again
 from controlplane.services.context import Context, Principal, Scope
 from controlplane.services.imports.blueprints import Translation, Wishes, name_here, translate
 from controlplane.services.placement.placement import hypothetical_vm, planned
@@ -67,7 +67,7 @@ def plan_vm(
         verdict = ImportVerdict.IMPORTED
     else:
         made = translate(state, found, wishes)
-        made = replace(made, faults=(*made.faults, *_name_faults(state, known, wishes.name)))
+        made = replace(made, faults=(*made.faults, *_of_imports(state, known, found, wishes.name)))
         lossless = ImportVerdict.LOSSES if made.losses else ImportVerdict.READY
         verdict = ImportVerdict.REFUSED if made.faults else lossless
     view = ImportPlanView(
@@ -113,7 +113,12 @@ def refused(view: ImportPlanView, *faults: FieldError) -> ImportPlanView:
     return replace(view, verdict=verdict or ImportVerdict.REFUSED, faults=(*view.faults, *faults))
 
 
-def _name_faults(state: ClusterState, known: Import | None, name: str) -> Iterator[FieldError]:
+def _of_imports(
+    state: ClusterState, known: Import | None, found: FoundVm, name: str
+) -> Iterator[FieldError]:
+    """Yield the faults of a VM that come from imports that there are."""
+    if known is not None and (why := why_another(known, found)):
+        yield FieldError("/vm", "another_vm", why)
     other = state.named(Import, name)
     if other is not None and (known is None or other.id != known.id):
         message = f"another import is called {name!r}: copy this VM under another name (--name)"
