@@ -264,13 +264,17 @@ async def plan_back(
         at_source=to_release(source, record),
         notes=("what was written here stays in the VM here, which never starts again",),
     )
+    vms = await source_vms(context, source, record.key)
+    found = next((vm for vm in vms if vm.key == record.key), None)
+    if found is not None:
+        plan = replace(plan, power=found.guest.power)
     if source.kind is SourceKind.FILES:
         plan = replace(plan, notes=(*plan.notes, f"afterwards, {to_start(source, record)}"))
-    else:
-        found = await _the_vm(context, source, record.key)
-        plan = replace(plan, power=found.guest.power)
-        if why := why_no_return(record, found):
-            plan = refused(plan, FieldError("/vm", "source_failed", why))
+    elif found is None:
+        gone = f"{source.name!r} no longer has the VM {record.old_name!r}"
+        plan = refused(plan, FieldError("/vm", "not_found", gone))
+    elif why := why_no_return(record, found):
+        plan = refused(plan, FieldError("/vm", "source_failed", why))
     return refused(plan, *await _refusal(context, _back(record, order, principal)))
 
 
