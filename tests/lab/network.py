@@ -57,6 +57,9 @@ def plug_node(name: str, address: str, anchor_pid: int) -> None:
     _connect(guest_port, GUEST_LAN, GUEST_UPLINK, anchor_pid)
     run(*inside, "ip", "link", "set", GUEST_UPLINK, "master", GUEST_BRIDGE, "up")
     _connect(port, BRIDGE, "eth0", anchor_pid)
+    # The same after each boot, as a real card's: others still have it in their ARP tables.
+    mac = "02:00:" + ":".join(f"{int(part):02x}" for part in address.split("."))
+    run(*inside, "ip", "link", "set", "eth0", "address", mac)
     run(*inside, "ip", "address", "add", f"{address}/{PREFIX_LENGTH}", "dev", "eth0")
     run(*inside, "ip", "link", "set", "eth0", "up")
 
