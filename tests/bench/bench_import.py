@@ -5,12 +5,13 @@ from __future__ import annotations
 import os
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-from controlplane.cli.answers.operation import OperationView
+from shared.clock import SystemClock
 from shared.units import GIB, MIB
 from tests.bench.result import BenchResult, at_most, figure
 from tests.lab.backup_cell import succeeded
@@ -48,7 +49,7 @@ def run() -> list[BenchResult]:
             "import start --at-once, until the guest answers",
             down_s,
             "s",
-            round(reboot_s + DOWN_MORE_S + 2 * sum_s, 1),
+            reboot_s + DOWN_MORE_S + 2 * sum_s,
         ),
     ]
 
@@ -61,16 +62,7 @@ def _round(cell: ImportCell, old: ObeyingGuest) -> tuple[float, float, float, fl
     (file,) = cell.old.disks_of(WEB)
     sum_s = _timed(lambda: subprocess.run(("sha256sum", file), capture_output=True, check=True))
     copy_s = _timed(cell.copy)
-
-    def start() -> None:
-        asked = cell.act("start", at_once=True)
-        wait_until(lambda: api.vm(WEB).status.phase == "Running", "the VM", limit_s=LIMIT_S)
-        cell.guest(WEB).wait_for_agent()
-        started.append(asked)
-
-    started: list[OperationView] = []
-    down_s = _timed(start)
-    succeeded(api.wait(started[0], LIMIT_S))
+    down_s = _down_s(cell)
     os.sync()
     backup_s = _timed(lambda: novacron("backup", "run", WEB))
     reboot_s = _reboot_s(cell)
@@ -78,6 +70,21 @@ def _round(cell: ImportCell, old: ObeyingGuest) -> tuple[float, float, float, fl
     succeeded(api.wait(api.delete_vm(WEB)))
     novacron("import", "rm", WEB)
     return copy_s, backup_s, down_s, reboot_s, sum_s
+
+
+def _down_s(cell: ImportCell) -> float:
+    """Return the time from the old guest's turn to shut down until the new one answers."""
+    api, asked = cell.api, cell.act("start", at_once=True)
+    wait_until(lambda: api.vm(WEB).status.phase == "Running", "the VM", limit_s=LIMIT_S)
+    cell.guest(WEB).wait_for_agent()
+    answered_at = SystemClock().now()
+    placed, *others = succeeded(api.wait(asked, LIMIT_S)).steps
+    assert placed.at is not None, "the step is done"
+    ends = (
+        f"{step.name} {(step.at - placed.at).total_seconds():.1f}" for step in others if step.at
+    )
+    print(f"steps ended after (s): {', '.join(ends)}", file=sys.stderr)
+    return (answered_at - placed.at).total_seconds()
 
 
 def _reboot_s(cell: ImportCell) -> float:
