@@ -175,7 +175,9 @@ async def test_nic_without_a_network_there_can_get_one() -> None:
     world = ImportWorld()
     world.old.found = replace(FOUND, nics=(replace(NIC, network=""),))
 
-    assert "--network unnamed=NAME" in (await plan(world))["faults"][0]["message"]
+    first = await plan(world)
+    assert first["verdict"] == "undecided"
+    assert "--network unnamed=NAME" in first["faults"][0]["message"]
     assert (await plan(world, networks={"unnamed": "lan"}))["verdict"] == "ready"
 
 

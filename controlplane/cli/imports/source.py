@@ -163,8 +163,9 @@ def change_source(
 def list_vms(invocation: Invocation, name: str, form: str | None) -> None:
     """List the VMs of a source, each with a verdict and its first reason.
 
-    ready: all of it comes over. losses: not all of it. refused: it cannot, as things are.
-    imported: it has come over. novacron import copy --dry-run tells everything about a VM.
+    ready: all of it comes over. losses: not all of it. undecided: it needs --network or --flavor.
+    refused: it cannot, as things are. imported: it has come over. novacron import copy --dry-run
+    tells everything about a VM.
     """
     output, answer = invocation.output(form), fetch_vms(invocation, name)
     plans = answer.decode(Page[ImportPlanView]).items

@@ -68,8 +68,7 @@ def plan_vm(
     else:
         made = translate(state, found, wishes)
         made = replace(made, faults=(*made.faults, *_of_imports(state, known, found, wishes.name)))
-        lossless = ImportVerdict.LOSSES if made.losses else ImportVerdict.READY
-        verdict = ImportVerdict.REFUSED if made.faults else lossless
+        verdict = _verdict(made)
     view = ImportPlanView(
         action=action,
         key=found.key,
@@ -111,6 +110,13 @@ def refused(view: ImportPlanView, *faults: FieldError) -> ImportPlanView:
         return view
     verdict = ImportVerdict.IMPORTED if view.verdict is ImportVerdict.IMPORTED else None
     return replace(view, verdict=verdict or ImportVerdict.REFUSED, faults=(*view.faults, *faults))
+
+
+def _verdict(made: Translation) -> ImportVerdict:
+    if not made.faults:
+        return ImportVerdict.LOSSES if made.losses else ImportVerdict.READY
+    lacks_choices = all(each.code == "missing" and each.pointer != "/vm" for each in made.faults)
+    return ImportVerdict.UNDECIDED if lacks_choices else ImportVerdict.REFUSED
 
 
 def _of_imports(

@@ -138,10 +138,13 @@ class ImportBack(Struct, frozen=True, kw_only=True):
 
 
 class ImportVerdict(enum.StrEnum):
-    """``losses``: it can come over, but not all of it. ``imported``: it has come over."""
+    """``losses``: it can come over, but not all of it. ``undecided``: it can once a person has
+    named its networks here, or its flavor. ``imported``: it has come over.
+    """
 
     READY = "ready"
     LOSSES = "losses"
+    UNDECIDED = "undecided"
     REFUSED = "refused"
     IMPORTED = "imported"
 

@@ -1605,8 +1605,11 @@ export interface ImportStartInput {
   shutdown_timeout_s?: number;
 }
 
-/** `losses`: it can come over, but not all of it. `imported`: it has come over. */
-export type ImportVerdict = "imported" | "losses" | "ready" | "refused";
+/**
+ * `losses`: it can come over, but not all of it. `undecided`: it can once a person has named its
+ * networks here, or its flavor. `imported`: it has come over.
+ */
+export type ImportVerdict = "imported" | "losses" | "ready" | "refused" | "undecided";
 
 /**
  * A VM on its way in. `vm` is the VM here, and `copy` the newest one. `operation` is under way,

@@ -28,6 +28,7 @@ const PHASES = {
 const VERDICTS = {
   ready: ["good", "check", "Ready"],
   losses: ["warn", "alert", "With losses"],
+  undecided: ["idle", "dot", "Undecided"],
   refused: ["bad", "cross", "Refused"],
   imported: ["idle", "check", "Imported"],
 };
