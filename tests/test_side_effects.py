@@ -40,6 +40,7 @@ CALLED_BY_USE_CASES: dict[str, str] = {
     "list_items": "the permission depends on the resource's kind",
     "planned": "is part of a plan",
     "show_cluster": "is the answer of those that read or change the cluster",
+    "with_node": "is part of a plan",
 }
 # The public functions of services that take a principal and check nothing.
 UNCHECKED: dict[str, str] = {
@@ -233,4 +234,7 @@ def test_only_wiring_reads_the_environment() -> None:
         "vault/__main__.py",
         # borg reads its settings there.
         "vault/engine/run.py",
+        # They run at an import source, whose login is all the configuration that they have.
+        "vault/visitor/libvirt_host.py",
+        "vault/visitor/main.py",
     }

@@ -8,12 +8,14 @@ import pytest
 from msgspec.structs import fields
 
 from controlplane.api.schema import Schema, input_schema
+from shared.hardware import HardwareSpec
 from shared.model import BootSpec, DiskSpec, VmSpec
 from shared.spec_parts import GuestSpec, HaSpec, MigrationSpec, PlacementSpec
 from shared.spec_patch import (
     BootPatch,
     GuestPatch,
     HaPatch,
+    HardwarePatch,
     MigrationPatch,
     PlacementPatch,
     SpecParts,
@@ -181,6 +183,7 @@ async def test_a_dry_run_tells_what_the_vm_would_be(world: World) -> None:
         (PlacementSpec, PlacementPatch),
         (HaSpec, HaPatch),
         (MigrationSpec, MigrationPatch),
+        (HardwareSpec, HardwarePatch),
     ],
 )
 def test_every_part_of_a_spec_can_be_said_within_the_same_limits(whole: Any, parts: Any) -> None:
@@ -190,7 +193,7 @@ def test_every_part_of_a_spec_can_be_said_within_the_same_limits(whole: Any, par
     )
     assert {name for name in own if not _same(own[name], limits[name])} <= {
         # Objects are merged part by part, and what is merged is held to its length afterwards.
-        *("boot", "placement", "ha", "migration", "guest", "node_labels"),
+        *("boot", "placement", "ha", "migration", "guest", "hardware", "node_labels"),
         # Their sizes may be left out.
         "disks",
     }

@@ -8,8 +8,8 @@ import { Button } from "../../parts/button.js";
 import { Dialog, openDialog } from "../../parts/overlay.js";
 import { about } from "./words.js";
 
-/** @import { ImportSourceView } from "../../api" */
-/** @typedef {import("./source_vms.js").Found} Found */
+/** @import { ImportPlanView, ImportSourceView, ImportView } from "../../api" */
+/** A VM there, and its import as it is now. @typedef {{plan: ImportPlanView, record?: ImportView}} Found */
 /** What became of each request, by the key of its VM: null if the copy has begun.
  * @typedef {Map<string, ApiProblem | null>} Outcomes
  */

@@ -16,7 +16,7 @@ import { changeDefaults, checkHostKey, showLine } from "./source_dialogs.js";
 import { PhaseOfImport, powerInWords, Verdict } from "./words.js";
 
 /** @import { ImportPlanView, ImportSourceView, ImportView } from "../../api" */
-/** A VM there, and its import as it is now. @typedef {{plan: ImportPlanView, record?: ImportView}} Found */
+/** @import { Found } from "./copy_many.js" */
 
 /** @param {{source: ImportSourceView}} props */
 export function SourceVms({ source }) {
