@@ -41,7 +41,7 @@ def unreadable(name: str, error: Exception) -> VmState:
 class Host(abc.ABC):
     """A source. All methods raise VisitFailed."""
 
-    # Files have no guest that could be asked, locked or started.
+    # Files have no guest. Only a source with guests needs the last four methods.
     has_guests = True
 
     @abc.abstractmethod
