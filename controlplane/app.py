@@ -28,6 +28,7 @@ from controlplane.images.settings import ImageSettings
 from controlplane.issuer import CertificateIssuer
 from controlplane.leader import Bootstrap, Leader, LeaderDependencies
 from controlplane.operation_log import log_end, log_progress
+from controlplane.ovn.port import Databases, NoOvn
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.reconcilers import loop
 from controlplane.reconcilers.alert.unrecorded_alerts import AlertsWithoutStore
@@ -158,6 +159,7 @@ class ReplicaPorts(Struct, frozen=True):
     receivers: Receivers = NoReceivers()
     prometheus: UsageArchive | None = None
     vaults: VaultCalls = no_vaults
+    ovn: Databases = NoOvn()
 
 
 class ControlPlane:

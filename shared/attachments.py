@@ -14,6 +14,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from shared.disk_moves import DiskMove
+from shared.ovn import OvnPort
 
 
 class BridgeFacts(Struct, frozen=True, kw_only=True, gc=False):
@@ -64,7 +65,7 @@ class Port(Struct, frozen=True, kw_only=True, gc=False):
     """The network side of a VM's NIC, and the NIC's addresses.
 
     ``network`` is its name. ``bridge`` is empty where each node's own configuration names one for
-    the network, and where there is ``nat``. ``address`` has its prefix length, such as
+    the network, and where there is ``nat`` or ``ovn``. ``address`` has its prefix length, such as
     ``10.0.4.17/24``; without one the guest gets its address from a server in that network, also by
     DHCPv6 if ``dhcp6`` is set. ``guarded``: the node drops packets from the NIC with another
     sender's address (anti-spoofing).
@@ -80,6 +81,12 @@ class Port(Struct, frozen=True, kw_only=True, gc=False):
     dns: tuple[str, ...] = ()
     guarded: bool = False
     dhcp6: bool = False
+    ovn: OvnPort | None = None
+
+    @property
+    def network_key(self) -> str:
+        """The ``key`` of its network."""
+        return self.network if self.ovn is None else self.ovn.network
 
 
 class DiskOrigin(Struct, frozen=True, kw_only=True, gc=False):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from shared.attachments import BridgeFacts, UsedSubnet
+from shared.ovn import OvnFacts
 from shared.spec_parts import (
     Firmware,
 )
@@ -100,7 +101,7 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     metrics, as ``address:port``; empty if only the node itself does. ``pool_faults`` say of pools
     why they cannot be used now: ``pools`` then lacks them, or has them without free space.
     ``releases``: its agent can release VMs that NovaCron has created, and ``merges``: files of
-    other tools over their disks.
+    other tools over their disks. ``ovn`` is set if it can carry overlay networks.
     """
 
     cpus: int
@@ -127,3 +128,4 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     pool_faults: dict[str, str] = {}
     releases: bool = False
     merges: bool = False
+    ovn: OvnFacts | None = None

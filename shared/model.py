@@ -37,6 +37,7 @@ from shared.names import Labels, Name, OneLine
 from shared.node_faults import NodeFault, NodeFaultKind
 from shared.node_power import NodeLossSettings, NodeOff, NodePower, PowerTestJournal, ended_boot
 from shared.open_enum import OpenEnum
+from shared.ovn import OvnService
 from shared.restores import NodeRecovery, Restored, Unproven
 from shared.spec_parts import (
     CDROMS_MAX,
@@ -62,8 +63,8 @@ from shared.taints import Taint
 
 # Level 2 (0.2.0): sagas, migration claims, leftovers. Level 3 (0.4.0): images, volumes, networks.
 # Level 4 (0.5.0): CPU models, CDs, hot-plug ports, power devices, tenants and accounts. Level 5
-# (0.6.0): moves of disks and of stopped VMs, clones, standbys, spec.hardware, imports. Older
-# readers would silently drop them.
+# (0.6.0): moves of disks and of stopped VMs, clones, standbys, spec.hardware, imports, overlay
+# networks. Older readers would silently drop them.
 SCHEMA_LEVEL = 5
 DEFAULT_TENANT = "default"
 
@@ -371,7 +372,7 @@ class Node(Record, frozen=True, kw_only=True):
     ``hands_off``: its cordon also forbids switching it off. ``left_at``: its agent was stopped in
     order then, as by a reboot, and has not connected since. ``faults`` keep a connected node from
     running guests; agents before 0.5 report none. ``standby_gib`` is the room that its pools have
-    promised to standbys.
+    promised to standbys. ``ovn_behind_since``: it has not taken in a change of overlay networks.
     """
 
     name: Name
@@ -395,6 +396,7 @@ class Node(Record, frozen=True, kw_only=True):
     taints: tuple[Taint, ...] = ()
     faults: tuple[NodeFault, ...] = ()
     standby_gib: dict[str, int] = {}
+    ovn_behind_since: datetime | None = None
 
     @property
     def is_off(self) -> bool:
@@ -575,7 +577,8 @@ class IdempotencyRecord(Record, frozen=True, kw_only=True):
 class Cluster(Record, frozen=True, kw_only=True):
     """The cell's one record about itself. ``epoch`` changes with every restore of etcd.
 
-    ``backed_up_at``: the moment of the last backup that was downloaded whole.
+    ``backed_up_at``: the moment of the last backup that was downloaded whole. ``ovn`` is set while
+    there are overlay networks.
     """
 
     cell: str
@@ -590,3 +593,4 @@ class Cluster(Record, frozen=True, kw_only=True):
     audit: AuditSettings = AuditSettings()
     backups: BackupSlots = BackupSlots()
     backed_up_at: datetime | None = None
+    ovn: OvnService | None = None

@@ -5,11 +5,13 @@ from __future__ import annotations
 from datetime import datetime
 
 from shared.model import Record
+from shared.ovn import OvnNetwork
 
 
 class Network(Record, frozen=True, kw_only=True):
-    """A named network that nodes connect guests to; networks belong to the cell, as nodes do.
+    """A named network that nodes connect guests to.
 
+    ``ovn``: it spans the nodes, and is for its ``tenant`` alone. All others belong to the cell.
     ``bridge``: the bridge of that name, on every node that has one; empty: each node's own
     configuration assigns one. ``nat``: each node makes a network of its own, whose guests reach out
     through the node but cannot be reached from outside. ``subnet``, such as ``10.0.4.0/24``: guests
@@ -33,3 +35,10 @@ class Network(Record, frozen=True, kw_only=True):
     guarded: bool = True
     dhcp6: bool = False
     kept: tuple[str, ...] = ()
+    tenant: str = ""
+    ovn: OvnNetwork | None = None
+
+    @property
+    def key(self) -> str:
+        """What its VMs are found by: a name of the cell is unique, and may be older than its id."""
+        return self.name if self.ovn is None else self.id

@@ -39,6 +39,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.node_power",
         "shared.node_faults",
         "shared.node_rules",
+        "shared.ovn",
         "shared.placement_policies",
         "shared.sharing",
         "shared.spec_parts",
@@ -56,6 +57,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.vaults.coverage",
         "shared",
     ),
+    "controlplane/ovn": ("controlplane.state", "shared"),
     "controlplane/record_history.py": (),
     "controlplane/record_kinds.py": ("shared",),
     "controlplane/state.py": (

@@ -41,7 +41,7 @@ IMAGES_LEVEL = 3
 # nodes, tenants and accounts.
 HARDWARE_LEVEL = 4
 # Allows the features that are new in 0.6: moves of disks and of stopped VMs, clones, standbys,
-# imports, and the devices of VMs that come from elsewhere.
+# imports, overlay networks, and the devices of VMs that come from elsewhere.
 STORAGE_LEVEL = 5
 
 _RELEASE = release_of(VERSION)

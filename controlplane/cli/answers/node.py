@@ -85,6 +85,13 @@ class HugePageFacts(Struct, frozen=True):
     free: int = 0
 
 
+class OvnFacts(Struct, frozen=True):
+    release: str = ""
+    address: str = ""
+    mtu: int = 0
+    fault: str = ""
+
+
 class Inventory(Struct, frozen=True):
     cpus: int = 0
     memory_mib: int = 0
@@ -110,6 +117,7 @@ class Inventory(Struct, frozen=True):
     pool_faults: dict[str, str] = {}
     releases: bool = False
     merges: bool = False
+    ovn: OvnFacts | None = None
 
 
 class NodeOff(Struct, frozen=True):

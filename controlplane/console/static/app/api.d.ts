@@ -1652,7 +1652,8 @@ export interface InsertCdOrderInput {
  * Prometheus reaches the agent's metrics, as `address:port`; empty if only the node itself does.
  * `pool_faults` say of pools why they cannot be used now: `pools` then lacks them, or has them
  * without free space. `releases`: its agent can release VMs that NovaCron has created, and
- * `merges`: files of other tools over their disks.
+ * `merges`: files of other tools over their disks. `ovn` is set if it can carry overlay
+ * networks.
  */
 export interface Inventory {
   cpus: number;
@@ -1679,6 +1680,7 @@ export interface Inventory {
   pool_faults: Record<string, string>;
   releases: boolean;
   merges: boolean;
+  ovn: OvnFacts | null;
 }
 
 /** Limits of a disk's I/O, reads and writes together; 0 for no limit. */
@@ -2687,6 +2689,18 @@ export interface OperationView {
   details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | DiskMoveJournal | VerifyJournal | CloneJournal | StandbyJournal | WayBackJournal | null;
   trace: string;
   waits: string;
+}
+
+/**
+ * OVN on a node: its `release`, such as 23.03.1, and the `address` of its tunnels. `mtu` is the
+ * largest that fits through them. `fault` says why the node cannot connect a guest now, without
+ * the node's name.
+ */
+export interface OvnFacts {
+  release: string;
+  address: string;
+  mtu: number;
+  fault: string;
 }
 
 /** A part of a VM, such as a disk: what it is at the source, and what it is here. */

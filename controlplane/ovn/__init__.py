@@ -1,0 +1,1 @@
+"""Carries overlay networks: OVN's databases, which the leader writes from the records."""
