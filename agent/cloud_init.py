@@ -43,6 +43,9 @@ def network_config(ports: tuple[Port, ...]) -> dict[str, Any]:
 
 def _ethernet(port: Port) -> dict[str, Any]:
     found: dict[str, Any] = {"match": {"macaddress": port.mac}}
+    if port.ovn is not None:
+        # Only a virtio card tells the guest its MTU.
+        found["mtu"] = port.ovn.mtu
     if port.address is None:
         # A guest that asks for IPv6 where nothing answers waits for minutes at each boot, and with
         # NetworkManager has no IPv4 either. It hears router advertisements without asking.

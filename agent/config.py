@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Literal
@@ -92,6 +93,20 @@ class RelayConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     libvirt_socket: Path = Path("/run/libvirt/libvirt-sock")
 
 
+class OvnConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Only with this section does the node get VMs in overlay networks.
+
+    ``address``: the IP address of this node's tunnels, the same as ``ovn-encap-ip``.
+    ``switch_run_dir`` and ``controller_run_dir``: have the pid files of Open vSwitch and of
+    ovn-controller.
+    """
+
+    address: str
+    switch_run_dir: Path = Path("/run/openvswitch")
+    controller_run_dir: Path = Path("/run/ovn")
+    controller_program: Path = Path("/usr/bin/ovn-controller")
+
+
 class AgentConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """``controlplane``: the agents' address of every replica.
 
@@ -113,6 +128,7 @@ class AgentConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     metrics: MetricsConfig = MetricsConfig()
     telemetry: TelemetryConfig = TelemetryConfig()
     relay: RelayConfig = RelayConfig()
+    ovn: OvnConfig | None = None
 
 
 def check_identity(config: AgentConfig) -> None:
@@ -122,8 +138,18 @@ def check_identity(config: AgentConfig) -> None:
         faults.append(FieldError("/node_name", "bad_format", "looks like an id"))
     if (reason := address_fault(config.address)) is not None:
         faults.append(FieldError("/address", "bad_format", reason))
+    if config.ovn is not None and (reason := _tunnel_fault(config.ovn.address)) is not None:
+        faults.append(FieldError("/ovn/address", "bad_format", reason))
     if faults:
         raise ConfigInvalid("of the agent", tuple(faults))
+
+
+def _tunnel_fault(address: str) -> str | None:
+    try:
+        ipaddress.ip_address(address)
+    except ValueError:
+        return f"{address!r} is no IP address: give that of this node's tunnels, without a prefix"
+    return address_fault(address)
 
 
 def check_pools(config: HypervisorConfig) -> None:

@@ -76,6 +76,7 @@ def open_driver(config: AgentConfig, boot_id: str, clock: Clock, rng: random.Ran
         definition_dir=config.state_dir / "definitions",
         qemu_tls_dir=hypervisor.qemu_tls_dir,
         networks=config.networks,
+        ovn=config.ovn,
         devices={name: each.addresses for name, each in config.devices.items()},
         cpus=config.capacity.cpus,
         memory_mib=config.capacity.memory_mib,

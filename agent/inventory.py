@@ -57,6 +57,7 @@ async def inventory_of(hypervisor: Hypervisor, node: NodeFacts) -> Inventory:
         metrics=node.metrics_address,
         releases=True,
         merges=True,
+        ovn=facts.ovn,
         migration=MigrationFacts(
             over_images=True,
             address=node.address,

@@ -329,6 +329,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "shared/relay/": "a relay is two sockets",
         "agent/libvirt/consoles.py": "one end of a pair, whose other end QEMU has",
         "agent/doctor.py": "tries whether libvirt is there",
+        "agent/ovn_host.py": "asks the kernel which device has an address",
         "vault/": "accepts connections, and passes them on to its engines",
         "shared/journal.py": "speaks to systemd's journal",
         "shared/systemd.py": "speaks to systemd",
@@ -359,6 +360,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "vault/engine/visit.py": "ssh takes the visitor to an import source",
         "vault/source_routes.py": "ssh-keyscan reads the key of an import source",
         "vault/visitor/programs.py": "runs virsh, qm and qemu-nbd at an import source",
+        "agent/ovn_host.py": "asks ovn-controller for its release",
         "agent/relay/node.py": "has its certificate read, which would leave OpenSSL in its memory",
     },
     "sqlite3": {

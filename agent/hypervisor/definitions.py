@@ -37,11 +37,15 @@ class DefinedDisk(Struct, frozen=True, kw_only=True):
 
 
 class DefinedNic(Struct, frozen=True, kw_only=True):
-    """``source`` is the bridge or network that the NIC is connected to, ``vlan`` its VLAN there."""
+    """``source`` is the bridge or network that the NIC is connected to, ``vlan`` its VLAN there.
+
+    ``ovn_port`` is the id that Open vSwitch is given for it.
+    """
 
     mac: str
     source: str = ""
     vlan: int | None = None
+    ovn_port: str = ""
 
 
 class Definition(Struct, frozen=True, kw_only=True):
@@ -117,6 +121,7 @@ def _nic(nic: etree._Element) -> DefinedNic:
         mac=_attribute(nic, "mac", "address").lower(),
         source=next((name for name in names if name), ""),
         vlan=int(tag) if (tag := _attribute(nic, "vlan/tag", "id")) else None,
+        ovn_port=_attribute(nic, "virtualport[@type='openvswitch']/parameters", "interfaceid"),
     )
 
 

@@ -5,12 +5,15 @@ from __future__ import annotations
 import hashlib
 
 from shared.attachments import Port
+from shared.ovn import INTEGRATION_BRIDGE, OvnPort
 
 # Prefixes of the NAT networks created for VMs, and of their bridges.
 NAT_NAME = "novacron-"
 NAT_BRIDGE = "nc-"
 # Linux allows a network device 15 characters.
 _NAT_DIGITS = 8
+OVN_TAP = "nctap"
+_TAP_DIGITS = 10
 
 
 def nat_bridge(network: str) -> str:
@@ -19,6 +22,18 @@ def nat_bridge(network: str) -> str:
     return f"{NAT_BRIDGE}{digest[:_NAT_DIGITS]}"
 
 
+def ovn_tap(port: OvnPort) -> str:
+    """Return the name of an overlay NIC's tap, which is the same on every node.
+
+    Open vSwitch keeps a port that libvirt could not remove, and takes the next device of that name.
+    With libvirt's own names (vnet0), that could be the tap of a guest on another bridge.
+    """
+    digest = hashlib.sha256(port.port.encode()).hexdigest()
+    return f"{OVN_TAP}{digest[:_TAP_DIGITS]}"
+
+
 def recorded_bridge(port: Port) -> str:
     """Return the bridge of a port; empty where the node's configuration names it."""
+    if port.ovn is not None:
+        return INTEGRATION_BRIDGE
     return port.bridge if port.nat is None else nat_bridge(port.network)

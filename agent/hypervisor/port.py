@@ -19,6 +19,7 @@ from shared.foreign_domains import ForeignDomain
 from shared.inventory import CpuFacts, DeviceFacts, ForeignLoad, HugePageFacts, NumaCell, PoolFacts
 from shared.migration import EndState, MigrationFigures
 from shared.model import ObservedPower, VmSpec
+from shared.ovn import OvnFacts
 from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
 from shared.samples import Sample
 from shared.spec_parts import Firmware
@@ -111,6 +112,7 @@ class HypervisorFacts(Struct, frozen=True, kw_only=True):
     spare_memory_mib: int = 0
     devices: tuple[DeviceFacts, ...] = ()
     hugepages: tuple[HugePageFacts, ...] = ()
+    ovn: OvnFacts | None = None
 
 
 class MigrationEnd(Struct, frozen=True, kw_only=True):

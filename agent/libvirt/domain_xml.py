@@ -11,6 +11,7 @@ from lxml import etree
 from msgspec import Struct
 
 from agent.hypervisor.disk_names import SEED_TARGET, SERIAL_LENGTH_MAX, disk_target
+from agent.hypervisor.network_names import ovn_tap
 from agent.hypervisor.port import DomainDefinition
 from agent.libvirt.hardware_xml import add_clock, connect_disks, nic_model, put_in_slots
 from agent.libvirt.nwfilter_xml import add_filters
@@ -384,7 +385,14 @@ def _nic(devices: etree._Element, port: Port, bridge: str, model: str) -> etree.
     if port.vlan is not None:
         etree.SubElement(etree.SubElement(interface, "vlan"), "tag", id=str(port.vlan))
     etree.SubElement(interface, "model", type=model)
-    add_filters(interface, port)
+    if port.ovn is None:
+        add_filters(interface, port)
+        return interface
+    # libvirt refuses filters on a port of Open vSwitch; OVN guards the NIC instead.
+    switched = etree.SubElement(interface, "virtualport", type="openvswitch")
+    etree.SubElement(switched, "parameters", interfaceid=port.ovn.port)
+    etree.SubElement(interface, "target", dev=ovn_tap(port.ovn))
+    etree.SubElement(interface, "mtu", size=str(port.ovn.mtu))
     return interface
 
 

@@ -50,6 +50,7 @@ from agent.libvirt.file_users import FileUsers
 from agent.libvirt.guest_agents import LibvirtGuestAgents
 from agent.libvirt.images import LibvirtImages
 from agent.libvirt.incoming import IncomingDomains
+from agent.libvirt.open_vswitch import OpenVswitch
 from agent.libvirt.own_guests import OwnGuests
 from agent.libvirt.pool_mounts import PoolMounts
 from agent.libvirt.pools import LibvirtPools
@@ -123,6 +124,7 @@ class LibvirtDriver:
             self._link, settings.pool_targets(), PoolMounts(settings.mounts_file)
         )
         self._networks = networks.NodeNetworks(settings)
+        self._switch = OpenVswitch(settings)
         self._layouts = DomainLayouts(settings, self._pools, self._networks)
         self._devices = NodeDevices(settings)
         self._uefi_variables = LibvirtUefiVariables(self._link, settings.qemu_dir / "nvram", clock)
@@ -169,7 +171,8 @@ class LibvirtDriver:
             pools=await self._pools.facts(sorted(settings.pools), settings.shared_pools),
             devices=self._devices,
         )
-        return replace(await self._link.read(read), pool_faults=dict(self._pools.faults))
+        facts = await self._link.read(read)
+        return replace(facts, pool_faults=dict(self._pools.faults), ovn=await self._switch.facts())
 
     async def kvm(self) -> KvmFinding:
         return await self._own_guests.kvm()

@@ -23,6 +23,7 @@ from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.subnets import read_subnets, subnets_of
 from shared.attachments import BridgeFacts, NatFacts, Port, bare_address, clashing
 from shared.errors import HypervisorError
+from shared.ovn import INTEGRATION_BRIDGE
 
 # libvirt supports VLANs on Linux bridges from this release on (libvirt's news of 11.0.0).
 VLANS_SINCE = 11_000_000
@@ -73,6 +74,10 @@ class NodeNetworks:
 
         Raises HypervisorError.
         """
+        if port.ovn is not None and self._settings.ovn is not None:
+            return INTEGRATION_BRIDGE
+        if port.ovn is not None:
+            raise HypervisorError(f"this node has no OVN for network {port.network!r}")
         if port.nat is not None:
             with self._lock:
                 self._made_for.add(f"{NAT_NAME}{port.network}")

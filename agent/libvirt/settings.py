@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from agent.config import OvnConfig
 from agent.hugepages import HUGEPAGES_DIR
 from agent.pci_devices import PCI_DIR
 from shared.virtualization import KvmFinding
@@ -40,6 +41,7 @@ class LibvirtSettings(Struct, frozen=True, kw_only=True):
     definition_dir: Path | None = None
     networks: Mapping[str, str] = {}
     network_dir: Path = Path("/sys/class/net")
+    ovn: OvnConfig | None = None
     route_file: Path = Path("/proc/net/route")
     cpus: int | None = None
     memory_mib: int | None = None

@@ -441,7 +441,7 @@ class SimulatedDriver:
             msgspec.structs.replace(pool, free_gib=self._state.storage.free_gib(pool))
             for pool in facts.pools
         )
-        return msgspec.structs.replace(facts, pools=pools)
+        return msgspec.structs.replace(facts, pools=pools, ovn=self._state.ovn_facts())
 
     def _domains(self) -> tuple[DomainInfo, ...]:
         return tuple(domain.info() for _, domain in sorted(self._state.domains.items()))
@@ -471,6 +471,10 @@ class SimulatedDriver:
             state.storage.pool(disk.pool)
         bridges = {bridge.name for bridge in state.facts.bridges}
         for port in definition.ports:
+            if port.ovn is not None:
+                if state.facts.ovn is None:
+                    raise HypervisorError(f"this node has no OVN for network {port.network!r}")
+                continue
             there = port.bridge in bridges if port.bridge else port.network in state.facts.networks
             if not there and port.nat is None:
                 raise HypervisorError(f"this node has no bridge for network {port.network!r}")

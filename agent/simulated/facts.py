@@ -5,7 +5,13 @@ from __future__ import annotations
 from agent.hypervisor.port import HypervisorFacts
 from shared.attachments import BridgeFacts
 from shared.inventory import CpuFacts, NumaCell, PoolFacts
+from shared.ovn import OvnFacts
 from shared.spec_parts import Firmware
+
+
+def simulated_ovn(address: str, *, release: str = "23.03.1", mtu: int = 1442) -> OvnFacts:
+    """Return the facts of OVN on a node; by default those of Debian 12 on plain Ethernet."""
+    return OvnFacts(release=release, address=address, mtu=mtu)
 
 
 def simulated_facts(
@@ -17,6 +23,7 @@ def simulated_facts(
     pools: tuple[str, ...] = ("default",),
     shared_pools: tuple[str, ...] = (),
     pool_gib: float = 1024.0,
+    ovn: OvnFacts | None = None,
 ) -> HypervisorFacts:
     """Return the facts of a plain node; every simulated node has the same CPU."""
     return HypervisorFacts(
@@ -38,4 +45,5 @@ def simulated_facts(
         virtualization="qemu",
         libvirt_version="9.0.0",
         qemu_version="7.2.0",
+        ovn=ovn,
     )

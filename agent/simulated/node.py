@@ -9,10 +9,12 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from agent.hypervisor.definitions import DefinedNic
 from agent.hypervisor.disk_names import disk_target
 from agent.hypervisor.network_names import recorded_bridge
+from agent.hypervisor.ovn_faults import OvnFault, describe_faults
 from agent.hypervisor.port import DomainDefinition, HypervisorFacts
 from agent.simulated.fabric import OpenDisk, SimulatedFabric
 from agent.simulated.guest import ConsoleLog, SimulatedDomain
@@ -21,6 +23,7 @@ from shared.attachments import PoolFile
 from shared.errors import HypervisorError
 from shared.migration import MigrationFigures
 from shared.model import ObservedPower
+from shared.ovn import OvnFacts
 from shared.spec_parts import DEVICE
 from shared.units import GIB
 
@@ -73,6 +76,8 @@ class SimulatedNodeState:
         self.uefi_variables: dict[str, bytes] = {}
         # NAT networks that were created for VMs.
         self.nat_networks: set[str] = set()
+        # Tests add and remove them. They count only if the facts have OVN.
+        self.ovn_faults: set[OvnFault] = set()
         self.figures: dict[str, MigrationFigures] = {}
         self.libvirtd_runs = True
         self.backups: dict[str, OpenBackup] = {}
@@ -120,6 +125,25 @@ class SimulatedNodeState:
         self.libvirtd_runs = True
         self.changed("")
 
+    def ovn_facts(self) -> OvnFacts | None:
+        ovn = self.facts.ovn
+        if ovn is None or not self.ovn_faults:
+            return ovn
+        return replace(ovn, fault=describe_faults(self.ovn_faults))
+
+    def ovn_taps(self) -> dict[str, bool]:
+        """Return the OVN ports that have a tap here, each with whether its guest runs.
+
+        A paused guest has its taps, and so has the target of a migration.
+        """
+        return {
+            nic.ovn_port: domain.power is ObservedPower.RUNNING
+            for domain in self.domains.values()
+            if domain.is_active()
+            for nic in domain.nics
+            if nic.ovn_port
+        }
+
     def console(self, name: str) -> bytes:
         """Return the console log of a domain, or of an earlier one of that name."""
         domain, log = self.domains.get(name), self.storage.consoles.get(name)
@@ -143,7 +167,12 @@ class SimulatedNodeState:
             self.storage.blank.pop((file.pool, file.name), None)
         domain.virtualization = self.facts.virtualization
         domain.nics = tuple(
-            DefinedNic(mac=port.mac.lower(), source=recorded_bridge(port), vlan=port.vlan)
+            DefinedNic(
+                mac=port.mac.lower(),
+                source=recorded_bridge(port),
+                vlan=port.vlan,
+                ovn_port="" if port.ovn is None else port.ovn.port,
+            )
             for port in definition.ports
         )
         return domain
