@@ -46,6 +46,7 @@ from shared.vm_properties import (
     is_watched,
     may_run_elsewhere,
     nodes_of,
+    ovn_nics,
     ports_of,
 )
 from shared.vm_sizes import CommonSizes, SizeCounts
@@ -160,6 +161,8 @@ class ClusterState:
         self._vms_of: dict[str, dict[str, None]] = {}
         self._of_image: dict[str, set[str]] = {}
         self._in_network: dict[str, set[str]] = {}
+        self._ovn_networks: set[str] = set()
+        self._ovn_nics = 0
         self._unready_images: set[str] = set()
         self._addresses: dict[tuple[str, str], str] = {}
         self._macs: dict[str, str] = {}
@@ -177,7 +180,7 @@ class ClusterState:
         self._series_of: dict[str, set[str]] = {}
 
     def id_by_name(self, kind: type[Record], name: str, tenant: str = "") -> str | None:
-        """Return the id of the record with a name; nodes and networks belong to no tenant."""
+        """Return the id of the record with a name; what belongs to the cell has no tenant."""
         return self._names.get((kind, tenant, name))
 
     def named(self, kind: type[R], reference: str, tenant: str = "") -> R | None:
@@ -194,8 +197,16 @@ class ClusterState:
         return self._of_image.get(image_id, ())
 
     def vm_ids_in_network(self, network: str) -> Iterable[str]:
-        """Return the VMs that have a NIC in the network of a name, in no order."""
+        """Return the VMs that have a NIC in the network with a ``key``, in no order."""
         return self._in_network.get(network, ())
+
+    def ovn_network_ids(self) -> Collection[str]:
+        """Return the overlay networks of all tenants, in no order."""
+        return self._ovn_networks
+
+    def ovn_nic_count(self) -> int:
+        """Return the number of NICs in all overlay networks."""
+        return self._ovn_nics
 
     def unready_image_ids(self) -> list[str]:
         """Return the images that are still to come, oldest first."""
@@ -209,7 +220,7 @@ class ClusterState:
         return self._adopted.get(domain_uuid)
 
     def vm_id_by_address(self, network: str, address: str) -> str | None:
-        """Return the VM that was given an address, without its prefix length, of a network."""
+        """Return the VM that was given an address, without its prefix length, by network key."""
         return self._addresses.get((network, address))
 
     def usage(self, tenant: str) -> Amounts:
@@ -436,6 +447,9 @@ class ClusterState:
         elif isinstance(record, Image):
             if record.state in (ImageState.WAITING, ImageState.IMPORTING):
                 self._unready_images.add(record.id)
+        elif isinstance(record, Network):
+            if record.ovn is not None:
+                self._ovn_networks.add(record.id)
         elif isinstance(record, Tenant):
             if record.quota != UNLIMITED:
                 self._limited.add(record.id)
@@ -478,8 +492,9 @@ class ClusterState:
         for image in images_of(vm):
             self._of_image.setdefault(image, set()).add(vm.id)
         for port in ports_of(vm.id, vm.spec, vm.ports):
-            self._in_network.setdefault(port.network, set()).add(vm.id)
+            self._in_network.setdefault(port.network_key, set()).add(vm.id)
             self._macs[port.mac] = vm.id
+        self._ovn_nics += ovn_nics(vm)
         for held in held_addresses(vm):
             self._addresses.setdefault(held, vm.id)
 
@@ -489,9 +504,10 @@ class ClusterState:
         for image in images_of(vm):
             _discard(self._of_image, image, vm.id)
         for port in ports_of(vm.id, vm.spec, vm.ports):
-            _discard(self._in_network, port.network, vm.id)
+            _discard(self._in_network, port.network_key, vm.id)
             if self._macs.get(port.mac) == vm.id:
                 del self._macs[port.mac]
+        self._ovn_nics -= ovn_nics(vm)
         for held in held_addresses(vm):
             if self._addresses.get(held) == vm.id:
                 del self._addresses[held]
@@ -512,6 +528,8 @@ class ClusterState:
             self._unindex_parts(record)
         elif isinstance(record, Image):
             self._unready_images.discard(record.id)
+        elif isinstance(record, Network):
+            self._ovn_networks.discard(record.id)
         elif isinstance(record, Tenant):
             self._limited.discard(record.id)
             self._policies.pop(record.id, None)

@@ -60,6 +60,11 @@ def mac_address(vm_id: str, nic_index: int) -> str:
     return "52:" + ":".join(f"{byte:02x}" for byte in digest[:5])
 
 
+def ovn_port_uuid(vm_id: str, network_id: str, mac: str) -> str:
+    """Return the UUID by which libvirt and OVN know a NIC in an overlay network."""
+    return str(uuid.uuid5(_DOMAIN_NAMESPACE, f"{vm_id}/{network_id}/{mac}"))
+
+
 class IdSource:
     """Makes ids for one cell, with the given clock and randomness."""
 

@@ -8,6 +8,7 @@ from msgspec import Meta, Struct
 
 from shared.attachments import DiskState
 from shared.model import ApiKey, DiskSpec, Record, Vm
+from shared.networks import Network
 from shared.standbys import StandbySeries
 from shared.vm_properties import is_deleted
 from shared.volumes import Volume
@@ -21,7 +22,8 @@ class Quota(Struct, frozen=True, kw_only=True, gc=False):
     """The most that a tenant may use; None for no limit.
 
     ``disk_gib`` counts the disks of VMs, running or not, their standbys, and volumes.
-    ``addresses`` are those that networks have assigned.
+    ``addresses`` are those that the cell's networks have assigned. ``networks`` are the tenant's
+    overlay networks, whose addresses do not count.
     """
 
     vms: Limit | None = None
@@ -32,6 +34,7 @@ class Quota(Struct, frozen=True, kw_only=True, gc=False):
     snapshots: Limit | None = None
     addresses: Limit | None = None
     api_keys: Limit | None = None
+    networks: Limit | None = None
 
 
 UNLIMITED = Quota()
@@ -45,11 +48,12 @@ UNITS: dict[str, str] = {
     "snapshots": "snapshots",
     "addresses": "addresses",
     "api_keys": "API keys",
+    "networks": "networks",
 }
 MEASURES: tuple[str, ...] = Quota.__struct_fields__
 NOTHING: Amounts = (0,) * len(MEASURES)
 # The records that count.
-COUNTED = (Vm, Volume, ApiKey, StandbySeries)
+COUNTED = (Vm, Volume, ApiKey, StandbySeries, Network)
 
 
 def amounts_of(record: Record | None) -> Amounts:
@@ -61,14 +65,16 @@ def amounts_of(record: Record | None) -> Amounts:
             # The node may refuse the change, and the VM then has its earlier disks again.
             earlier_gib, earlier_snapshots = _disk_amounts(before.disks, before.state)
             disk_gib, snapshots = max(disk_gib, earlier_gib), max(snapshots, earlier_snapshots)
-        addresses = sum(port.address is not None for port in record.ports)
-        return 1, spec.vcpus, spec.memory_mib, disk_gib, 0, snapshots, addresses, 0
+        addresses = sum(port.address is not None and port.ovn is None for port in record.ports)
+        return 1, spec.vcpus, spec.memory_mib, disk_gib, 0, snapshots, addresses, 0, 0
     if isinstance(record, Volume):
-        return (0, 0, 0, record.size_gib, 1, 0, 0, 0)
+        return (0, 0, 0, record.size_gib, 1, 0, 0, 0, 0)
     if isinstance(record, ApiKey) and record.tenant:
-        return (0, 0, 0, 0, 0, 0, 0, 1)
+        return (0, 0, 0, 0, 0, 0, 0, 1, 0)
+    if isinstance(record, Network) and record.tenant:
+        return (0, 0, 0, 0, 0, 0, 0, 0, 1)
     if isinstance(record, StandbySeries) and not (record.superseded or record.deleting):
-        return (0, 0, 0, sum(disk.size_gib for disk in record.disks), 0, 0, 0, 0)
+        return (0, 0, 0, sum(disk.size_gib for disk in record.disks), 0, 0, 0, 0, 0)
     return NOTHING
 
 

@@ -259,17 +259,22 @@ def ports_of(vm_id: str, spec: VmSpec, recorded: tuple[Port, ...]) -> tuple[Port
     )
 
 
+def ovn_nics(vm: Vm | None) -> int:
+    """Return the number of a VM's NICs in overlay networks."""
+    return 0 if vm is None else sum(port.ovn is not None for port in vm.ports)
+
+
 def held_addresses(vm: Vm) -> Iterator[tuple[str, str]]:
-    """Yield the addresses that no other VM may get, each after its network.
+    """Yield the addresses that no other VM may get, each after its network's key.
 
     For an adopted VM this includes those that its guest reports: it had them before it had a
     record.
     """
     for port in ports_of(vm.id, vm.spec, vm.ports):
         if port.address is not None:
-            yield port.network, bare_address(port.address)
+            yield port.network_key, bare_address(port.address)
         elif vm.adoption is not None:
-            yield from ((port.network, address) for address in vm.status.addresses)
+            yield from ((port.network_key, address) for address in vm.status.addresses)
 
 
 def addresses_of(vm: Vm) -> tuple[str, ...]:

@@ -357,7 +357,7 @@ class Endpoint:
                 _identify(exchange, self._authenticator.authenticate(own, address, "", itself))
             raise
         _identify(exchange, principal)
-        authorize(principal, route.permission)
+        authorize(principal, route.permission, route.or_permission)
         return principal
 
     async def _catch_up(self, wanted: bytes) -> None:

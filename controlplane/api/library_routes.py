@@ -45,11 +45,19 @@ def resource_routes(kind: ResourceKind[Any, Any, Any]) -> Iterator[Route]:
         path=f"{BASE}/{kind.name}s/{{{name}}}",
         handler=lambda c: delete_item(c.context, c.principal, kind, c.path[name]),
         permission=kind.writes,
+        or_permission=kind.writes_own,
         summary=kind.deletes,
         view=kind.item,
     )
     if kind.create is not None:
-        yield post(f"/{kind.name}s", kind.create, kind.creates, status=201, secrets=kind.secrets)
+        yield post(
+            f"/{kind.name}s",
+            kind.create,
+            kind.creates,
+            status=201,
+            secrets=kind.secrets,
+            or_permission=kind.writes_own,
+        )
 
 
 # Images and volumes have more routes: see ``image_routes.py`` and ``disk_routes.py``.

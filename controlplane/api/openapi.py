@@ -135,6 +135,8 @@ def _operation(route: Route, schemas: dict[str, Schema]) -> Schema:
     }
     if route.permission is not None:
         operation["x-novacron-permission"] = route.permission.value
+    if route.or_permission is not None:
+        operation["x-novacron-or-permission"] = route.or_permission.value
     if route.method in ("POST", "PUT", "PATCH") and route.body is not NoBody:
         schema = {"$ref": _INPUTS.format(name=route.body.__name__)}
         kinds = PATCH_TYPES if route.method == "PATCH" else ("application/json",)

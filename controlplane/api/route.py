@@ -63,7 +63,8 @@ class Route(Struct, frozen=True, kw_only=True):
     Raw. ``plans``: with ``dry_run`` the handler returns a ``plan_view``. ``immutable``: JSON
     pointers to the object's fields that its patch must not contain. ``secrets``: fields of the body
     of which not even a hash is stored. ``answers_once``: an idempotency key is ignored, since the
-    answer cannot be given again.
+    answer cannot be given again. ``or_permission`` is enough for some requests, as the handler
+    decides.
     """
 
     method: str
@@ -87,6 +88,7 @@ class Route(Struct, frozen=True, kw_only=True):
     immutable: frozenset[str] = frozenset()
     secrets: frozenset[str] = frozenset()
     answers_once: bool = False
+    or_permission: Permission | None = None
 
     @property
     def changes(self) -> bool:

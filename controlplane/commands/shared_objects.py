@@ -12,6 +12,7 @@ from typing import Protocol, TypeVar
 from controlplane.state import name_of
 from shared.identity import Share
 from shared.model import DEFAULT_TENANT, Node, Record
+from shared.networks import Network
 from shared.sharing import is_pool, may_use, pool_id
 
 R = TypeVar("R", bound=Record)
@@ -23,7 +24,7 @@ class Records(Protocol):
     def find(self, kind: type[R], record_id: str) -> R | None: ...
 
     def named(self, kind: type[R], reference: str, tenant: str = "") -> R | None:
-        """Return the record with a name or an id; nodes and networks belong to no tenant."""
+        """Return the record with a name or an id; what belongs to the cell has no tenant."""
         ...
 
     def shares(self) -> Iterable[Share]: ...
@@ -35,13 +36,32 @@ def usable(records: Records, kind: type[R], reference: str, tenant: str) -> R | 
     Of several shared ones with the name, that of the tenant ``default`` comes first, then the
     oldest. ``kind`` is one that can be shared.
     """
-    if "tenant" not in kind.__struct_fields__:
-        return _if_usable(records, records.named(kind, reference), tenant)
+    if is_of_cell(kind):
+        return _if_usable(records, own_or_common(records, kind, reference, tenant), tenant)
     own = records.named(kind, reference, tenant)
     if own is not None:
         return own
     by_id = _if_usable(records, records.find(kind, reference), tenant)
     return by_id or next(_shared(records, kind, reference, tenant), None)
+
+
+def is_of_cell(kind: type[Record]) -> bool:
+    """Return whether the cell owns records of a kind; of networks, all but overlay networks."""
+    return kind is Network or "tenant" not in kind.__struct_fields__
+
+
+def own_or_common(records: Records, kind: type[R], reference: str, tenant: str) -> R | None:
+    """Return a tenant's record with a name or an id, or else the cell's; shares do not count."""
+    own = records.named(kind, reference, tenant)
+    return records.named(kind, reference) if own is None and is_of_cell(kind) else own
+
+
+def is_open_to(record: Record, tenant: str, share: Share | None) -> bool:
+    """Return whether a tenant may use a record. An overlay network is for its owner alone."""
+    owner = name_of(record)[1]
+    if owner and isinstance(record, Network):
+        return owner == tenant
+    return may_use(tenant, owner, share)
 
 
 def may_use_pool(records: Records, name: str, tenant: str) -> bool:
@@ -62,8 +82,7 @@ def _shared(records: Records, kind: type[R], name: str, tenant: str) -> Iterator
 def _if_usable(records: Records, record: R | None, tenant: str) -> R | None:
     if record is None:
         return None
-    share = records.find(Share, record.id)
-    return record if may_use(tenant, name_of(record)[1], share) else None
+    return record if is_open_to(record, tenant, records.find(Share, record.id)) else None
 
 
 def placement_shares(records: Records) -> dict[str, Share]:

@@ -40,7 +40,7 @@ from shared.model import (
 from shared.quotas import COUNTED, Amounts, added, growth
 from shared.standbys import StandbySeries
 from shared.tracing import derived_trace
-from shared.vm_properties import held_addresses, images_of, nodes_of, ports_of
+from shared.vm_properties import held_addresses, images_of, nodes_of, ovn_nics, ports_of
 
 R = TypeVar("R", bound=Record)
 Result_co = TypeVar("Result_co", covariant=True)
@@ -177,7 +177,7 @@ class Transaction:
         return self.by_name(Node, name)
 
     def by_name(self, kind: type[R], name: str, tenant: str = "") -> R | None:
-        """Return the record with a name; nodes and networks belong to no tenant."""
+        """Return the record with a name; what belongs to the cell has no tenant."""
         for record in self._changed(kind):
             if name_of(record) == (kind, tenant, name):
                 return record
@@ -191,13 +191,18 @@ class Transaction:
         return None if found is None or name_of(found)[1] != tenant else found
 
     def vms_in_network(self, network: str) -> Iterator[Vm]:
-        """Yield the VMs that have a NIC in a network, by the network's name."""
+        """Yield the VMs that have a NIC in a network, by the network's ``key``."""
         for vm in self._changed(Vm):
-            if any(port.network == network for port in ports_of(vm.id, vm.spec, vm.ports)):
+            if any(port.network_key == network for port in ports_of(vm.id, vm.spec, vm.ports)):
                 yield vm
         for vm_id in self._state.vm_ids_in_network(network):
             if (Vm, vm_id) not in self._changes:
                 yield self._state.vms[vm_id].record
+
+    def ovn_nic_count(self) -> int:
+        """Return the number of NICs in all overlay networks, with this transaction's changes."""
+        more = sum(ovn_nics(after) - ovn_nics(before) for before, after in self.changes_of(Vm))
+        return self._state.ovn_nic_count() + more
 
     def vm_id_by_mac(self, mac: str) -> str | None:
         for vm in self._changed(Vm):
@@ -214,7 +219,7 @@ class Transaction:
         return None if vm_id is None else self.find(Vm, vm_id)
 
     def vm_id_by_address(self, network: str, address: str) -> str | None:
-        """Return the VM that has an address (without its prefix length) in a network."""
+        """Return the VM that has an address (without its prefix length), by network key."""
         for vm in self._changed(Vm):
             if (network, address) in held_addresses(vm):
                 return vm.id

@@ -61,6 +61,8 @@ class Permission(enum.StrEnum):
     # The caller's own account, sessions and API keys.
     ME_READ = "me:read"
     ME_WRITE = "me:write"
+    # A tenant's overlay networks; networks:write is for all networks.
+    TENANT_NETWORKS_WRITE = "tenant-networks:write"
     # Each resource kind has two, such as flavors:read and flavors:write: see ``read_permission``
     # and ``write_permission``.
     _ignore_ = "kind access"

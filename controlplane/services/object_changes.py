@@ -19,6 +19,7 @@ from shared import standby_rules
 from shared.alerts import Alert, Silence, is_matched
 from shared.backups import BackupPlan
 from shared.identity import ServiceAccount, Share, Tenant, User
+from shared.inventory import Inventory
 from shared.migration import DrainJournal
 from shared.model import Node, NodeState, Operation, Record, Vm
 from shared.networks import Network
@@ -168,8 +169,8 @@ class ObjectChanges:
         if any(_shown_by_networks(*change) for change in self._changes(Node)):
             yield from self._state.networks
         for before, now in self._changes(Vm):
-            for name in _set_of(_networks_of, before) ^ _set_of(_networks_of, now):
-                yield self._state.id_by_name(Network, name) or ""
+            for key in _set_of(_networks_of, before) ^ _set_of(_networks_of, now):
+                yield self._state.id_by_name(Network, key) or key
 
     def _plans(self) -> Iterator[str]:
         """Yield the backup plans that cover more VMs since, or fewer."""
@@ -224,11 +225,12 @@ def _shown_by_vms(node: Node | None) -> object:
 
 def _shown_by_networks(before: Node | None, now: Node | None) -> bool:
     """Return whether a node may have got or lost a network."""
-    parts = [
-        each and (each.name, each.inventory and (each.inventory.networks, each.inventory.bridges))
-        for each in (before, now)
-    ]
+    parts = [each and (each.name, _offered(each.inventory)) for each in (before, now)]
     return parts[0] != parts[1]
+
+
+def _offered(has: Inventory | None) -> object:
+    return has and (has.networks, has.bridges, has.ovn and has.ovn.mtu)
 
 
 def _shown_by_plans(vm: Vm | None) -> object:
@@ -266,7 +268,7 @@ def _in_order(vm: Vm | None) -> tuple[str, ...]:
 
 
 def _networks_of(vm: Vm) -> Iterator[str]:
-    return (port.network for port in ports_of(vm.id, vm.spec, vm.ports))
+    return (port.network_key for port in ports_of(vm.id, vm.spec, vm.ports))
 
 
 def _place(vm: Vm) -> object:

@@ -29,7 +29,9 @@ def _resources(role: Role, where: str) -> frozenset[Permission]:
 # An account without a role sees only itself.
 WITHOUT_ROLE = frozenset({Permission.ME_READ, Permission.ME_WRITE})
 _VIEWS = WITHOUT_ROLE | _can("read", "vms", "operations", "events", "metrics")
-_OPERATES = _VIEWS | _can("write", "vms", "operations") | {Permission.VMS_CONSOLE}
+_OPERATES = (
+    _VIEWS | _can("write", "vms", "operations", "tenant-networks") | {Permission.VMS_CONSOLE}
+)
 # A role for the whole cluster holds in every tenant, and lets its holder see the cell.
 _VIEWS_CELL = _can("read", "nodes", "cluster", "audit")
 

@@ -32,10 +32,13 @@ _NOTHING = "-"
 _FOLLOWED_MAX = 64
 
 
-def authorize(principal: Principal, permission: Permission) -> None:
-    """Raise Forbidden unless the principal holds the permission."""
-    if permission not in principal.permissions:
-        raise Forbidden(f"{principal.name} does not have the permission {permission.value}")
+def authorize(
+    principal: Principal, permission: Permission, other: Permission | None = None
+) -> None:
+    """Raise Forbidden unless the principal holds the permission, or the ``other`` one."""
+    if permission not in principal.permissions and other not in principal.permissions:
+        either = permission.value if other is None else f"{permission.value} or {other.value}"
+        raise Forbidden(f"{principal.name} does not have the permission {either}")
 
 
 def needs(*permissions: Permission) -> Callable[[UseCase], UseCase]:
@@ -54,6 +57,21 @@ def needs(*permissions: Permission) -> Callable[[UseCase], UseCase]:
             return use_case(context, principal, *args, **kwargs)
 
         vars(checked)[_DECLARED] = permissions[0]
+        return cast(UseCase, checked)
+
+    return declare
+
+
+def needs_either(permission: Permission, other: Permission) -> Callable[[UseCase], UseCase]:
+    """Declare that a use case needs one of two permissions, and checks what ``other`` allows."""
+
+    def declare(use_case: UseCase) -> UseCase:
+        @functools.wraps(use_case)
+        def checked(context: Context, principal: Principal, *args: Any, **kwargs: Any) -> Any:
+            authorize(principal, permission, other)
+            return use_case(context, principal, *args, **kwargs)
+
+        vars(checked)[_DECLARED] = permission
         return cast(UseCase, checked)
 
     return declare

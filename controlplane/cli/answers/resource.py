@@ -58,6 +58,9 @@ class NetworkView(Struct, frozen=True):
     last: str | None = None
     guarded: bool = False
     dhcp6: bool = False
+    overlay: bool = False
+    tenant: str = ""
+    mtu: int | None = None
     vms: int = 0
     nodes: tuple[str, ...] = ()
 

@@ -23,6 +23,11 @@ def network() -> None:
 
 @network.command("create")
 @click.argument("name", metavar="NETWORK")
+@click.option(
+    "--overlay",
+    is_flag=True,
+    help="Create a private network of your tenant, over all nodes that have OVN.",
+)
 @click.option("--bridge", help="Use the bridge of this name on every node that has it.")
 @click.option("--vlan", type=int, help="VLAN ID on the bridge.")
 @click.option(
@@ -41,6 +46,9 @@ def network() -> None:
 @click.option(
     "--unguarded", is_flag=True, help="Turn off anti-spoofing: guests may send from any address."
 )
+@click.option(
+    "--mtu", type=int, help="MTU of an overlay network; by default the largest that fits all nodes."
+)
 @output_option
 @pass_invocation
 def create_network(
@@ -48,6 +56,7 @@ def create_network(
     /,
     name: str,
     dns: tuple[str, ...],
+    overlay: bool,
     nat: bool,
     dhcp6: bool,
     unguarded: bool,
@@ -56,15 +65,17 @@ def create_network(
 ) -> None:
     """Create a network.
 
-    Without --bridge and --nat, each node uses the bridge from its agent's configuration.
+    A tenant's operators can create overlay networks. The others belong to the whole cluster:
+    without --bridge and --nat, each node uses the bridge from its agent's configuration.
     """
     body: dict[str, object] = {key: value for key, value in given.items() if value is not None}
     body |= {"name": name, "nat": nat, "dns": list(dns), "guarded": not unguarded}
     body |= {"dhcp6": True} if dhcp6 else {}
+    body |= {"overlay": True} if overlay else {}
     output = invocation.output(form)
     answer = invocation.client.post(path_of("networks"), body)
     show_created(output, answer, NetworkView, _summary)
-    if output.form is Format.TABLE and not answer.decode(NetworkView).nodes:
+    if output.form is Format.TABLE and not overlay and not answer.decode(NetworkView).nodes:
         remedy = (
             "create this bridge on a node"
             if given["bridge"]
@@ -101,6 +112,7 @@ def _fields(seen: NetworkView) -> list[tuple[str, str]]:
         ("Gateway", seen.gateway or out.NOTHING),
         ("Name servers", ", ".join(seen.dns) or out.NOTHING),
         ("Gives out", assigned),
+        *([("MTU", str(seen.mtu))] if seen.mtu else []),
         ("Guarded", "yes" if seen.guarded else "no: guests can use other guests' addresses"),
         ("Nodes", ", ".join(seen.nodes) or out.NOTHING),
         ("VMs", str(seen.vms)),
@@ -113,6 +125,8 @@ def _summary(created: NetworkView) -> str:
 
 
 def _where(seen: NetworkView) -> str:
+    if seen.overlay:
+        return "overlay"
     if seen.nat:
         return "NAT on each node"
     if not seen.bridge:

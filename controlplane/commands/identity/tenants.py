@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, KnowsCluster, require_level
 from controlplane.record_kinds import RESOURCES
 from controlplane.state import name_of
 from shared.errors import InUse, StateConflict
@@ -35,6 +35,7 @@ class CreateTenant(Struct, frozen=True, kw_only=True, tag="create_tenant"):
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, _WHAT)
+        check_quota_level(transaction, self.tenant.quota)
         return make_named(transaction, self.tenant, self.by)
 
 
@@ -53,6 +54,7 @@ class ChangeTenant(Struct, frozen=True, kw_only=True, tag="change_tenant"):
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, _WHAT)
+        check_quota_level(transaction, self.quota)
         tenant = transaction.resource(Tenant, self.tenant_id)
         policy = self.placement_policy
         transaction.put(
@@ -90,6 +92,12 @@ class DeleteTenant(Struct, frozen=True, kw_only=True, tag="delete_tenant"):
                 "them first"
             )
         return delete_named(transaction, tenant, self.by)
+
+
+def check_quota_level(records: KnowsCluster, quota: Quota | None) -> None:
+    """Raise UpgradeUnfinished for a limit that the previous release would drop."""
+    if quota is not None and quota.networks is not None:
+        require_level(records, STORAGE_LEVEL, "a quota of networks")
 
 
 def _owned(transaction: Transaction, tenant_id: str) -> Iterator[str]:

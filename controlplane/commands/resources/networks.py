@@ -35,7 +35,7 @@ class DeleteNetwork(Struct, frozen=True, kw_only=True, tag="delete_network"):
 
     def decide(self, transaction: Transaction) -> str:
         network = transaction.resource(Network, self.network_id)
-        users = sorted(vm.name for vm in transaction.vms_in_network(network.name))
+        users = sorted(vm.name for vm in transaction.vms_in_network(network.key))
         if users:
             others = f" and {len(users) - 1} more" if len(users) > 1 else ""
             raise StateConflict(f"network {network.name!r} is used by VM {users[0]}{others}")

@@ -7,7 +7,7 @@ from msgspec import Struct
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.state import name_of
-from shared.errors import NotFound
+from shared.errors import NotFound, StateConflict
 from shared.flavors import Flavor
 from shared.identity import Share, Tenant
 from shared.images import Image
@@ -32,7 +32,8 @@ class SetShare(Struct, frozen=True, kw_only=True, tag="set_share"):
     """Sets the tenants that may use an object besides its owner; returns SHARED, kind and id.
 
     ``kind`` is one of SHAREABLE, or POOL. Without ``tenants`` the rule of objects without a share
-    applies again. VMs that use the object already keep it. Raises NotFound, UpgradeUnfinished.
+    applies again. VMs that use the object already keep it. Raises NotFound, StateConflict,
+    UpgradeUnfinished.
     """
 
     kind: str
@@ -47,6 +48,7 @@ class SetShare(Struct, frozen=True, kw_only=True, tag="set_share"):
             record = transaction.find(SHAREABLE[self.kind], self.object_id)
             if record is None:
                 raise NotFound(f"there is no {self.kind} {self.object_id}")
+            check_shareable(record)
             owner = name_of(record)[1]
         for tenant_id in self.tenants or ():
             if tenant_id != DEFAULT_TENANT and transaction.find(Tenant, tenant_id) is None:
@@ -58,6 +60,15 @@ class SetShare(Struct, frozen=True, kw_only=True, tag="set_share"):
         transaction.audit(f"{self.kind}.share", self.object_id, self.by, owner or None)
         transaction.event(f"{self.kind}.shared", self.object_id, self.by, tenant=owner or None)
         return f"{SHARED}{self.kind}.{self.object_id}"
+
+
+def check_shareable(record: Record) -> None:
+    """Raise StateConflict for an overlay network."""
+    if isinstance(record, Network) and record.ovn is not None:
+        raise StateConflict(
+            f"network {record.name!r} is an overlay network, which is for its tenant alone: "
+            "tenants can share a network with a bridge"
+        )
 
 
 def forget_share(transaction: Transaction, object_id: str) -> None:

@@ -7,19 +7,21 @@ decided, since addresses may be taken meanwhile.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.commands.shared_objects import Records, usable
-from shared.attachments import DiskOrigin, NatFacts, Port
+from shared.attachments import DiskOrigin, NatFacts, Port, bare_address
 from shared.cloud_init import SshKey
 from shared.errors import FieldError
-from shared.ids import mac_address
+from shared.ids import mac_address, ovn_port_uuid
 from shared.images import Image, ImageFormat, ImageState
 from shared.model import DiskSpec, NicSpec, Vm, VmSpec
 from shared.networks import Network
+from shared.ovn import OVN_NICS_MAX, OvnPort
 from shared.spec_parts import Cdrom
 from shared.units import GIB
 
@@ -38,6 +40,8 @@ class Library(Records, Protocol):
 
     def vm_id_by_address(self, network: str, address: str) -> str | None: ...
 
+    def ovn_nic_count(self) -> int: ...
+
 
 class VmAllocation(Struct, frozen=True):
     """Allocated parts of a VM. If there are ``faults``, the other fields are not usable."""
@@ -52,12 +56,12 @@ def parts_of(library: Library, tenant: str, vm_id: str, spec: VmSpec) -> VmAlloc
     """Return the allocation for a VM with the id ``vm_id``."""
     faults: list[FieldError] = []
     ports: list[Port] = []
-    taken: set[tuple[str, str]] = set()
     for index, nic in enumerate(spec.nics):
-        port = _port(library, tenant, vm_id, index, nic, taken, faults)
+        pointer, mac = f"/spec/nics/{index}", nic.mac or free_mac(library, vm_id, index)
+        port = port_of(library, tenant, vm_id, nic, mac, ports, pointer, faults)
         ports.append(port)
-        if port.address is not None:
-            taken.add((port.network, str(ipaddress.ip_interface(port.address).ip)))
+        if port.ovn is not None:
+            faults += too_many_ovn_nics(library, ports, pointer)
     origins: list[DiskOrigin] = []
     for index, disk in enumerate(spec.disks):
         if disk.volume is not None:
@@ -75,7 +79,7 @@ def parts_of(library: Library, tenant: str, vm_id: str, spec: VmSpec) -> VmAlloc
         for index, each in enumerate(spec.cdroms)
     )
     faults += _unknown_keys(library, tenant, spec)
-    return VmAllocation(tuple(ports), tuple(origins), cdroms, tuple(faults))
+    return VmAllocation(with_default_route(library, ports), tuple(origins), cdroms, tuple(faults))
 
 
 def cdrom_of(
@@ -93,22 +97,21 @@ def cdrom_of(
     return Cdrom(image=image.name, pinned=image.id)
 
 
-def _port(
+def port_of(
     library: Library,
     tenant: str,
     vm_id: str,
-    index: int,
     nic: NicSpec,
-    taken: set[tuple[str, str]],
+    mac: str,
+    others: Sequence[Port],
+    pointer: str,
     faults: list[FieldError],
 ) -> Port:
-    """Return the port of a NIC; ``taken`` are addresses of the VM's other NICs."""
-    pointer = f"/spec/nics/{index}"
+    """Return a new NIC's port beside a VM's ``others``; ``with_default_route`` completes it."""
     network = usable(library, Network, nic.network, tenant)
     if network is None and library.named(Network, nic.network) is not None:
         # It is for other tenants, and so must look as if it did not exist.
         faults.append(unknown_network(nic.network, f"{pointer}/network"))
-    mac = nic.mac or _free_mac(library, vm_id, index)
     if nic.mac is not None and (holder := library.vm_id_by_mac(mac)) is not None:
         faults.append(
             FieldError(
@@ -127,6 +130,8 @@ def _port(
         return Port(network=nic.network, mac=mac)
     address = None
     if network.subnet is not None:
+        taken = {(p.network_key, bare_address(p.address)) for p in others if p.address is not None}
+        faults += _overlaps(network, others, pointer)
         address = _address(library, tenant, network, nic, pointer, taken, faults)
     elif nic.address is not None:
         message = f"network {network.name!r} does not assign addresses: its guests get them by DHCP"
@@ -142,7 +147,57 @@ def _port(
         dns=network.dns if address else (),
         guarded=network.guarded,
         dhcp6=network.dhcp6,
+        ovn=_ovn_port(network, vm_id, mac),
     )
+
+
+def with_default_route(records: Records, ports: Sequence[Port]) -> tuple[Port, ...]:
+    """Return a VM's ports, of which at most one in an overlay network has a gateway.
+
+    That is the first one, if the VM has no other kind of NIC: only those lead outside.
+    """
+    routed = [each if each.ovn is None else replace(each, gateway=None) for each in ports]
+    if routed and all(each.ovn is not None for each in routed):
+        network = records.find(Network, routed[0].network_key)
+        assert network is not None, "a network in use cannot be deleted"
+        routed[0] = replace(routed[0], gateway=network.gateway)
+    return tuple(routed)
+
+
+def too_many_ovn_nics(library: Library, new: Sequence[Port], pointer: str) -> Iterator[FieldError]:
+    """Yield a fault if the overlay networks of the cell have no room for some new ports."""
+    if library.ovn_nic_count() + sum(each.ovn is not None for each in new) > OVN_NICS_MAX:
+        message = (
+            f"the cluster's overlay networks can have at most {OVN_NICS_MAX:,} NICs together: "
+            "remove one that is not needed (novacron vm nic rm), or use another kind of network"
+        )
+        yield FieldError(f"{pointer}/network", "not_allowed", message)
+
+
+def _ovn_port(network: Network, vm_id: str, mac: str) -> OvnPort | None:
+    if network.ovn is None:
+        return None
+    port = ovn_port_uuid(vm_id, network.id, mac)
+    return OvnPort(network=network.id, port=port, mtu=network.ovn.mtu)
+
+
+def _overlaps(network: Network, others: Sequence[Port], pointer: str) -> Iterator[FieldError]:
+    """Yield a fault for each other network of a VM that its guest could not tell from this one.
+
+    Only overlay networks are checked, since VMs with two such others exist.
+    """
+    assert network.subnet is not None, "only a network with a subnet can overlap"
+    ours = ipaddress.ip_network(network.subnet)
+    for other in {each.network_key: each for each in others}.values():
+        if other.address is None or other.network_key == network.key:
+            continue
+        theirs = ipaddress.ip_interface(other.address).network
+        if (network.ovn or other.ovn) and theirs.version == ours.version and theirs.overlaps(ours):
+            message = (
+                f"network {network.name!r} ({ours}) overlaps with network {other.network!r} "
+                f"({theirs}) of another NIC of this VM: use networks with different subnets"
+            )
+            yield FieldError(f"{pointer}/network", "not_allowed", message)
 
 
 def unknown_network(name: str, pointer: str) -> FieldError:
@@ -160,7 +215,7 @@ def nat_of(network: Network) -> NatFacts | None:
     return NatFacts(subnet=network.subnet, gateway=network.gateway)
 
 
-def _free_mac(library: Library, vm_id: str, index: int) -> str:
+def free_mac(library: Library, vm_id: str, index: int) -> str:
     """Return a NIC's default MAC: always the same for a VM, unless another VM has it."""
     first = mac_address(vm_id, index)
     tries = (first, *(mac_address(f"{vm_id}/{again}", index) for again in range(_MAC_TRIES)))
@@ -186,8 +241,8 @@ def _address(
             return None
         return f"{ipaddress.ip_address(nic.address)}/{subnet.prefixlen}"
     for candidate in given_out(network):
-        mine = candidate in network.kept or (network.name, candidate) in taken
-        if not mine and library.vm_id_by_address(network.name, candidate) is None:
+        mine = candidate in network.kept or (network.key, candidate) in taken
+        if not mine and library.vm_id_by_address(network.key, candidate) is None:
             return f"{candidate}/{subnet.prefixlen}"
     message = f"network {network.name!r} has no free address between {network.first} and "
     faults.append(FieldError(pointer, "no_address", f"{message}{network.last}"))
@@ -211,10 +266,12 @@ def _why_not(
         )
     if str(address) == network.gateway:
         return "not_allowed", f"is the gateway of network {network.name!r}"
-    holder = library.vm_id_by_address(network.name, str(address))
+    if network.ovn is not None and address == subnet[2]:
+        return "not_allowed", f"is reserved: network {network.name!r} begins at {network.first}"
+    holder = library.vm_id_by_address(network.key, str(address))
     if holder is not None:
         return "duplicate", f"{holder_name(library, tenant, holder)} already has it"
-    if (network.name, str(address)) in taken:
+    if (network.key, str(address)) in taken:
         return "duplicate", "another NIC of this VM already has it"
     return None
 

@@ -10,7 +10,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from controlplane.commands.resources.shares import POOL, SHAREABLE, SetShare
+from controlplane.commands.resources.shares import POOL, SHAREABLE, SetShare, check_shareable
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.scope import needs, shown
@@ -44,7 +44,7 @@ class ShareView(Struct, frozen=True, kw_only=True):
 
 @needs(Permission.CLUSTER_READ)
 async def get_share(context: Context, principal: Principal, kind: str, reference: str) -> ShareView:
-    """Return who may use an object. Raises Forbidden, NotFound."""
+    """Return who may use an object. Raises Forbidden, NotFound, StateConflict."""
     object_id = _object_id(context.state, kind, reference, principal.scope.tenant)
     return _view(context.state, kind, object_id)
 
@@ -55,7 +55,8 @@ async def set_share(
 ) -> ShareView:
     """Set who may use an object. VMs that use it already keep it.
 
-    Raises Forbidden, NotFound, ValidationFailed, UpgradeUnfinished, and what committing raises.
+    Raises Forbidden, NotFound, StateConflict, ValidationFailed, UpgradeUnfinished, and what
+    committing raises.
     """
     require_level(context.state, HARDWARE_LEVEL, "shares")
     object_id = _object_id(context.state, kind, reference, principal.scope.tenant)
@@ -71,7 +72,11 @@ def share_after(context: Context, result: str) -> ShareView:
 
 
 def _object_id(state: ClusterState, kind: str, reference: str, tenant: str) -> str:
-    """Return the id of the object with a name, or with an id in any tenant. Raises NotFound."""
+    """Return the id of the object with a name, or with an id in any tenant.
+
+    A name means the cell's network first, since a tenant's cannot be shared. Raises NotFound,
+    StateConflict.
+    """
     if kind == POOL:
         if reference in _pools(state):
             return pool_id(reference)
@@ -80,10 +85,14 @@ def _object_id(state: ClusterState, kind: str, reference: str, tenant: str) -> s
     if record_type is None:
         kinds = ", ".join(sorted([*SHAREABLE, POOL]))
         raise NotFound(f"objects of the kind {shown(kind)} cannot be shared: use one of {kinds}")
-    owner = tenant if "tenant" in record_type.__struct_fields__ else ""
-    record = state.named(record_type, reference, owner) or state.find(record_type, reference)
+    record = (
+        state.named(record_type, reference)
+        or state.named(record_type, reference, tenant)
+        or state.find(record_type, reference)
+    )
     if record is None:
         raise NotFound(f"there is no {kind} {shown(reference)}")
+    check_shareable(record)
     return record.id
 
 

@@ -7,7 +7,12 @@ from datetime import datetime
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import asdict
 
-from controlplane.commands.identity.tenants import ChangeTenant, CreateTenant, DeleteTenant
+from controlplane.commands.identity.tenants import (
+    ChangeTenant,
+    CreateTenant,
+    DeleteTenant,
+    check_quota_level,
+)
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.services.authentication import account_of
 from controlplane.services.context import Context, Principal, write_permission
@@ -76,6 +81,7 @@ async def create_tenant(context: Context, principal: Principal, new: NewTenant) 
     Raises Forbidden, ValidationFailed, NameTaken, UpgradeUnfinished, and what committing raises.
     """
     require_level(context.state, HARDWARE_LEVEL, "tenants")
+    check_quota_level(context.state, new.quota)
     check_name(new.name)
     now = context.clock.now()
     tenant = Tenant(id="", created_at=now, updated_at=now, **asdict(new))
@@ -92,6 +98,7 @@ async def change_tenant(
     Raises Forbidden, NotFound, UpgradeUnfinished, and what committing raises.
     """
     tenant = find_item(context, principal, TENANTS, reference).record
+    check_quota_level(context.state, patch.quota)
     command = ChangeTenant(
         tenant_id=tenant.id,
         description=patch.description,

@@ -13,7 +13,7 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
 
-from controlplane.commands.shared_objects import usable
+from controlplane.commands.shared_objects import is_of_cell, is_open_to, own_or_common, usable
 from controlplane.commands.transaction import Author, Command, word_of
 from controlplane.record_kinds import RESOURCES
 from controlplane.services.context import (
@@ -30,7 +30,6 @@ from controlplane.state import ClusterState, Versioned, name_of
 from shared.errors import DeletedSince, Forbidden, NotFound
 from shared.identity import Share
 from shared.model import Record
-from shared.sharing import may_use
 
 R = TypeVar("R", bound=Record)
 V = TypeVar("V", bound=Struct)
@@ -46,7 +45,8 @@ class ResourceKind(Struct, Generic[R, V, L], frozen=True, kw_only=True):
     ``deletes`` are the summaries of the POST and DELETE routes. ``is_shared``: other tenants than
     the owner can use the resources. ``seen`` returns the ids that a caller may see, None for all.
     ``narrowed`` removes from an answer what its reader may not see. ``checked_deletion`` returns
-    the command in the place of ``delete``, after it has asked somebody.
+    the command in the place of ``delete``, after it has asked somebody. ``writes_own`` is enough
+    to create and delete a tenant's own resources of a kind that also the cell has.
     """
 
     record: type[R]
@@ -63,6 +63,7 @@ class ResourceKind(Struct, Generic[R, V, L], frozen=True, kw_only=True):
     is_shared: bool = False
     seen: Callable[[Context, Principal], frozenset[str] | None] | None = None
     narrowed: Callable[[Context, Principal, V], V] | None = None
+    writes_own: Permission | None = None
 
     @property
     def name(self) -> str:
@@ -76,8 +77,8 @@ class ResourceKind(Struct, Generic[R, V, L], frozen=True, kw_only=True):
 
     @property
     def of_cell(self) -> bool:
-        """Return whether the records belong to the whole cell, not to a tenant."""
-        return "tenant" not in self.record.__struct_fields__
+        """Return whether the whole cell owns such records."""
+        return is_of_cell(self.record)
 
     @property
     def reads(self) -> Permission:
@@ -127,7 +128,14 @@ async def delete_item(
     context: Context, principal: Principal, kind: ResourceKind[R, V, L], reference: str
 ) -> V:
     """Delete a resource and return it. Raises Forbidden, NotFound, what committing raises."""
-    authorize(principal, kind.writes)
+    authorize(principal, kind.writes, kind.writes_own)
+    if kind.writes not in principal.permissions:
+        _, owner, name = name_of(find_seen(context, principal, kind, reference).record)
+        if not owner:
+            raise Forbidden(
+                f"{kind.word} {name!r} belongs to the whole cluster: to delete it, "
+                f"{principal.name} needs the permission {kind.writes.value}"
+            )
     versioned = find_item(context, principal, kind, reference)
     seen = narrowed(context, principal, kind, kind.view(context, versioned))
     command = kind.delete(versioned.record.id, principal.author)
@@ -157,8 +165,7 @@ def find_item(
     An operator of the whole cluster may change what another tenant shares, but has to name it by
     its id: its name may be meant for one of the principal's tenant. Raises NotFound, Forbidden.
     """
-    tenant = "" if kind.of_cell else principal.scope.tenant
-    own = context.state.named(kind.record, reference, tenant)
+    own = own_or_common(context.state, kind.record, reference, principal.scope.tenant)
     versioned = _seen_item(context, principal, kind, reference) if own is None else None
     if versioned is not None:
         record = versioned.record
@@ -171,7 +178,8 @@ def find_item(
                 f"{record.id}, to change it"
             )
         return versioned
-    return find_named(context, kind.record, kind.word, reference, tenant)
+    owner = principal.scope.tenant if own is None else name_of(own)[1]
+    return find_named(context, kind.record, kind.word, reference, owner)
 
 
 def item_after(context: Context, kind: ResourceKind[R, V, L], item_id: str) -> V:
@@ -211,7 +219,7 @@ def sight(
         if not kind.is_shared:
             return owner == scope.tenant
         share = share_of(record.id)
-        return may_use(scope.tenant, owner, None if share is None else share.record)
+        return is_open_to(record, scope.tenant, None if share is None else share.record)
 
     return sees
 
@@ -221,7 +229,7 @@ def _seen_item(
 ) -> Versioned[R] | None:
     """Return the resource that an id or name means for the principal, if they may see it."""
     state, tenant = context.state, principal.scope.tenant
-    record = state.named(kind.record, reference, "" if kind.of_cell else tenant)
+    record = own_or_common(state, kind.record, reference, tenant)
     if record is None and kind.is_shared:
         record = usable(state, kind.record, reference, tenant)
     if record is None:

@@ -11,20 +11,26 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from controlplane.commands.resources.networks import CreateNetwork, DeleteNetwork
-from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
+from controlplane.commands.resources.ovn_networks import (
+    OVERLAY_NETWORKS,
+    CreateOvnNetwork,
+    largest_mtu,
+    mtu_faults,
+)
+from controlplane.commands.upgrade import IMAGES_LEVEL, STORAGE_LEVEL, require_level
 from controlplane.commands.vm.vm_allocation import ADDRESSES_MAX
-from controlplane.services.context import Context, Principal, write_permission
+from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.resources.named_resources import (
     ResourceKind,
     item_after,
     own_vms,
 )
 from controlplane.services.schemas.record_views import view_from
-from controlplane.services.scope import needs
+from controlplane.services.scope import needs_either
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState, Versioned
 from shared.attachments import UsedSubnet, clashing
-from shared.errors import FieldError, ValidationFailed
+from shared.errors import FieldError, Forbidden, ValidationFailed
 from shared.names import Name
 from shared.networks import Network
 from shared.problems import named
@@ -37,6 +43,18 @@ AddressText = Annotated[
 
 # Default subnets of NAT networks; a new one gets the first that is free.
 NAT_SUBNETS = tuple(f"192.168.{third}.0/24" for third in range(150, 250))
+# The offset of an address in its subnet is the NIC's key in tunnels, which has 15 bits.
+_OVERLAY_PREFIX_MIN = 17
+# Leaves four addresses for VMs.
+_OVERLAY_PREFIX_MAX = 29
+# Guests cannot have addresses of these.
+_SPECIAL_SUBNETS = {
+    "0.0.0.0/8": "unspecified",
+    "127.0.0.0/8": "loopback",
+    "169.254.0.0/16": "link-local",
+    "224.0.0.0/4": "multicast",
+    "240.0.0.0/4": "reserved",
+}
 
 
 class NewNetwork(Struct, frozen=True, kw_only=True):
@@ -47,6 +65,10 @@ class NewNetwork(Struct, frozen=True, kw_only=True):
     addresses to the outside. With ``subnet``, NovaCron assigns addresses from ``first`` to
     ``last``, by default all but the gateway. Without it, guests get addresses by DHCP, and with
     ``dhcp6`` also by DHCPv6. ``guarded``: guests cannot use addresses of others.
+
+    ``overlay``: a private network of the tenant over all nodes with OVN. It takes only ``subnet``
+    (IPv4; by default a free one), ``dns``, ``guarded`` and ``mtu`` (by default the largest that
+    fits through the tunnels of all nodes).
     """
 
     name: Name
@@ -60,11 +82,13 @@ class NewNetwork(Struct, frozen=True, kw_only=True):
     last: AddressText | None = None
     guarded: bool = True
     dhcp6: bool = False
+    overlay: bool = False
+    mtu: Annotated[int, Meta(ge=576, le=65535)] | None = None
 
 
 class NetworkView(Struct, frozen=True, kw_only=True):
     """``vms`` counts the VMs with a NIC in the network; ``nodes`` are the names of the nodes that
-    have it.
+    have it. Only an ``overlay`` network has a ``tenant`` and an ``mtu``.
     """
 
     id: str
@@ -81,6 +105,9 @@ class NetworkView(Struct, frozen=True, kw_only=True):
     last: str | None
     guarded: bool
     dhcp6: bool
+    overlay: bool
+    tenant: str
+    mtu: int | None
     vms: int
     nodes: tuple[str, ...]
 
@@ -91,16 +118,74 @@ class NetworkList(Struct, frozen=True, kw_only=True):
     revision: str
 
 
-@needs(write_permission(Network))
+@needs_either(write_permission(Network), Permission.TENANT_NETWORKS_WRITE)
 async def create_network(context: Context, principal: Principal, new: NewNetwork) -> NetworkView:
     """Create a network and return it.
 
     Raises Forbidden, ValidationFailed, NameTaken, UpgradeUnfinished, and what committing raises.
     """
-    require_level(context.state, IMAGES_LEVEL, "networks")
-    network = _checked(context, new)
-    network_id = await context.execute(CreateNetwork(network=network, by=principal.author))
-    return item_after(context, NETWORKS, network_id)
+    if new.overlay:
+        require_level(context.state, STORAGE_LEVEL, OVERLAY_NETWORKS)
+        network_id = await context.execute(_overlay(context.state, principal, new))
+    elif NETWORKS.writes in principal.permissions:
+        require_level(context.state, IMAGES_LEVEL, "networks")
+        network = _checked(context, new)
+        network_id = await context.execute(CreateNetwork(network=network, by=principal.author))
+    else:
+        raise Forbidden(
+            f"{principal.name} can create only overlay networks (--overlay): others need the "
+            f"permission {NETWORKS.writes.value}"
+        )
+    return _narrowed(context, principal, item_after(context, NETWORKS, network_id))
+
+
+def _overlay(state: ClusterState, principal: Principal, new: NewNetwork) -> CreateOvnNetwork:
+    """Return the command for a new overlay network. Raises ValidationFailed."""
+    largest = largest_mtu(each.record for each in state.nodes.values())
+    faults = (*name_faults(new.name), *_overlay_faults(new), *mtu_faults(new.mtu, largest))
+    if faults:
+        raise ValidationFailed(faults)
+    return CreateOvnNetwork(
+        name=new.name,
+        tenant=principal.scope.tenant,
+        subnet=new.subnet,
+        dns=new.dns,
+        guarded=new.guarded,
+        mtu=new.mtu,
+        by=principal.author,
+    )
+
+
+def _overlay_faults(new: NewNetwork) -> Iterator[FieldError]:
+    for name in ("bridge", "vlan", "nat", "dhcp6"):
+        if getattr(new, name):
+            yield FieldError(f"/{name}", "not_allowed", "cannot be combined with overlay")
+    for name in ("gateway", "first", "last"):
+        if getattr(new, name) is not None:
+            message = "cannot be combined with overlay: it follows from the subnet"
+            yield FieldError(f"/{name}", "not_allowed", message)
+    for index, text in enumerate(new.dns):
+        if not isinstance(_address(text), ipaddress.IPv4Address):
+            yield FieldError(f"/dns/{index}", "bad_format", "is not an IPv4 address")
+    if new.subnet is not None and (fault := _overlay_subnet_fault(new.subnet)) is not None:
+        yield FieldError("/subnet", *fault)
+
+
+def _overlay_subnet_fault(text: str) -> tuple[str, str] | None:
+    """Return code and message for a subnet that an overlay network cannot have."""
+    try:
+        subnet = ipaddress.ip_network(text)
+    except ValueError as error:
+        return "bad_format", f"{error}: give a subnet such as 10.0.4.0/24"
+    if subnet.version != 4:
+        return "not_allowed", "must be an IPv4 subnet, because overlay is set"
+    if not _OVERLAY_PREFIX_MIN <= subnet.prefixlen <= _OVERLAY_PREFIX_MAX:
+        code = "too_large" if subnet.prefixlen < _OVERLAY_PREFIX_MIN else "too_small"
+        return code, f"must have a prefix from /{_OVERLAY_PREFIX_MIN} to /{_OVERLAY_PREFIX_MAX}"
+    for special, kind in _SPECIAL_SUBNETS.items():
+        if subnet.overlaps(ipaddress.IPv4Network(special)):
+            return "not_allowed", f"has {kind} addresses ({special}): use such as 10.0.4.0/24"
+    return None
 
 
 def _checked(context: Context, new: NewNetwork) -> Network:
@@ -150,6 +235,8 @@ def _kind(new: NewNetwork) -> Iterator[FieldError]:
         yield FieldError(
             "/bridge", "not_allowed", "cannot be combined with nat, which creates its own bridge"
         )
+    if new.mtu is not None:
+        yield FieldError("/mtu", "not_allowed", "requires overlay")
     if new.vlan is not None and new.bridge is None:
         yield FieldError("/vlan", "not_allowed", "requires a bridge")
     if new.dhcp6 and (new.nat or new.subnet is not None):
@@ -167,8 +254,7 @@ def _nodes_own(state: ClusterState, new: NewNetwork) -> Iterator[FieldError]:
     """
     if not new.nat or state.id_by_name(Network, new.name) is not None:
         return
-    vms = (versioned.record for versioned in state.vms.values())
-    names = [vm.name for vm in vms if any(nic.network == new.name for nic in vm.spec.nics)]
+    names = [state.vms[vm_id].record.name for vm_id in sorted(state.vm_ids_in_network(new.name))]
     if names:
         message = f"is a network of the nodes' own, which {named('VMs', names)} use: choose another"
         yield FieldError("/name", "in_use", message)
@@ -210,8 +296,8 @@ def _addresses(new: NewNetwork, subnet: Subnet, faults: list[FieldError]) -> dic
 
 
 def _free_subnet(state: ClusterState) -> str:
-    """Return the first default subnet that no network or node uses; the last if all are used."""
-    taken = {each.record.subnet for each in state.networks.values()}
+    """Return the first default subnet that the cell does not use; the last if all are used."""
+    taken = {each.record.subnet for each in state.networks.values() if each.record.ovn is None}
     taken |= {used.subnet for _, used in _used_subnets(state)}
     others = [ipaddress.ip_network(text) for text in taken if text is not None]
     for text in NAT_SUBNETS:
@@ -269,7 +355,9 @@ def _view(context: Context, versioned: Versioned[Network]) -> NetworkView:
     return view_from(
         NetworkView,
         network,
-        vms=len(tuple(state.vm_ids_in_network(network.name))),
+        overlay=network.ovn is not None,
+        mtu=None if network.ovn is None else network.ovn.mtu,
+        vms=len(tuple(state.vm_ids_in_network(network.key))),
         nodes=tuple(sorted(_nodes(state, network))),
     )
 
@@ -278,7 +366,7 @@ def _narrowed(context: Context, principal: Principal, view: NetworkView) -> Netw
     """Count only the tenant's own VMs, and name no nodes, for who does not see the cell."""
     if principal.sees_cell:
         return view
-    vm_ids = context.state.vm_ids_in_network(view.name)
+    vm_ids = context.state.vm_ids_in_network(view.id if view.overlay else view.name)
     return replace(view, vms=own_vms(context.state, principal, vm_ids), nodes=())
 
 
@@ -288,7 +376,9 @@ def _nodes(state: ClusterState, network: Network) -> Iterator[str]:
         if inventory is None:
             continue
         bridges = {bridge.name: bridge.vlans for bridge in inventory.bridges}
-        if network.bridge:
+        if network.ovn is not None:
+            there = inventory.ovn is not None and inventory.ovn.mtu >= network.ovn.mtu
+        elif network.bridge:
             there = bridges.get(network.bridge, False) or (
                 network.vlan is None and network.bridge in bridges
             )
@@ -306,7 +396,8 @@ NETWORKS = ResourceKind(
     delete=lambda network_id, by: DeleteNetwork(network_id=network_id, by=by),
     deletes="Delete a network without VMs",
     create=create_network,
-    creates="Create a network: an existing bridge, or NAT behind each node",
+    creates="Create a network: an existing bridge, NAT behind each node, or a tenant's overlay",
     is_shared=True,
     narrowed=_narrowed,
+    writes_own=Permission.TENANT_NETWORKS_WRITE,
 )

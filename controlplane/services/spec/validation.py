@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
+from controlplane.commands.resources.ovn_networks import NO_NODE_HAS_OVN
 from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.upgrade import IMAGES_LEVEL, check_spec, require_level
 from controlplane.commands.vm.cpu import node_cpus, unknown_model
@@ -37,6 +38,7 @@ class _Offered(Struct, frozen=True):
     bridges: frozenset[str]
     devices: frozenset[str]
     hugepages: frozenset[int]
+    has_ovn: bool
 
 
 def check_new_vm(state: ClusterState, tenant: str, new: NewVm) -> None:
@@ -155,18 +157,25 @@ def _known_to_a_node(state: ClusterState, tenant: str, spec: VmSpec) -> Iterator
     for i, disk in enumerate(spec.disks):
         yield from pool_faults(state, tenant, disk.pool, f"/spec/disks/{i}/pool")
     for i, nic in enumerate(spec.nics):
-        pointer, network = f"/spec/nics/{i}/network", state.named(Network, nic.network)
-        if network is None:
-            # The nodes' own configuration can name networks without a record.
-            if nic.network not in offered.networks:
-                yield unknown_network(nic.network, pointer)
-        elif usable(state, Network, nic.network, tenant) is None:
-            continue  # ``parts_of`` refuses a network of other tenants.
-        elif not (network.bridge or network.nat):
-            if network.name not in offered.networks:
-                yield FieldError(pointer, "not_found", _in_no_configuration(network.name))
-        elif network.bridge:
-            yield from _missing(pointer, network.bridge, offered.bridges, "bridge")
+        yield from _network_faults(state, tenant, nic.network, f"/spec/nics/{i}/network", offered)
+
+
+def _network_faults(
+    state: ClusterState, tenant: str, name: str, pointer: str, offered: _Offered
+) -> Iterator[FieldError]:
+    network = usable(state, Network, name, tenant)
+    if network is None:
+        # The nodes' own configuration can name networks without a record. ``parts_of`` refuses a
+        # network of the cell that is for other tenants.
+        if state.named(Network, name) is None and name not in offered.networks:
+            yield unknown_network(name, pointer)
+    elif network.ovn is not None:
+        if not offered.has_ovn:
+            yield FieldError(pointer, "not_found", NO_NODE_HAS_OVN)
+    elif network.bridge:
+        yield from _missing(pointer, network.bridge, offered.bridges, "bridge")
+    elif not network.nat and network.name not in offered.networks:
+        yield FieldError(pointer, "not_found", _in_no_configuration(network.name))
 
 
 def pool_faults(state: ClusterState, tenant: str, name: str, pointer: str) -> Iterator[FieldError]:
@@ -195,6 +204,7 @@ def _offered(state: ClusterState) -> _Offered | None:
         bridges=frozenset(bridge.name for i in inventories for bridge in i.bridges),
         devices=frozenset(device.name for i in inventories for device in i.devices),
         hugepages=frozenset(pages.size_mib for i in inventories for pages in i.hugepages),
+        has_ovn=any(i.ovn is not None for i in inventories),
     )
 
 

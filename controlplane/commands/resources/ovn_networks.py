@@ -1,0 +1,133 @@
+"""Creates the overlay networks of tenants, and chooses their subnets, MTUs and tunnel keys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from ipaddress import IPv4Network, ip_network
+
+from msgspec import Struct
+
+from controlplane.commands.resources.library import make_named
+from controlplane.commands.resources.tunnel_keys import tunnel_key
+from controlplane.commands.shared_objects import usable
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
+from shared.identity import Tenant
+from shared.model import DEFAULT_TENANT, Node
+from shared.networks import Network
+from shared.ovn import OvnNetwork
+
+OVERLAY_NETWORKS = "overlay networks"
+NO_NODE_HAS_OVN = (
+    "no node has OVN, which overlay networks need: an administrator sets `agent_ovn: true` for "
+    "nodes in Ansible's inventory, and runs the playbook site"
+)
+# A new network gets the first free /24 of these, which the networks of few sites use.
+_DEFAULT_RANGES = (IPv4Network("10.200.0.0/13"), IPv4Network("172.28.0.0/14"))
+_DEFAULT_PREFIX = 24
+_DEFAULT_SIZE = 2 ** (32 - _DEFAULT_PREFIX)
+
+
+class CreateOvnNetwork(Struct, frozen=True, kw_only=True, tag="create_ovn_network"):
+    """Returns the network's id; a ``subnet`` or ``mtu`` that is None is chosen.
+
+    Raises NameTaken, NotFound, UpgradeUnfinished, ValidationFailed; StateConflict if no node has
+    OVN.
+    """
+
+    name: str
+    tenant: str
+    subnet: str | None = None
+    dns: tuple[str, ...] = ()
+    guarded: bool = True
+    mtu: int | None = None
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, STORAGE_LEVEL, OVERLAY_NETWORKS)
+        if self.tenant != DEFAULT_TENANT:
+            transaction.resource(Tenant, self.tenant)
+        _check_name_free(transaction, self.tenant, self.name)
+        largest = largest_mtu(transaction.nodes())
+        if largest is None:
+            raise StateConflict(NO_NODE_HAS_OVN)
+        if faults := tuple(mtu_faults(self.mtu, largest)):
+            raise ValidationFailed(faults)
+        subnet = IPv4Network(self.subnet or _free_subnet(transaction, self.tenant))
+        network_id = transaction.new_id("network")
+        taken = {each.ovn.key for each in transaction.all_of(Network) if each.ovn is not None}
+        network = Network(
+            id=network_id,
+            name=self.name,
+            tenant=self.tenant,
+            created_at=transaction.now,
+            updated_at=transaction.now,
+            subnet=str(subnet),
+            gateway=str(subnet[1]),
+            dns=self.dns,
+            first=str(subnet[3]),  # the second address is reserved for services of the network
+            last=str(subnet[-2]),
+            guarded=self.guarded,
+            ovn=OvnNetwork(key=tunnel_key(network_id, taken), mtu=self.mtu or largest),
+        )
+        return make_named(transaction, network, self.by)
+
+
+def largest_mtu(nodes: Iterable[Node]) -> int | None:
+    """Return the MTU that fits through the tunnels of every node with OVN; None without any."""
+    facts = (node.inventory.ovn for node in nodes if node.inventory is not None)
+    return min((each.mtu for each in facts if each is not None and each.mtu > 0), default=None)
+
+
+def mtu_faults(wanted: int | None, largest: int | None) -> Iterator[FieldError]:
+    """Yield a fault for an MTU that does not fit through the tunnels of some node."""
+    if wanted is not None and largest is not None and wanted > largest:
+        message = f"must be at most {largest}, which fits through the tunnels of all nodes"
+        yield FieldError("/mtu", "too_large", message)
+
+
+def _check_name_free(transaction: Transaction, tenant: str, name: str) -> None:
+    """Raise NameTaken if the name means a network to the tenant, or to one of its VMs.
+
+    The name of a network that is for other tenants is free: a refusal would reveal it.
+    """
+    inventories = (node.inventory for node in transaction.nodes() if node.inventory is not None)
+    is_configured = transaction.by_name(Network, name) is None and any(
+        name in each.networks for each in inventories
+    )
+    if is_configured:
+        raise NameTaken(f"the name {name!r} is taken by a network of the nodes' configuration")
+    if usable(transaction, Network, name, tenant) is not None:
+        raise NameTaken(f"the name {name!r} is taken by another network")
+    users = [vm.name for vm in transaction.vms_in_network(name) if vm.tenant == tenant]
+    if users:
+        raise NameTaken(f"the name {name!r} is taken by a network that VM {min(users)} uses")
+
+
+def _free_subnet(transaction: Transaction, tenant: str) -> str:
+    """Return a subnet that overlaps with none of the tenant's. Raises ValidationFailed."""
+    subnets = map(ip_network, _subnets_seen(transaction, tenant))
+    spans = sorted((int(each[0]), int(each[-1])) for each in subnets if each.version == 4)
+    for whole in _DEFAULT_RANGES:
+        start = int(whole[0])
+        for lowest, highest in spans:
+            if lowest < start + _DEFAULT_SIZE and highest >= start:
+                start = (highest // _DEFAULT_SIZE + 1) * _DEFAULT_SIZE
+        if start < int(whole[-1]):
+            return str(IPv4Network((start, _DEFAULT_PREFIX)))
+    message = "is required, because other networks overlap with all default subnets"
+    raise ValidationFailed((FieldError("/subnet", "missing", message),))
+
+
+def _subnets_seen(transaction: Transaction, tenant: str) -> Iterator[str]:
+    """Yield the subnets of the networks that a tenant can use, and those that nodes are in.
+
+    Guests on a node's bridge may get addresses of the latter by DHCP.
+    """
+    for network in transaction.all_of(Network):
+        if network.subnet is not None and usable(transaction, Network, network.id, tenant):
+            yield network.subnet
+    for node in transaction.nodes():
+        used = () if node.inventory is None else node.inventory.subnets
+        yield from (each.subnet for each in used if not each.routed)

@@ -1,0 +1,23 @@
+"""Chooses the number that marks an overlay network's packets in the tunnels between nodes."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Container
+
+# Geneve has 24 bits, of which OVN keeps the highest 65,536 values for itself.
+TUNNEL_KEY_MAX = 16_711_679
+
+
+def tunnel_key(network_id: str, taken: Container[int]) -> int:
+    """Return a key for a new network that is none of ``taken``.
+
+    A node that is cut off keeps the flows of a deleted network. If the next network got its key,
+    as it would from a counter or as the lowest free one, packets could reach another tenant. A
+    hash of the id makes that unlikely, and needs no memory that a restore could set back.
+    """
+    digest = hashlib.sha256(network_id.encode()).digest()
+    key = int.from_bytes(digest[:8], "big") % TUNNEL_KEY_MAX + 1
+    while key in taken:
+        key = key % TUNNEL_KEY_MAX + 1
+    return key
