@@ -2054,7 +2054,7 @@ export interface NetworkList {
 
 /**
  * `vms` counts the VMs with a NIC in the network; `nodes` are the names of the nodes that have
- * it.
+ * it. Only an `overlay` network has a `tenant` and an `mtu`.
  */
 export interface NetworkView {
   id: string;
@@ -2071,6 +2071,9 @@ export interface NetworkView {
   last: string | null;
   guarded: boolean;
   dhcp6: boolean;
+  overlay: boolean;
+  tenant: string;
+  mtu: number | null;
   vms: number;
   nodes: string[];
 }
@@ -2251,7 +2254,10 @@ export interface NewJoinTokenView {
  * default each node's configuration names the bridge. `nat`: each node creates its own bridge,
  * and translates addresses to the outside. With `subnet`, NovaCron assigns addresses from
  * `first` to `last`, by default all but the gateway. Without it, guests get addresses by DHCP,
- * and with `dhcp6` also by DHCPv6. `guarded`: guests cannot use addresses of others.
+ * and with `dhcp6` also by DHCPv6. `guarded`: guests cannot use addresses of others. `overlay`:
+ * a private network of the tenant over all nodes with OVN. It takes only `subnet` (IPv4; by
+ * default a free one), `dns`, `guarded` and `mtu` (by default the largest that fits through the
+ * tunnels of all nodes).
  */
 export interface NewNetworkInput {
   name: string;
@@ -2265,6 +2271,8 @@ export interface NewNetworkInput {
   last?: string | null;
   guarded?: boolean;
   dhcp6?: boolean;
+  overlay?: boolean;
+  mtu?: number | null;
 }
 
 export interface NewPasswordInput {
@@ -2994,7 +3002,8 @@ export interface PublicKeys {
 
 /**
  * The most that a tenant may use; None for no limit. `disk_gib` counts the disks of VMs, running
- * or not, their standbys, and volumes. `addresses` are those that networks have assigned.
+ * or not, their standbys, and volumes. `addresses` are those that the cell's networks have
+ * assigned. `networks` are the tenant's overlay networks, whose addresses do not count.
  */
 export interface Quota {
   vms: number | null;
@@ -3005,11 +3014,13 @@ export interface Quota {
   snapshots: number | null;
   addresses: number | null;
   api_keys: number | null;
+  networks: number | null;
 }
 
 /**
  * The most that a tenant may use; None for no limit. `disk_gib` counts the disks of VMs, running
- * or not, their standbys, and volumes. `addresses` are those that networks have assigned.
+ * or not, their standbys, and volumes. `addresses` are those that the cell's networks have
+ * assigned. `networks` are the tenant's overlay networks, whose addresses do not count.
  */
 export interface QuotaInput {
   vms?: number | null;
@@ -3020,6 +3031,7 @@ export interface QuotaInput {
   snapshots?: number | null;
   addresses?: number | null;
   api_keys?: number | null;
+  networks?: number | null;
 }
 
 /** The readiness of this replica, and the checks that decide it. */
