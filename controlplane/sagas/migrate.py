@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from msgspec.structs import replace
-
 from controlplane.commands.sagas import unchanged
 from controlplane.commands.vm.migrations import (
     MIGRATE,
@@ -19,17 +17,13 @@ from controlplane.commands.vm.migrations import (
     claim_destination,
     close_claim,
     drop_claim,
-    no_slot,
     note_wait,
     switch,
     to_stage,
 )
-from controlplane.rules.masks import PlacementRules, applied_to_node
 from controlplane.sagas.cold_moves import is_cold, move_cold
 from controlplane.sagas.companions import (
-    beside_others,
     check_companions,
-    check_nobody_stays,
 )
 from controlplane.sagas.context import (
     AlreadyComplete,
@@ -42,16 +36,22 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
+from controlplane.sagas.migration_choice import (
+    ask_blockers,
+    choose,
+    choose_again,
+    explain_node,
+    journal_of,
+    no_destination,
+    node_of,
+)
 from controlplane.sagas.migration_losses import node_lost, reason_to_wait, trace_of
 from controlplane.sagas.migration_outcome import MigrationOutcome, Trace, verdict
-from controlplane.sagas.migration_refusals import blocked, failure, unschedulable
-from controlplane.sagas.preflight import blockers_of
-from controlplane.scheduler.moves import copied_disks, move_request
-from controlplane.scheduler.place import Candidate, explain, plan
-from controlplane.scheduler.snapshot import Snapshot
-from shared.errors import FieldError, NodeUnreachable, NovacronError
-from shared.migration import EndState, MigrationClaim, MigrationJournal, MigrationStage
-from shared.model import AttemptState, Node, ObservedPower, Operation, Power, Problem, Vm
+from controlplane.sagas.migration_refusals import blocked, failure
+from controlplane.scheduler.moves import copied_disks
+from shared.errors import NodeUnreachable
+from shared.migration import EndState, MigrationClaim, MigrationStage
+from shared.model import AttemptState, ObservedPower, Power, Vm
 from shared.problems import problem
 from shared.protocol import MigrationReport
 from shared.vm_properties import LOCATED, condition, moves_by_file
@@ -78,10 +78,10 @@ async def _admit(context: StepContext) -> Outcome:
     if is_cold(context.operation):
         return await move_cold(context)
     vm, claim = _running(context)
-    chosen = await _choose(context, vm, claim)
+    chosen = await choose(context, vm, claim)
     if isinstance(chosen, Waits):
         return chosen
-    if _journal(context.operation).companions:
+    if journal_of(context.operation).companions:
         try:
             await check_companions(context, vm)
         except NodeUnreachable as unreachable:
@@ -94,7 +94,7 @@ async def _precheck(context: StepContext) -> Outcome:
     vm, claim = _running(context)
     assert claim.destination is not None, "it was admitted"
     try:
-        blockers = await _blockers(context, vm, claim.source, claim.destination)
+        blockers = await ask_blockers(context, vm, claim.source, claim.destination)
     except NodeUnreachable as unreachable:
         return _await_answer(context, unreachable)
     if blockers:
@@ -122,12 +122,12 @@ async def _claim(context: StepContext) -> Outcome:
             )
             raise StepFailed(problem("request_pending", detail, retryable=True))
         return Waits(f"the guest's {vm.request.kind.value} must complete first")
-    candidate = _explain(context, context.parts.capacity.current(), vm, claim.destination)
-    if not candidate.fits and _journal(context.operation).requested is not None:
-        return await _no_destination(context, vm, [candidate])
+    candidate = explain_node(context, context.parts.capacity.current(), vm, claim.destination)
+    if not candidate.fits and journal_of(context.operation).requested is not None:
+        return await no_destination(context, vm, [candidate])
     if not candidate.fits:
-        return await _choose_again(context, vm, claim)
-    copied = copied_disks(vm, _node(context, claim.source), _node(context, claim.destination))
+        return await choose_again(context, vm, claim)
+    copied = copied_disks(vm, node_of(context, claim.source), node_of(context, claim.destination))
     return Done(claim_destination(context.parts.capacity.check_move, copied))
 
 
@@ -176,7 +176,7 @@ def _await_files(context: StepContext, vm: Vm, claim: MigrationClaim, why: str) 
     if source is not None and source.end in (EndState.DOWN, EndState.ABSENT):
         raise StepFailed(problem("guest_ended", "the guest ended before the migration"))
     _check_boot(context, claim)
-    ends = (_node(context, claim.source), _node(context, claim.destination))
+    ends = (node_of(context, claim.source), node_of(context, claim.destination))
     silent = [node.name for node in ends if node.unheard_since is not None]
     if silent and context.is_over_limit(PREPARE_LIMIT):
         fault = f"{silent[0]!r} stopped answering while the VM's files were merged or copied"
@@ -330,70 +330,6 @@ MIGRATION = Saga(
 # Helpers of several steps.
 
 
-async def _choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | Waits:
-    """Return the best node that has a free slot. Raises StepFailed when no node can take the VM."""
-    snapshot = context.parts.capacity.current()
-    wanted = _journal(context.operation).requested
-    candidates = (
-        list(await _plan(context, snapshot, vm))
-        if wanted is None
-        else [_explain(context, snapshot, vm, wanted)]
-    )
-    fitting = [candidate for candidate in candidates if candidate.fits]
-    if not fitting:
-        return await _no_destination(context, vm, candidates)
-    others = [each for each in _claims(context) if each.operation != context.operation.id]
-    full = ""
-    for candidate in fitting:
-        full = no_slot(
-            others,
-            claim.source,
-            candidate.node,
-            context.parts.limits,
-            lambda node_id: _node(context, node_id).unheard_since is None,
-        )
-        if not full:
-            return candidate.node
-    return Waits(full)
-
-
-async def _choose_again(context: StepContext, vm: Vm, claim: MigrationClaim) -> Outcome:
-    """Book and check another node, because the chosen one has filled up meanwhile."""
-    chosen = await _choose(context, vm, claim)
-    if isinstance(chosen, Waits):
-        return chosen
-    blockers = await _blockers(context, vm, claim.source, chosen)
-    if blockers:
-        raise StepFailed(blocked(vm, blockers))
-    return Writes(admit(chosen, context.parts.limits))
-
-
-async def _blockers(
-    context: StepContext, vm: Vm, source_id: str, destination_id: str
-) -> tuple[FieldError, ...]:
-    return await blockers_of(
-        context.nodes.ask,
-        context.operation.id,
-        vm,
-        _node(context, source_id),
-        _node(context, destination_id),
-    )
-
-
-async def _refused(
-    context: StepContext, vm: Vm, wanted: str | None, candidates: list[Candidate]
-) -> Problem:
-    """Return why no node can take the VM; for a requested node, include that node's own reasons."""
-    refusal = unschedulable(vm, candidates)
-    if wanted is None or vm.status.node in (None, wanted):
-        return refusal
-    try:
-        more = await _blockers(context, vm, _source(context, vm).id, wanted)
-    except NovacronError:
-        return refusal  # The reasons already say that the node cannot be asked.
-    return replace(refusal, errors=(*refusal.errors, *more))
-
-
 def _claimed(context: StepContext) -> tuple[Vm, MigrationClaim]:
     """Return the VM and its claim. Raises StepFailed when the claim is not this operation's."""
     stored = context.state.vms.get(context.operation.target)
@@ -504,49 +440,9 @@ def _await_ends(context: StepContext, vm: Vm, claim: MigrationClaim) -> Outcome:
     if destination is not EndState.OFF or not settled:
         return waits
     assert claim.destination is not None, "it is off"
-    why = reason_to_wait(vm, _node(context, claim.source), _node(context, claim.destination))
+    why = reason_to_wait(vm, node_of(context, claim.source), node_of(context, claim.destination))
     known = condition(vm, LOCATED)
     return waits if known is not None and known.message == why else Writes(note_wait(why))
-
-
-async def _plan(context: StepContext, snapshot: Snapshot, vm: Vm) -> tuple[Candidate, ...]:
-    """Plan over all nodes in a thread: in a large cell it would block the leader's event loop."""
-    request, rules = move_request(vm, _source(context, vm)), PlacementRules(context.state)
-    decision = await context.parts.offload(
-        lambda: plan(snapshot.without(vm), rules.applied(vm, request))
-    )
-    return decision.candidates
-
-
-def _explain(context: StepContext, snapshot: Snapshot, vm: Vm, node_id: str) -> Candidate:
-    if node_id not in snapshot.nodes:
-        raise StepFailed(problem("not_found", f"node {node_id} no longer exists"))
-    request = move_request(vm, _source(context, vm))
-    request = applied_to_node(context.state, vm, request, _node(context, node_id))
-    return explain(beside_others(context, snapshot, vm), request, node_id)
-
-
-def _source(context: StepContext, vm: Vm) -> Node:
-    assert vm.status.node is not None, "what moves is bound"
-    return _node(context, vm.status.node)
-
-
-def _node(context: StepContext, node_id: str) -> Node:
-    stored = context.state.nodes.get(node_id)
-    if stored is None:
-        raise StepFailed(problem("not_found", f"node {node_id} no longer exists"))
-    return stored.record
-
-
-def _claims(context: StepContext) -> list[MigrationClaim]:
-    vms = (context.state.vms[vm_id].record for vm_id in context.state.claimed_vm_ids())
-    claims = (vm.status.migration for vm in vms)
-    return [claim for claim in claims if claim is not None]
-
-
-def _journal(operation: Operation) -> MigrationJournal:
-    assert isinstance(operation.saga, MigrationJournal), "a migration's journal"
-    return operation.saga
 
 
 def _check_may_begin(
@@ -571,29 +467,20 @@ def _check_ends(context: StepContext, claim: MigrationClaim) -> None:
     """Raise StepFailed when one of the two nodes is off."""
     if context.is_off(claim.source):
         rest = "the VM starts on another node if its disks can be reached from there"
-        raise StepFailed(node_lost(_node(context, claim.source), rest))
+        raise StepFailed(node_lost(node_of(context, claim.source), rest))
     if claim.destination is not None and context.is_off(claim.destination):
         rest = "the VM stays where it was"
-        raise StepFailed(node_lost(_node(context, claim.destination), rest))
+        raise StepFailed(node_lost(node_of(context, claim.destination), rest))
 
 
 def _check_boot(context: StepContext, claim: MigrationClaim) -> None:
     """Raise StepFailed when a reboot of the destination has undone its preparation."""
     assert claim.destination is not None, "it was claimed"
     _check_ends(context, claim)
-    destination = _node(context, claim.destination)
+    destination = node_of(context, claim.destination)
     if destination.boot_id != claim.boot_id:
         raise StepFailed(
             problem(
                 "destination_not_ready", f"{destination.name!r} has rebooted since it was chosen"
             )
         )
-
-
-async def _no_destination(context: StepContext, vm: Vm, candidates: list[Candidate]) -> Waits:
-    """Wait for nodes that may still connect. Raises StepFailed when there are none."""
-    if unconnected := context.unconnected():
-        return Waits(f"{unconnected} may still connect")
-    check_nobody_stays(context, vm, candidates)
-    wanted = _journal(context.operation).requested
-    raise StepFailed(await _refused(context, vm, wanted, candidates))

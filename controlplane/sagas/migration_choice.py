@@ -1,0 +1,144 @@
+"""Chooses the destination of a live migration, or says why no node can take the VM."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.commands.vm.migrations import (
+    admit,
+    no_slot,
+)
+from controlplane.rules.masks import PlacementRules, applied_to_node
+from controlplane.sagas.companions import (
+    beside_others,
+    check_nobody_stays,
+)
+from controlplane.sagas.context import (
+    Outcome,
+    StepContext,
+    StepFailed,
+    Waits,
+    Writes,
+)
+from controlplane.sagas.migration_refusals import blocked, unschedulable
+from controlplane.sagas.preflight import blockers_of
+from controlplane.scheduler.moves import move_request
+from controlplane.scheduler.place import Candidate, explain, plan
+from controlplane.scheduler.snapshot import Snapshot
+from shared.errors import FieldError, NovacronError
+from shared.migration import MigrationClaim, MigrationJournal
+from shared.model import Node, Operation, Problem, Vm
+from shared.problems import problem
+
+
+async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | Waits:
+    """Return the best node that has a free slot. Raises StepFailed when no node can take the VM."""
+    snapshot = context.parts.capacity.current()
+    wanted = journal_of(context.operation).requested
+    candidates = (
+        list(await _plan(context, snapshot, vm))
+        if wanted is None
+        else [explain_node(context, snapshot, vm, wanted)]
+    )
+    fitting = [candidate for candidate in candidates if candidate.fits]
+    if not fitting:
+        return await no_destination(context, vm, candidates)
+    others = [each for each in _claims(context) if each.operation != context.operation.id]
+    full = ""
+    for candidate in fitting:
+        full = no_slot(
+            others,
+            claim.source,
+            candidate.node,
+            context.parts.limits,
+            lambda node_id: node_of(context, node_id).unheard_since is None,
+        )
+        if not full:
+            return candidate.node
+    return Waits(full)
+
+
+async def choose_again(context: StepContext, vm: Vm, claim: MigrationClaim) -> Outcome:
+    """Book and check another node, because the chosen one has filled up meanwhile."""
+    chosen = await choose(context, vm, claim)
+    if isinstance(chosen, Waits):
+        return chosen
+    blockers = await ask_blockers(context, vm, claim.source, chosen)
+    if blockers:
+        raise StepFailed(blocked(vm, blockers))
+    return Writes(admit(chosen, context.parts.limits))
+
+
+async def no_destination(context: StepContext, vm: Vm, candidates: list[Candidate]) -> Waits:
+    """Wait for nodes that may still connect. Raises StepFailed when there are none."""
+    if unconnected := context.unconnected():
+        return Waits(f"{unconnected} may still connect")
+    check_nobody_stays(context, vm, candidates)
+    wanted = journal_of(context.operation).requested
+    raise StepFailed(await _refused(context, vm, wanted, candidates))
+
+
+def explain_node(context: StepContext, snapshot: Snapshot, vm: Vm, node_id: str) -> Candidate:
+    if node_id not in snapshot.nodes:
+        raise StepFailed(problem("not_found", f"node {node_id} no longer exists"))
+    request = move_request(vm, _source(context, vm))
+    request = applied_to_node(context.state, vm, request, node_of(context, node_id))
+    return explain(beside_others(context, snapshot, vm), request, node_id)
+
+
+async def ask_blockers(
+    context: StepContext, vm: Vm, source_id: str, destination_id: str
+) -> tuple[FieldError, ...]:
+    return await blockers_of(
+        context.nodes.ask,
+        context.operation.id,
+        vm,
+        node_of(context, source_id),
+        node_of(context, destination_id),
+    )
+
+
+def node_of(context: StepContext, node_id: str) -> Node:
+    stored = context.state.nodes.get(node_id)
+    if stored is None:
+        raise StepFailed(problem("not_found", f"node {node_id} no longer exists"))
+    return stored.record
+
+
+def journal_of(operation: Operation) -> MigrationJournal:
+    assert isinstance(operation.saga, MigrationJournal), "a migration's journal"
+    return operation.saga
+
+
+async def _refused(
+    context: StepContext, vm: Vm, wanted: str | None, candidates: list[Candidate]
+) -> Problem:
+    """Return why no node can take the VM; for a requested node, include that node's own reasons."""
+    refusal = unschedulable(vm, candidates)
+    if wanted is None or vm.status.node in (None, wanted):
+        return refusal
+    try:
+        more = await ask_blockers(context, vm, _source(context, vm).id, wanted)
+    except NovacronError:
+        return refusal  # The reasons already say that the node cannot be asked.
+    return replace(refusal, errors=(*refusal.errors, *more))
+
+
+async def _plan(context: StepContext, snapshot: Snapshot, vm: Vm) -> tuple[Candidate, ...]:
+    """Plan over all nodes in a thread: in a large cell it would block the leader's event loop."""
+    request, rules = move_request(vm, _source(context, vm)), PlacementRules(context.state)
+    decision = await context.parts.offload(
+        lambda: plan(snapshot.without(vm), rules.applied(vm, request))
+    )
+    return decision.candidates
+
+
+def _source(context: StepContext, vm: Vm) -> Node:
+    assert vm.status.node is not None, "what moves is bound"
+    return node_of(context, vm.status.node)
+
+
+def _claims(context: StepContext) -> list[MigrationClaim]:
+    vms = (context.state.vms[vm_id].record for vm_id in context.state.claimed_vm_ids())
+    claims = (vm.status.migration for vm in vms)
+    return [claim for claim in claims if claim is not None]
