@@ -11,6 +11,7 @@ its disk once per boot only. Switches on its kernel command line:
     nova.watchdog=S         starts its watchdog, which bites S seconds later: nobody feeds it
     nova.no_count           leaves its disk alone, which it has booted from
     nova.pulse=S            instead of counting prints ``pulse <boot> <n> <n>`` every S seconds
+    nova.talk=S             talks to other guests every S seconds: see `talking_guest.py`
 
 A pulse can be told from one that was torn: the number is there twice, beside the name of the boot
 that it belongs to. Waiting costs the guest next to nothing, so that a pulse may be short.
@@ -74,12 +75,10 @@ echo 1 >/proc/sys/kernel/printk
 read -r uptime rest </proc/uptime
 echo "boot $uptime"
 
-while read -r module; do
-    insmod "/lib/modules/$module.ko" 2>/dev/null
-done </lib/modules/order
-
 for word in $(cat /proc/cmdline); do
     case "$word" in
+        virtio_net.*) card_options="$card_options ${word#virtio_net.}" ;;
+        nova.talk=*) talk=1 ;;
         nova.exit=*@*) leave="${word#nova.exit=}" ;;
         nova.address=*) address="${word#nova.address=}" ;;
         nova.reach=*) reach="${word#nova.reach=}" ;;
@@ -88,6 +87,11 @@ for word in $(cat /proc/cmdline); do
         nova.watchdog=*) watchdog="${word#nova.watchdog=}" ;;
     esac
 done
+
+while read -r module; do
+    [ "$module" = virtio_net ] && options=$card_options || options=
+    insmod "/lib/modules/$module.ko" $options 2>/dev/null
+done </lib/modules/order
 
 end_by() {
     echo "ending by $1"
@@ -138,6 +142,7 @@ if [ -d /sys/class/net/eth0 ]; then
          echo "reached ${reach#*,}") &
     fi
 fi
+[ -n "$talk" ] && /talk &
 
 said=count
 if [ -n "$pulse" ]; then
@@ -153,6 +158,63 @@ while true; do
     echo "$said $count${pulse:+ $count}"
     read -r -t "${pulse:-0.2}" rest <&3
 done
+"""
+
+# Its switches and its lines are described in `talking_guest.py`.
+_TALK = r"""#!/bin/sh
+read -r words </proc/cmdline
+for word in $words; do
+    case "$word" in
+        nova.talk=*) period="${word#nova.talk=}" ;;
+        nova.dhcp=*) dhcp="${word#nova.dhcp=}" ;;
+        nova.peer=*) peers="$peers ${word#nova.peer=}" ;;
+        nova.large=*) large="${word#nova.large=}" ;;
+        nova.pose=*) pose="${word#nova.pose=}" ;;
+        nova.neighbours) neighbours=1 ;;
+    esac
+done
+card=${dhcp:-eth0}
+read -r mtu <"/sys/class/net/$card/mtu"
+echo "card $card mtu $mtu ."
+if [ -n "$dhcp" ]; then
+    ip link set "$card" up
+    udhcpc -f -q -i "$card" -s /lease -O mtu -t 1000 -T 1 >/dev/null 2>&1
+fi
+
+for peer in $peers; do
+    ping -i "$period" "$peer" | awk -v peer="$peer" -F '[ =]' '/ seq=/ {
+        getline now <"/proc/uptime"; close("/proc/uptime"); split(now, times, " ")
+        print "answer", peer, $6, times[1], "."; fflush()
+    }' &
+done
+if [ -n "$neighbours" ]; then
+    awk 'BEGIN { while (1) {
+        while ((getline <"/proc/net/arp") > 0)
+            if ($1 != "IP" && !seen[$1, $4]++) print "neighbour", $1, $4, "."
+        close("/proc/net/arp"); fflush(); system("usleep 500000")
+    } }' &
+fi
+if [ -n "$large" ]; then
+    until ping -c 1 -W 1 -s $((mtu - 28)) "$large" >/dev/null; do usleep 200000; done
+    echo "large $mtu ."
+fi
+if [ -n "$pose" ]; then
+    IFS=,
+    set -- $pose
+    until ping -c 1 -W 1 "$1" >/dev/null; do usleep 200000; done
+    ip address add "$2/32" dev "$card"
+    ping -c 3 -i 0.3 -W 1 -I "$2" "$1" >/dev/null
+    arping -c 2 -I "$card" -s "$2" "$1" >/dev/null
+    ip link set "$card" address "$3"
+    arping -c 3 -I "$card" "$1" >/dev/null
+    echo "posed ."
+fi
+"""
+
+_LEASE = """#!/bin/sh
+[ "$1" = bound ] || exit 0
+ip address add "$ip/$mask" dev "$interface"
+echo "lease $ip/$mask mtu=$mtu router=$router dns=$dns ."
 """
 
 _POWER_BUTTON = """#!/bin/sh
@@ -178,7 +240,7 @@ def ensure_guest_artefacts(cache_dir: Path = DEFAULT_CACHE_DIR) -> Path:
 
 
 def _recipe_digest() -> str:
-    recipe = "\0".join((_INIT, _POWER_BUTTON, *_MODULES))
+    recipe = "\0".join((_INIT, _TALK, _LEASE, _POWER_BUTTON, *_MODULES))
     return hashlib.sha256(recipe.encode()).hexdigest()[:16]
 
 
@@ -236,6 +298,8 @@ def _fill_root(root: Path, packages: Path) -> None:
         if not link.exists():
             link.symlink_to("busybox")
     _write_script(root / "init", _INIT)
+    _write_script(root / "talk", _TALK)
+    _write_script(root / "lease", _LEASE)
     _write_script(root / "etc/acpi/PWRF/00000080", _POWER_BUTTON)
     order = [name for name in _MODULES if _copy_module(name, packages, root / "lib/modules")]
     (root / "lib/modules/order").write_text("".join(f"{name}\n" for name in order))
