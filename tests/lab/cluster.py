@@ -27,7 +27,7 @@ from msgspec import Struct
 from controlplane.cell_files import CellFiles
 from shared.clock import SystemClock
 from tests.contract.agent_guest import ensure_agent_guest
-from tests.lab import configs, etcd, layout, machine, network, runtime, signals, state
+from tests.lab import configs, etcd, layout, machine, network, ovn_node, runtime, signals, state
 from tests.lab.api import LabApi
 from tests.lab.capabilities import share_capabilities
 from tests.lab.configs import CELL_DIR, Replica
@@ -54,7 +54,8 @@ class LabPlan(Struct, frozen=True, kw_only=True):
     ``previous`` names replicas, and nodes whose agents, begin as the previous release.
     ``webhook``: the ``host:port`` to which replicas may send alerts.
     ``vault``: a machine that keeps backups belongs to the cell. ``guest_agent``: the tiny guest has
-    a qemu-guest-agent (`tests/contract/agent_guest.py`).
+    a qemu-guest-agent (`tests/contract/agent_guest.py`). ``ovn``: the nodes have Open vSwitch and
+    ovn-controller, for overlay networks.
     """
 
     nodes: int = 3
@@ -68,6 +69,7 @@ class LabPlan(Struct, frozen=True, kw_only=True):
     webhook: str = ""
     vault: bool = False
     guest_agent: bool = False
+    ovn: bool = False
 
     def check(self) -> None:
         """Raise LabError for a size that the lab cannot have."""
@@ -77,6 +79,8 @@ class LabPlan(Struct, frozen=True, kw_only=True):
             raise LabError(f"a lab has 0 to {layout.REPLICAS_MAX} replicas")
         if self.replicas and self.members not in layout.MEMBERS:
             raise LabError("etcd runs with 1, 3 or 5 members")
+        if self.ovn and not self.replicas:
+            raise LabError("OVN needs a replica, which runs its databases")
 
 
 class Lab:
@@ -102,7 +106,7 @@ class Lab:
     def up(self) -> state.LabState:
         """Build everything and return once every node is ready; nothing stays when it fails."""
         self.plan.check()
-        require_able()
+        require_able(ovn_node.COMMANDS if self.plan.ovn else ())
         try:
             self._claim_machine()
             self._build(self._guest() if self.plan.artefacts else None)
@@ -153,6 +157,8 @@ class Lab:
         node = self.node(name)
         node.boot(self.link)
         node.wait_for_libvirtd(self.link)
+        if self.plan.ovn:
+            ovn_node.start(node, self.replicas, self.link)
         if self.replicas:
             node.start_agent(self.link, self.release_of(name))
         return node.boot_id()
@@ -222,6 +228,11 @@ class Lab:
             self._boot_nodes(artefact_dir)
         if self.replicas:
             self._start_control_plane()
+        if self.plan.ovn:
+            with _Step(self._say, f"Open vSwitch and ovn-controller ({self.plan.nodes})"):
+                network.create_tunnel_bridge()
+                for node in self.nodes:
+                    ovn_node.start(node, self.replicas, self.link)
         self._write_state()
         if self.replicas:
             with _Step(self._say, f"agents ({self.plan.nodes})"):
@@ -265,7 +276,11 @@ class Lab:
             etcd.wait_for(self.members, self.link)
             for node in self.nodes:
                 configs.write_agent(
-                    node, self.replicas, cpus=self.plan.cpus, memory_mib=self.plan.memory_mib
+                    node,
+                    self.replicas,
+                    cpus=self.plan.cpus,
+                    memory_mib=self.plan.memory_mib,
+                    ovn=self.plan.ovn,
                 )
             for replica in self.replicas:
                 self._write_replica(replica)
@@ -334,12 +349,15 @@ class Lab:
         self.down()
 
 
-def require_able() -> None:
+def require_able(more_commands: tuple[str, ...] = ()) -> None:
     """Raise LabError when this user or machine cannot have a lab, with what to do about it."""
     layout.require_root()
     missing = [c for c in COMMANDS if shutil.which(c, path=_search_path()) is None]
     if missing:
         raise LabError(f"missing: {', '.join(missing)}; `./dev lab up` installs what provides them")
+    missing = [c for c in more_commands if shutil.which(c, path=_search_path()) is None]
+    if missing:
+        raise LabError(f"missing: {', '.join(missing)}; `./dev test` installs what provides them")
     try:
         grp.getgrnam(layout.LIBVIRT_GROUP)
         pwd.getpwnam(layout.QEMU_USER)

@@ -26,6 +26,7 @@ from tests.lab.layout import (
     QEMU_USER,
     REPLICA_UID,
     STATE_DIR,
+    tunnel_address,
 )
 from tests.lab.nodes import LightNode
 from tests.lab.runtime import Release
@@ -109,6 +110,11 @@ cpus = {cpus}
 memory_mib = {memory_mib}
 """
 
+OVN = """
+[ovn]
+address = {address}
+"""
+
 
 class Replica(Struct, frozen=True, kw_only=True):
     """One control-plane process; ``directory`` is its own."""
@@ -178,6 +184,7 @@ def write_agent(
     *,
     cpus: int,
     memory_mib: int,
+    ovn: bool = False,
 ) -> None:
     """Write an agent's configuration and certificate where the node will find them."""
     issued = CELL_DIR / "nodes" / node.name
@@ -202,6 +209,7 @@ def write_agent(
             cpus=cpus,
             memory_mib=memory_mib,
         )
+        + (OVN.format(address=_toml(tunnel_address(node.address))) if ovn else "")
     )
 
 

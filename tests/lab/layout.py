@@ -57,6 +57,10 @@ GUEST_LAN = f"nclab{_NUMBER}1"
 GUEST_SUBNET = f"10.89.{SLOT - 1}"
 MACHINE_ON_GUEST_LAN = f"{GUEST_SUBNET}.1"
 
+# In user space, the tunnels' cable belongs to Open vSwitch: so it is not the node's own.
+TUNNEL_LAN = f"nclab{_NUMBER}2"
+TUNNEL_SUBNET = f"10.90.{SLOT - 1}"
+
 # Replicas take .1 to .9, the vault .10, nodes .11 and up; the limits keep them apart in the /24.
 REPLICAS_MAX = 9
 NODES_MAX = 100
@@ -98,6 +102,11 @@ def replica_address(index: int) -> str:
 def node_address(index: int) -> str:
     """Return the address of the ``index``-th node, counted from zero."""
     return f"{SUBNET}.{11 + index}"
+
+
+def tunnel_address(address: str) -> str:
+    """Return the address of the tunnels of the node that has this address."""
+    return f"{TUNNEL_SUBNET}.{address.rpartition('.')[2]}"
 
 
 def controller_address(index: int) -> str:

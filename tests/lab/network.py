@@ -1,7 +1,7 @@
 """The lab's networks: a bridge for replicas and nodes, one for guests, and cuts in them.
 
 Each node has a cable (a veth pair) to both. The bridges have no route to anywhere and nothing is
-translated: traffic stays in the lab.
+translated: traffic stays in the lab. Nodes with OVN have a third cable, to a bridge for tunnels.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from tests.lab.layout import (
     GUEST_LAN,
     MACHINE_ON_GUEST_LAN,
     PREFIX_LENGTH,
+    TUNNEL_LAN,
     VETH_PREFIX,
     replica_address,
 )
@@ -23,6 +24,7 @@ from tests.lab.layout import (
 CONTROLLERS_PORT = f"{VETH_PREFIX}power"
 # What guests are connected through, inside a node; NovaCron's own traffic takes `eth0`.
 GUEST_UPLINK = "eth1"
+TUNNEL_UPLINK = "eth2"
 _BRIDGE_MAC = "02:00:00:00:00:01"
 
 
@@ -33,6 +35,11 @@ def create_bridges(replicas: int) -> None:
     _create_bridge(GUEST_LAN, [MACHINE_ON_GUEST_LAN])
     # Guests look for mirrors and clocks, and the machine may be a router.
     Path(f"/proc/sys/net/ipv4/conf/{GUEST_LAN}/forwarding").write_text("0")
+
+
+def create_tunnel_bridge() -> None:
+    """Create the bridge between the nodes' tunnels; the machine has no address there."""
+    _create_bridge(TUNNEL_LAN, [])
 
 
 def _create_bridge(name: str, addresses: list[str]) -> None:
@@ -58,10 +65,22 @@ def plug_node(name: str, address: str, anchor_pid: int) -> None:
     run(*inside, "ip", "link", "set", GUEST_UPLINK, "master", GUEST_BRIDGE, "up")
     _connect(port, BRIDGE, "eth0", anchor_pid)
     # The same after each boot, as a real card's: others still have it in their ARP tables.
-    mac = "02:00:" + ":".join(f"{int(part):02x}" for part in address.split("."))
-    run(*inside, "ip", "link", "set", "eth0", "address", mac)
+    run(*inside, "ip", "link", "set", "eth0", "address", mac_of(address))
     run(*inside, "ip", "address", "add", f"{address}/{PREFIX_LENGTH}", "dev", "eth0")
     run(*inside, "ip", "link", "set", "eth0", "up")
+
+
+def mac_of(address: str) -> str:
+    """Return the MAC of the card that has an address."""
+    return "02:00:" + ":".join(f"{int(part):02x}" for part in address.split("."))
+
+
+def plug_tunnels(name: str, anchor_pid: int) -> None:
+    """Give a node the cable for its tunnels, which Open vSwitch is to take."""
+    _connect(_tunnel_port(name), TUNNEL_LAN, TUNNEL_UPLINK, anchor_pid)
+    inside = ("nsenter", "--target", anchor_pid, "--net", "--")
+    # The kernel hears this cable too, and would answer for the address of Open vSwitch's bridge.
+    run(*inside, "ip", "link", "set", TUNNEL_UPLINK, "arp", "off", "up")
 
 
 def plug_controllers(addresses: list[str], pid: int) -> None:
@@ -78,6 +97,10 @@ def _ports(name: str) -> tuple[str, str]:
     return f"{VETH_PREFIX}{name}", f"{VETH_PREFIX}{name}-lan"
 
 
+def _tunnel_port(name: str) -> str:
+    return f"{VETH_PREFIX}{name}-tun"
+
+
 def _connect(port: str, bridge: str, inner: str, anchor_pid: int) -> None:
     run("ip", "link", "add", port, "type", "veth", "peer", "name", inner, "netns", anchor_pid)
     run("ip", "link", "set", port, "master", bridge, "up")
@@ -85,7 +108,7 @@ def _connect(port: str, bridge: str, inner: str, anchor_pid: int) -> None:
 
 def unplug_node(name: str) -> None:
     """Take a node's cables away; does nothing when there are none."""
-    for port in _ports(name):
+    for port in (*_ports(name), _tunnel_port(name)):
         attempt("ip", "link", "delete", port)
 
 
@@ -93,6 +116,7 @@ def set_cable(name: str, *, up: bool) -> None:
     """Cut a node and its guests off from everything, or connect them again."""
     for port in _ports(name):
         run("ip", "link", "set", port, "up" if up else "down")
+    attempt("ip", "link", "set", _tunnel_port(name), "up" if up else "down")
 
 
 def drop_between(anchor_pid: int, address: str) -> None:
@@ -117,7 +141,7 @@ def leftover_links() -> list[str]:
     """Return the names of network devices that only a lab creates."""
     links = json.loads(run("ip", "-json", "link", "show"))
     names = sorted(str(link["ifname"]) for link in links)
-    return [n for n in names if n in (BRIDGE, GUEST_LAN) or n.startswith(VETH_PREFIX)]
+    return [n for n in names if n in (BRIDGE, GUEST_LAN, TUNNEL_LAN) or n.startswith(VETH_PREFIX)]
 
 
 def remove_links() -> None:

@@ -35,9 +35,11 @@ from tests.lab.own_etc import mount_etc, write_etc
 from tests.lab.processes import ProcessKey, find_by_mount, kill_all
 from tests.lab.runtime import Release
 from tests.lab.state import (
+    OVN_DAEMONS,
     agent_program,
     anchor_program,
     libvirtd_program,
+    ovn_program,
     virtlockd_program,
 )
 from tests.lab.supervisor import Program
@@ -202,7 +204,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
             Program(
                 name=agent_program(self.name),
                 arguments=(
-                    *_entering(link.pid_of(anchor_program(self.name))),
+                    *entering(link.pid_of(anchor_program(self.name))),
                     *runtime.unprivileged(AGENT_UID, *groups),
                     *(runtime.python(), "-m", "agent", "--config", config),
                 ),
@@ -214,11 +216,10 @@ class LightNode(Struct, frozen=True, kw_only=True):
         """Fail the node as its power supply would: nothing in it gets to say goodbye."""
         # First, since a killed process's connections are closed by the kernel, which others hear.
         network.unplug_node(self.name)
-        programs = [
-            program(self.name)
-            for program in (agent_program, libvirtd_program, virtlockd_program, anchor_program)
-            if link.program(program(self.name)) is not None
-        ]
+        kinds = (agent_program, libvirtd_program, virtlockd_program, anchor_program)
+        names = [ovn_program(self.name, daemon) for daemon in OVN_DAEMONS]
+        names += [program(self.name) for program in kinds]
+        programs = [name for name in names if link.program(name) is not None]
         for program in programs:
             link.set_restart(program, False)
         kill_all(self.processes)
@@ -239,7 +240,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
         link.start(
             Program(
                 name=program,
-                arguments=(*_entering(anchor), executable),
+                arguments=(*entering(anchor), executable),
                 environment=runtime.environment(Path("/")),
             )
         )
@@ -293,5 +294,6 @@ class LightNode(Struct, frozen=True, kw_only=True):
         )
 
 
-def _entering(anchor: int) -> tuple[str, ...]:
+def entering(anchor: int) -> tuple[str, ...]:
+    """Return the words before a command that runs it in the node of this anchor."""
     return ("nsenter", f"--target={anchor}", "--mount", "--uts", "--net", "--wd=/", "--")

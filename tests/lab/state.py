@@ -19,6 +19,8 @@ STATE_FILE = STATE_DIR / "state.json"
 PIDS_FILE = STATE_DIR / "pids.json"
 # The name under which the supervisor records itself.
 SUPERVISOR = "supervisor"
+# What a node with OVN runs, in the order of their starts.
+OVN_DAEMONS = ("ovsdb-server", "ovs-vswitchd", "ovn-controller")
 
 
 class ProgramPid(Struct, frozen=True, kw_only=True):
@@ -137,6 +139,10 @@ def libvirtd_program(node: str) -> str:
 
 def virtlockd_program(node: str) -> str:
     return f"{node}.virtlockd"
+
+
+def ovn_program(node: str, daemon: str) -> str:
+    return f"{node}.{daemon}"
 
 
 def anchor_program(node: str) -> str:

@@ -1,0 +1,113 @@
+"""Runs Open vSwitch and ovn-controller in a light node, as the role `agent` sets them up.
+
+The data path is in user space, so the lab needs no module of the kernel. There, packets between
+guests pass through ovs-vswitchd itself, and the tunnels' address has to sit on one of its bridges.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+
+from shared.ovn import INTEGRATION_BRIDGE
+from tests.lab import network, runtime
+from tests.lab.commands import attempt, run
+from tests.lab.configs import Replica
+from tests.lab.layout import NODE_CONFIG_DIR, PREFIX_LENGTH, tunnel_address
+from tests.lab.link import SupervisorLink
+from tests.lab.nodes import LightNode, entering
+from tests.lab.state import OVN_DAEMONS, anchor_program, ovn_program
+from tests.lab.supervisor import Program
+
+COMMANDS = (*OVN_DAEMONS, "ovsdb-tool", "ovs-vsctl", "ovn-northd")
+NODES_PORT = 6642
+TUNNEL_BRIDGE = "br-phy"
+
+_DATABASE = Path("/var/lib/openvswitch/conf.db")
+_SOCKET = "/run/openvswitch/db.sock"
+_ARGUMENTS = {
+    "ovsdb-server": (str(_DATABASE), f"--remote=punix:{_SOCKET}"),
+    "ovs-vswitchd": (f"unix:{_SOCKET}",),
+    "ovn-controller": (
+        f"unix:{_SOCKET}",
+        f"--private-key={NODE_CONFIG_DIR}/agent.key",
+        f"--certificate={NODE_CONFIG_DIR}/agent.crt",
+        f"--ca-cert={NODE_CONFIG_DIR}/ca.crt",
+    ),
+}
+
+
+def start(node: LightNode, replicas: Sequence[Replica], link: SupervisorLink) -> None:
+    """Start the daemons in a node that has just booted, with a new database."""
+    anchor = link.pid_of(anchor_program(node.name))
+    network.plug_tunnels(node.name, anchor)
+    database = node.inside(_DATABASE)
+    shutil.rmtree(database.parent, ignore_errors=True)
+    for directory in (database.parent, _socket(node).parent, node.directory / "run" / "ovn"):
+        directory.mkdir(mode=0o755)
+    run("ovsdb-tool", "create", str(database))
+    start_daemon(node, "ovsdb-server", link)
+    link.wait_for(
+        ovn_program(node.name, "ovsdb-server"), _socket(node).exists, f"{node.name}'s ovsdb-server"
+    )
+    start_daemon(node, "ovs-vswitchd", link)
+    address = tunnel_address(node.address)
+    vsctl(
+        node,
+        *("--retry", "init", "--", "set", "open_vswitch", ".", *_settings(node, replicas)),
+        *("--", "add-br", TUNNEL_BRIDGE, "--", "add-port", TUNNEL_BRIDGE, network.TUNNEL_UPLINK),
+        *("--", "set", "bridge", TUNNEL_BRIDGE, "datapath_type=netdev"),
+        # The same after each boot, as a real card's: others still have it in their ARP tables.
+        f"other-config:hwaddr={network.mac_of(address)}",
+    )
+    inside = entering(anchor)
+    run(*inside, "ip", "address", "add", f"{address}/{PREFIX_LENGTH}", "dev", TUNNEL_BRIDGE)
+    run(*inside, "ip", "link", "set", TUNNEL_BRIDGE, "up")
+    start_daemon(node, "ovn-controller", link)
+    link.wait_for(
+        ovn_program(node.name, "ovn-controller"),
+        lambda: attempt(*inside, "ip", "link", "show", INTEGRATION_BRIDGE).returncode == 0,
+        f"ovn-controller to make {node.name}'s {INTEGRATION_BRIDGE}",
+    )
+
+
+def start_daemon(node: LightNode, daemon: str, link: SupervisorLink) -> None:
+    """Start one of the daemons; its pid file is where Debian has it."""
+    link.start(
+        Program(
+            name=ovn_program(node.name, daemon),
+            arguments=(
+                *entering(link.pid_of(anchor_program(node.name))),
+                *(daemon, *_ARGUMENTS[daemon], "--pidfile", "-vconsole:info", "-vsyslog:off"),
+            ),
+            environment=runtime.environment(Path("/")),
+        )
+    )
+
+
+def vsctl(node: LightNode, *arguments: str) -> str:
+    """Run ovs-vsctl on a node's database. Raises LabError."""
+    return run("ovs-vsctl", f"--db=unix:{_socket(node)}", "--timeout=30", *arguments)
+
+
+def tunnel_ends(node: LightNode) -> set[str]:
+    """Return the addresses to which a node has tunnels."""
+    options = vsctl(node, "--bare", "--columns=options", "find", "interface", "type=geneve")
+    return {word.partition("=")[2] for word in options.split() if word.startswith("remote_ip=")}
+
+
+def _socket(node: LightNode) -> Path:
+    return node.directory / _SOCKET.removeprefix("/")
+
+
+def _settings(node: LightNode, replicas: Sequence[Replica]) -> list[str]:
+    settings = {
+        "system-id": node.name,
+        "hostname": node.name,
+        "ovn-remote": ",".join(f"ssl:{replica.address}:{NODES_PORT}" for replica in replicas),
+        "ovn-encap-type": "geneve",
+        "ovn-encap-ip": tunnel_address(node.address),
+        "ovn-bridge-datapath-type": "netdev",
+    }
+    return [f'external-ids:{key}="{value}"' for key, value in settings.items()]
