@@ -14,6 +14,7 @@ from datetime import datetime
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.alerts.news import Composer
 from controlplane.alerts.port import NoReceivers, Receivers
@@ -37,6 +38,7 @@ from controlplane.reconcilers.cluster.history import CopyHistory, ForgetHistory
 from controlplane.reconcilers.identity.key_uses import RecordKeyUses
 from controlplane.reconcilers.identity.refusals import WriteRefusals
 from controlplane.reconcilers.node.power_checks import CheckPowerDevices
+from controlplane.reconcilers.ovn.copies import KeepOvnCopy
 from controlplane.replica_images import ImageDependencies, ReplicaImagePorts, ReplicaImages
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.services.console_tickets import ConsoleTickets
@@ -191,7 +193,7 @@ class ControlPlane:
         self._me = LeaderKey(
             replica=settings.name, incarnation=settings.incarnation, url=settings.url
         )
-        self._registration = _registration(settings, ports.clock)
+        self._registration = _registration(settings, ports)
         self._election = Election(
             ports.store,
             self._me,
@@ -199,6 +201,9 @@ class ControlPlane:
             ports.clock,
             ports.rng,
             self.informer.leader_key.next,
+        )
+        self._ovn_copy = KeepOvnCopy(
+            settings.name, self.state, ports.ovn, lambda: self.informer.replicas
         )
         self.leader = Leader(self._leader_parts())
         self._link = LeaderLink(self.leader, self.state, self._leading_peer, ports.peers)
@@ -311,6 +316,9 @@ class ControlPlane:
             picture=lambda vm: take_picture(self.consoles.open, vm),
             vaults=ports.vaults,
             own_backup=OwnBackup(self._own_backup, settings.keys_file),
+            ovn=ports.ovn,
+            reserve_ovn=self._ovn_copy.reserved,
+            replica=settings.name,
         )
 
     def _own_backup(self, cluster: Cluster, now: datetime) -> AsyncGenerator[bytes]:
@@ -346,6 +354,7 @@ class ControlPlane:
             tasks.create_task(self._unrecorded_sender().run())
             tasks.create_task(self.images.run())
             tasks.create_task(self._power_checks.run())
+            tasks.create_task(self._ovn_copy.run())
             tasks.create_task(loop.run_periodically(self._note_uses))
             tasks.create_task(self._stay_registered())
             tasks.create_task(self._read_replicas())
@@ -526,15 +535,16 @@ class ControlPlane:
             self.state.past.turn(self.state.revision)
 
     async def _stay_registered(self) -> None:
-        """Keep this replica's registration under a lease; write it again when the lease is gone."""
-        lease = 0
+        """Keep this replica's registration under a lease; write it when either has changed."""
+        lease, written = 0, None
         while True:
             try:
                 if lease == 0 or await self._ports.store.renew_lease(lease) <= 0:
-                    lease = await self._ports.store.grant_lease(REGISTRATION_TTL_S)
-                    await self._ports.store.register_replica(
-                        self._settings.name, pack(self._registration), lease
-                    )
+                    lease, written = await self._ports.store.grant_lease(REGISTRATION_TTL_S), None
+                mine = replace(self._registration, has_ovn_copy=self._ovn_copy.has_copy)
+                if mine != written:
+                    await self._ports.store.register_replica(self._settings.name, pack(mine), lease)
+                    written = mine
             except NovacronError as error:
                 log.warning("the replica is not registered: %s", error)
                 lease = 0
@@ -547,14 +557,15 @@ class ControlPlane:
                 await self.informer.read_replicas()
 
 
-def _registration(settings: ReplicaSettings, clock: Clock) -> Replica:
+def _registration(settings: ReplicaSettings, ports: ReplicaPorts) -> Replica:
     return Replica(
         name=settings.name,
         incarnation=settings.incarnation,
         url=settings.url,
         agent_address=settings.agent_address,
         version=settings.version,
-        started_at=clock.now(),
+        started_at=ports.clock.now(),
         boot_id=settings.boot_id,
         certificate_ends_at=settings.certificate_ends_at,
+        ovn_port=ports.ovn.copy_port,
     )

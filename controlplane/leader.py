@@ -13,6 +13,7 @@ gets from its creation to a running guest, and from a node that dies to another 
 | ``vm.status.node``, and no attempt is open | PermitStarts | ``vm.status.attempt`` |
 | ``vm.status.attempt`` is permitted | AgentSessions, which send it to the agent | |
 | Reports of the agent | AgentSessions | ``vm.status`` and its operations |
+| ``vm.ports`` in overlay networks, or where they may be | ServeOvn | OVN's databases |
 | Its node refuses the start, or has no room | SeekOtherNodes | ``vm.status.node``, once free |
 | ``vm.status.migration``, and other journals of sagas | SagaEngine | what the saga's steps say |
 | An agent is silent | MarkSilentNodes | ``node.state`` |
@@ -25,6 +26,7 @@ gets from its creation to a running guest, and from a node that dies to another 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import random
 from collections.abc import Callable, Mapping
@@ -42,6 +44,7 @@ from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.election import ElectedTerm, SteppedDown
 from controlplane.encryption import Encryptor
 from controlplane.fencing.ports import Fencing
+from controlplane.ovn.port import Databases, NoOvn
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.reconcilers import loop
 from controlplane.reconcilers.alert.alert_sending import RecordedNews
@@ -66,6 +69,9 @@ from controlplane.reconcilers.node.lost_nodes import ClearLostNodes
 from controlplane.reconcilers.node.lost_vms import RestartLostVms
 from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
 from controlplane.reconcilers.node.node_reboots import EndLostAttempts
+from controlplane.reconcilers.ovn.connections import Connections
+from controlplane.reconcilers.ovn.service import Reserve, ServeOvn
+from controlplane.reconcilers.ovn.status import RecordOvnStatus
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.free_vms import SeekOtherNodes
 from controlplane.reconcilers.placement.placement import PlaceVms
@@ -116,7 +122,8 @@ class LeaderDependencies(Struct, frozen=True):
     """Dependencies that outlive a term. ``boot_id`` is that of this replica's machine.
 
     ``loads`` returns how busy each node is. ``url`` is this replica's for users.
-    ``own_backup`` makes backups of the control plane.
+    ``own_backup`` makes backups of the control plane. ``reserve_ovn`` ends the copying of OVN's
+    database while this replica serves it.
     """
 
     store: Store
@@ -139,10 +146,13 @@ class LeaderDependencies(Struct, frozen=True):
     boot_id: str = ""
     loads: Callable[[], Mapping[str, float]] = dict
     receivers: Receivers = NoReceivers()
+    replica: str = ""
     url: str = ""
     picture: Picture = no_picture
     vaults: VaultCalls = no_vaults
     own_backup: OwnBackup = NO_BACKUP
+    ovn: Databases = NoOvn()
+    reserve_ovn: Reserve = contextlib.nullcontext
 
 
 class Leader:
@@ -217,7 +227,8 @@ class Leader:
                 capacity = Capacity(parts.state, sessions, parts.scheduler, parts.loads)
                 await capacity.build(parts.offload)
                 term = self._term_parts(applier, sessions)
-                sagas = self._sagas(term, capacity)
+                ovn = self._serve_ovn(tasks, term)
+                sagas = self._sagas(term, capacity, ovn)
                 sessions.on_migration_report(sagas.wake)
                 tasks.create_task(sagas.run())
                 tasks.create_task(self._alert_sender(term).run())
@@ -280,7 +291,14 @@ class Leader:
             encryptor=parts.encryptor,
         )
 
-    def _sagas(self, term: TermParts, capacity: Capacity) -> SagaEngine:
+    def _serve_ovn(self, tasks: asyncio.TaskGroup, term: TermParts) -> ServeOvn:
+        service = ServeOvn(term.state, self._parts.ovn, self._parts.reserve_ovn)
+        tasks.create_task(service.run())
+        status = RecordOvnStatus(term, service, self._parts.replica)
+        tasks.create_task(loop.run(status, service.changes))
+        return service
+
+    def _sagas(self, term: TermParts, capacity: Capacity, ovn: ServeOvn) -> SagaEngine:
         parts = self._parts
         saga_parts = SagaDependencies(
             state=term.state,
@@ -292,12 +310,15 @@ class Leader:
             offload=term.offload,
             since=term.clock.now(),
             fencing=self._fencing(term),
+            ovn=Connections(term.state, ovn),
             picture=parts.picture,
             vaults=term.vaults,
             progress=parts.progress,
             addresses=self._replica_addresses,
         )
-        return SagaEngine(saga_parts, SAGAS)
+        sagas = SagaEngine(saga_parts, SAGAS)
+        ovn.on_change(sagas.wake)
+        return sagas
 
     def _fencing(self, term: TermParts) -> Fencing:
         parts = self._parts

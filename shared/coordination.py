@@ -37,7 +37,8 @@ class LeaderKey(Struct, frozen=True, kw_only=True):
 class Replica(Struct, frozen=True, kw_only=True):
     """A replica's registration, under its lease. ``boot_id`` is its machine's; empty before 0.5.
 
-    ``certificate_ends_at`` is of the one that it shows to clients, agents and peers.
+    ``certificate_ends_at`` is of the one that it shows to clients, agents and peers. Others copy
+    OVN's south database from its ``ovn_port``. ``has_ovn_copy``: its own one is current.
     """
 
     name: str
@@ -48,3 +49,5 @@ class Replica(Struct, frozen=True, kw_only=True):
     started_at: datetime
     boot_id: str = ""
     certificate_ends_at: datetime | None = None
+    ovn_port: int = 0
+    has_ovn_copy: bool = False

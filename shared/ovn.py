@@ -6,6 +6,7 @@ docs/decisions/0048-overlay-networks.md.
 
 from __future__ import annotations
 
+import functools
 import re
 from datetime import datetime
 
@@ -62,6 +63,17 @@ class OvnState(OpenEnum):
     UNKNOWN = "unknown"
 
 
+# Tenants read these, too.
+NOT_CONNECTED_YET = "its node has not connected its NICs in overlay networks yet"
+WHY_CHANGES_WAIT = {
+    OvnState.STARTING: "the databases of overlay networks are starting",
+    OvnState.NOT_INSTALLED: "changes of overlay networks wait: the leader has no OVN",
+    OvnState.FAILED: "changes of overlay networks wait: their databases do not start",
+    OvnState.TOO_NEW: "changes of overlay networks wait: the leader's OVN is newer than a node's",
+    OvnState.RECOVERING: "changes of overlay networks wait until the cluster's restore has ended",
+}
+
+
 class OvnService(Struct, frozen=True, kw_only=True, gc=False):
     """What the leading ``replica`` has last recorded about its databases, and their ``release``.
 
@@ -81,6 +93,7 @@ def is_older(release: str, other: str) -> bool:
     return bool(first and second) and first < second
 
 
+@functools.lru_cache(maxsize=16)
 def _series(release: str) -> tuple[int, ...]:
     found = re.match(r"(\d+)\.(\d+)", release)
     return () if found is None else tuple(map(int, found.groups()))

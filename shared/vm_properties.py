@@ -22,6 +22,8 @@ HELD_UP = "held_up"
 HELD_BACK = "held_back"
 # This condition exists, and is False, while a VM's domain differs from its record.
 AS_RECORDED = "AsRecorded"
+# This one exists, and is False, while a guest's NICs in overlay networks are not connected.
+CONNECTED = "Connected"
 
 
 def attempt_generation(vm: Vm) -> int:

@@ -126,6 +126,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared",
     ),
     "controlplane/services": (
+        # Pure: which nodes have VMs in overlay networks.
+        "controlplane.ovn.projection",
         "controlplane.vaults.port",
         "controlplane.vaults.coverage",
         "controlplane.vaults.schedule",
@@ -212,6 +214,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.alerts",
         "controlplane.commands",
         "controlplane.images",
+        "controlplane.ovn.port",
+        "controlplane.ovn.projection",
+        "controlplane.ovn.wiring",
         # The port, to ask devices, and what they have said; and their passwords, for another key.
         "controlplane.power.answers",
         "controlplane.power.passwords",

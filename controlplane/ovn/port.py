@@ -47,6 +47,10 @@ class Central(Protocol):
         """Where the ports are, by their UUIDs."""
         ...
 
+    def check(self) -> None:
+        """Raise Unavailable if the service is known to have broken."""
+        ...
+
     async def write(self, change: Rewiring) -> int:
         """Make a change at once, and return its number when nodes can read it.
 

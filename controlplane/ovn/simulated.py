@@ -231,6 +231,10 @@ class _Central:
     def bindings(self) -> Mapping[str, Binding]:
         return self._south.bindings()
 
+    def check(self) -> None:
+        if self._ended.is_set():
+            raise Unavailable("ovsdb-server has ended")
+
     async def write(self, change: Rewiring) -> int:
         await self._call()
         return self._south.write(change)
@@ -248,5 +252,4 @@ class _Central:
         if self._databases.hangs and not self._ended.is_set():
             await asyncio.sleep(CALL_LIMIT_S)
             raise Unavailable("ovn-northd does not answer")
-        if self._ended.is_set():
-            raise Unavailable("ovsdb-server has ended")
+        self.check()

@@ -25,7 +25,8 @@ from controlplane.vaults.port import VaultCalls, no_vaults
 from shared.clock import Clock
 from shared.errors import NodeUnreachable, NovacronError
 from shared.executor import Offload
-from shared.model import NodeState, Operation, Problem, Vm
+from shared.model import Node, NodeState, Operation, Problem, Vm
+from shared.ovn import OvnState
 from shared.protocol import MigrationProgress, MigrationReport, Query
 
 Result = TypeVar("Result")
@@ -73,6 +74,17 @@ class Capacity(Protocol):
         ...
 
 
+class OvnConnections(Protocol):
+    """The leader's view of OVN."""
+
+    @property
+    def condition(self) -> OvnState: ...
+
+    def why_not_awaited(self, vm: Vm, destination: Node) -> str:
+        """Return why a migrating guest would arrive without its networks; empty if it would not."""
+        ...
+
+
 class SagaSubmit(Protocol):
     async def __call__(self, command: Command[Result]) -> Result: ...
 
@@ -109,6 +121,7 @@ class SagaDependencies(Struct, frozen=True):
     offload: Offload
     since: datetime
     fencing: Fencing
+    ovn: OvnConnections | None = None
     picture: Picture = no_picture
     vaults: VaultCalls = no_vaults
     progress: Callable[[MigrationProgress], None] = _ignore

@@ -52,9 +52,10 @@ from controlplane.scheduler.moves import copied_disks
 from shared.errors import NodeUnreachable
 from shared.migration import EndState, MigrationClaim, MigrationStage
 from shared.model import AttemptState, ObservedPower, Power, Vm
+from shared.ovn import OvnState
 from shared.problems import problem
 from shared.protocol import MigrationReport
-from shared.vm_properties import LOCATED, condition, moves_by_file
+from shared.vm_properties import LOCATED, condition, moves_by_file, ovn_nics
 
 # Parameters.
 
@@ -99,7 +100,24 @@ async def _precheck(context: StepContext) -> Outcome:
         return _await_answer(context, unreachable)
     if blockers:
         raise StepFailed(blocked(vm, blockers))
-    return Done(unchanged)
+    return _await_networks(context, vm, claim, PRECHECK_LIMIT) or Done(unchanged)
+
+
+def _await_networks(
+    context: StepContext, vm: Vm, claim: MigrationClaim, limit: timedelta
+) -> Waits | None:
+    """Wait until the destination can connect the VM to its overlay networks. Raises StepFailed."""
+    if not ovn_nics(vm):
+        return None
+    ovn, destination = context.parts.ovn, node_of(context, claim.destination or "")
+    assert ovn is not None, "a leader has a view of OVN"
+    why = ovn.why_not_awaited(vm, destination)
+    if not why:
+        return None
+    if ovn.condition in (OvnState.NOT_INSTALLED, OvnState.TOO_NEW) or context.is_over_limit(limit):
+        detail = f"{vm.name!r} would arrive without its networks: {why}; see novacron doctor"
+        raise StepFailed(problem("destination_not_ready", detail, retryable=True))
+    return Waits(why)
 
 
 def _await_answer(context: StepContext, unreachable: NodeUnreachable) -> Waits:
@@ -146,7 +164,8 @@ async def _prepare(context: StepContext) -> Outcome:
             return _await_files(context, vm, claim, why)
         if report.settled:
             target = report.target
-            return Done(begin_transfer({} if target is None else target.over_images))
+            waits = _await_networks(context, vm, claim, PREPARE_LIMIT)
+            return waits or Done(begin_transfer({} if target is None else target.over_images))
     if moves_by_file(vm.disks, claim.copied):
         why = "the destination is copying the files of the VM's snapshots"
         return _await_files(context, vm, claim, why)
@@ -306,7 +325,8 @@ MIGRATION = Saga(
         # Guards against VMs placed on the destination since ``admit``: the transaction checks the
         # room again. A guest request under way comes first, since the source would drop it.
         Step(name="claim", action=_claim, why="the claim itself ends with the undo of admit"),
-        # Guards against a reboot of the destination: the claim's boot ID no longer matches.
+        # Guards against a reboot of the destination: the claim's boot ID no longer matches. And
+        # against a guest that arrives without its overlay networks: OVN must await it there.
         Step(name="prepare", action=_prepare, undo=_undo_prepare),
         # Guards against a transfer that completes while it fails or is cancelled: only the reports
         # of both nodes decide, and the undo goes forward if the guest has switched.

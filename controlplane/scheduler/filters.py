@@ -101,6 +101,7 @@ _FILTERS: tuple[Filter, ...] = (
     Filter(facilities.networks, lambda request: bool(request.networks)),
     Filter(facilities.bridges, lambda request: bool(request.bridges)),
     Filter(facilities.subnets, lambda request: bool(request.nat_subnets)),
+    Filter(facilities.overlay_networks, lambda request: bool(request.ovn_mtu)),
     Filter(facilities.artefacts, lambda request: bool(request.artefacts)),
     Filter(facilities.pools, _has_disks),
     Filter(room.disk_space, _has_disks, room=(ReasonCode.INSUFFICIENT_DISK, at_once.disk_space)),

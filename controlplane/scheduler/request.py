@@ -133,7 +133,8 @@ class PlacementRequest(Struct, frozen=True, kw_only=True):
 
     ``disks_gib`` is the additional space by pool: none for existing disks. ``networks`` must be in
     a node's own configuration; ``bridges`` must exist on it for the others; ``nat_subnets`` are
-    those that each node creates. ``bound_to`` is the id of the VM's node, the only one on which it
+    those that each node creates. ``ovn_mtu`` is the largest of its overlay networks, 0 without one.
+    ``bound_to`` is the id of the VM's node, the only one on which it
     can start, and ``disks_in`` are the pools of its disks there. ``keeps_reservation``: it still
     has its room there, and only starts again.
     ``left_behind`` are nodes with a pending cleanup or old disks of the VM. ``devices`` are
@@ -153,6 +154,7 @@ class PlacementRequest(Struct, frozen=True, kw_only=True):
     networks: tuple[str, ...] = ()
     bridges: tuple[BridgeNeed, ...] = ()
     nat_subnets: tuple[NatNeed, ...] = ()
+    ovn_mtu: int = 0
     disks_gib: dict[str, int] = {}
     node_labels: Labels = {}
     node_rules: tuple[NodeRule, ...] = ()
@@ -217,9 +219,10 @@ def request_of(vm: Vm) -> PlacementRequest:
         uefi=is_uefi(spec),
         cpu=spec.cpu or "",
         artefacts=tuple(each for each in (boot.kernel, boot.initrd) if each is not None),
-        networks=tuple(sorted({p.network for p in ports if not p.bridge and p.nat is None})),
+        networks=tuple(sorted({p.network for p in ports if not (p.bridge or p.nat or p.ovn)})),
         bridges=tuple(sorted({(p.bridge, p.vlan is not None) for p in ports if p.bridge})),
         nat_subnets=tuple(sorted({(p.network, p.nat.subnet) for p in ports if p.nat is not None})),
+        ovn_mtu=max((p.ovn.mtu for p in ports if p.ovn is not None), default=0),
         disks_gib=disks_by_pool(vm) if bound_to is None else {},
         node_labels=spec.placement.node_labels,
         node_rules=spec.placement.node_rules,

@@ -54,6 +54,7 @@ from shared.inventory import CpuFacts, MigrationFacts, PoolFacts
 from shared.model import AttemptState, Cluster, Node, NodeState, Vm
 from shared.names import Labels
 from shared.node_faults import NodeFault
+from shared.ovn import OvnFacts
 from shared.placement_policies import PlacementPolicy
 from shared.spec_parts import DEVICE
 from shared.taints import Taint
@@ -130,6 +131,8 @@ class NodeView(Struct, frozen=True, kw_only=True):
     cpu: CpuFacts | None = None
     qemu: str = ""
     migration: MigrationFacts | None = None
+    ovn: OvnFacts | None = None
+    is_ovn_behind: bool = False
 
     @property
     def free_vcpus(self) -> int:
@@ -526,6 +529,8 @@ def _empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
         cpu=inventory.cpu,
         qemu=inventory.versions.qemu,
         migration=inventory.migration,
+        ovn=inventory.ovn,
+        is_ovn_behind=node.ovn_behind_since is not None,
     )
 
 

@@ -25,6 +25,7 @@ class ReplicaView(Struct, frozen=True):
     url: str = ""
     agent_address: str = ""
     version: str = ""
+    has_ovn_copy: bool = False
 
 
 class MemberView(Struct, frozen=True):
@@ -56,6 +57,14 @@ class RestoreView(Struct, frozen=True):
     unrecorded: int = 0
 
 
+class OvnService(Struct, frozen=True):
+    state: str = ""
+    replica: str = ""
+    release: str = ""
+    why: str = ""
+    since: datetime | None = None
+
+
 class HeldNode(Struct, frozen=True):
     node: str = ""
     code: str = ""
@@ -78,6 +87,7 @@ class ClusterView(Struct, frozen=True):
     vms: int = 0
     restore: RestoreView | None = None
     backed_up_at: datetime | None = None
+    ovn: OvnService | None = None
     not_switched_off: tuple[HeldNode, ...] = ()
     revision: str = ""
 

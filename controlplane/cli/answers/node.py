@@ -163,6 +163,11 @@ class NodeFault(Struct, frozen=True):
     since: datetime | None = None
 
 
+class NodeOvnView(Struct, frozen=True):
+    vms: int = 0
+    behind_since: datetime | None = None
+
+
 class Allocated(Struct, frozen=True):
     vcpus: int = 0
     memory_mib: int = 0
@@ -194,6 +199,7 @@ class NodeView(Struct, frozen=True):
     not_switched_off: Hold | None = None
     unrecorded_vms: tuple[str, ...] = ()
     faults: tuple[NodeFault, ...] = ()
+    ovn: NodeOvnView | None = None
     allocated: Allocated = Allocated()
 
 

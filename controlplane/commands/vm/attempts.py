@@ -48,6 +48,7 @@ from shared.model import (
     Vm,
     VmStatus,
 )
+from shared.ovn import NOT_CONNECTED_YET
 from shared.protocol import VmReport
 from shared.states import (
     ATTEMPT_TRANSITIONS,
@@ -56,6 +57,7 @@ from shared.states import (
     advance,
 )
 from shared.vm_properties import (
+    CONNECTED,
     HELD_UP,
     PLACED,
     attempt_generation,
@@ -67,6 +69,7 @@ from shared.vm_properties import (
     keeps_reservation,
     may_have_run,
     may_run_elsewhere,
+    ovn_nics,
 )
 
 # A VM that ran this long before it crashed starts a new row of back-off.
@@ -163,9 +166,22 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         )
         status = with_condition(status, Condition(type=PLACED, status=True, since=transaction.now))
         status = without_condition(status, RECOVERED)
+        if ovn_nics(vm):
+            status = with_condition(status, _not_connected_yet(transaction))
         transaction.event("vm.starting", vm.id, self.by, tenant=vm.tenant, generation=generation)
         put_vm(transaction, replace(vm, status=status))
         return generation
+
+
+def _not_connected_yet(transaction: Transaction) -> Condition:
+    """Return the condition of a guest that starts; the leader removes it once OVN says so."""
+    return Condition(
+        type=CONNECTED,
+        status=False,
+        reason="waiting",
+        message=NOT_CONNECTED_YET,
+        since=transaction.now,
+    )
 
 
 class ObserveVm(Struct, frozen=True, kw_only=True):
@@ -492,7 +508,8 @@ def crashed_at(status: VmStatus) -> datetime | None:
 def _advance(status: VmStatus, event: AttemptEvent) -> VmStatus:
     assert status.attempt is not None, "only an attempt advances"
     state = advance(ATTEMPT_TRANSITIONS, status.attempt.state, event)
-    return replace(status, attempt=replace(status.attempt, state=state))
+    status = replace(status, attempt=replace(status.attempt, state=state))
+    return without_condition(status, CONNECTED) if state is AttemptState.ENDED else status
 
 
 def _over_detail(vm: Vm, report: VmReport) -> str:

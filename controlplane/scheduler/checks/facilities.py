@@ -43,6 +43,30 @@ def subnets(request: PlacementRequest, node: NodeView, context: PlacementContext
     return None
 
 
+def overlay_networks(
+    request: PlacementRequest, node: NodeView, context: PlacementContext
+) -> Reason | None:
+    """Require OVN on the node. Its trouble keeps only VMs away that are not there yet."""
+    if not node.known:
+        return None
+    if node.ovn is None:
+        message = "the node has no OVN, which overlay networks need (agent_ovn)"
+    elif node.ovn.mtu < request.ovn_mtu:
+        message = (
+            f"the node's tunnels carry {node.ovn.mtu} bytes, but the VM's overlay network has an "
+            f"MTU of {request.ovn_mtu}"
+        )
+    elif request.bound_to is not None:
+        return None
+    elif node.ovn.fault:
+        message = f"the node cannot connect guests to overlay networks: {node.ovn.fault}"
+    elif node.is_ovn_behind:
+        message = "the node does not take in changes of overlay networks"
+    else:
+        return None
+    return Reason(ReasonCode.MISSING_NETWORK, message)
+
+
 def artefacts(
     request: PlacementRequest, node: NodeView, context: PlacementContext
 ) -> Reason | None:

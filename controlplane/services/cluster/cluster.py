@@ -146,6 +146,7 @@ async def show_cluster(context: Context, principal: Principal) -> ClusterView:
         vms=_vm_count(state, principal.scope),
         restore=_restore(state, cluster),
         backed_up_at=cluster.backed_up_at,
+        ovn=cluster.ovn,
         not_switched_off=tuple(islice(held_nodes(state), NAMES_SHOWN_MAX)),
         revision=cluster_revision(state),
     )

@@ -12,6 +12,7 @@ from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.node.nodes import RemoveNode, SetCordon
 from controlplane.commands.node.taints import RemoveTaint, SetTaint
 from controlplane.commands.restored import must_tell
+from controlplane.ovn.projection import ovn_vm_count
 from controlplane.power.answers import answer_of
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.node.fencing import hold_on
@@ -20,6 +21,7 @@ from controlplane.services.pages import check_whole_limit, cut, records, walk
 from controlplane.services.revisions import epoch_of, object_revision
 from controlplane.services.schemas.node_views import (
     NodeList,
+    NodeOvnView,
     NodeView,
     PowerDeviceView,
     PowerView,
@@ -186,8 +188,16 @@ def node_view(state: ClusterState, versioned: Versioned[Node]) -> NodeView:
         not_switched_off=hold_on(state, node),
         unrecorded_vms=node.recovery.unrecorded,
         faults=node.faults,
+        ovn=_ovn_view(state, node),
         allocated=allocated(state, node),
     )
+
+
+def _ovn_view(state: ClusterState, node: Node) -> NodeOvnView | None:
+    vms = ovn_vm_count(state, node) if state.ovn_nic_count() else 0
+    if not vms and (node.inventory is None or node.inventory.ovn is None):
+        return None
+    return NodeOvnView(vms=vms, behind_since=node.ovn_behind_since)
 
 
 def power_view(power: NodePower) -> PowerView:

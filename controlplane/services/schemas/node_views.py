@@ -61,6 +61,16 @@ class PowerView(Struct, frozen=True, kw_only=True):
     faults: tuple[PowerFault, ...] = ()
 
 
+class NodeOvnView(Struct, frozen=True, kw_only=True):
+    """``vms`` counts those in overlay networks that the node has or is getting, running or not.
+
+    ``behind_since``: it does not take in the changes of these networks.
+    """
+
+    vms: int
+    behind_since: datetime | None
+
+
 class NodeView(Struct, frozen=True, kw_only=True):
     """A node. ``must_tell``: after a restore, it gets no new VMs before it has reported its own.
 
@@ -68,7 +78,8 @@ class NodeView(Struct, frozen=True, kw_only=True):
     ``gone``: an operator has declared it gone. ``off``: it is proven off, and its VMs may start on
     other nodes; ``not_switched_off`` is the reason why a silent one is not. ``power`` is null if no
     power device can switch it off. ``unrecorded_vms`` are VMs on the node that have no record.
-    ``faults`` keep a connected node from running guests: it gets no new VMs.
+    ``faults`` keep a connected node from running guests: it gets no new VMs. ``ovn`` is null if it
+    has nothing to do with overlay networks.
     """
 
     id: str
@@ -95,6 +106,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     not_switched_off: Hold | None
     unrecorded_vms: tuple[str, ...]
     faults: tuple[NodeFault, ...]
+    ovn: NodeOvnView | None
     allocated: Allocated
 
 

@@ -39,6 +39,7 @@ from shared.model import (
     VmSpec,
 )
 from shared.names import Labels
+from shared.ovn import OvnService
 from shared.placement_policies import PlacementPolicy
 from shared.standby_starts import SalvagedOn, StandbyStart
 from shared.states import OPERATION_ENDS, vm_phase
@@ -334,6 +335,7 @@ class ReplicaView(Struct, frozen=True, kw_only=True):
     url: str
     agent_address: str
     version: str
+    has_ovn_copy: bool
 
 
 class MemberView(Struct, frozen=True, kw_only=True):
@@ -400,7 +402,8 @@ class ClusterView(Struct, frozen=True, kw_only=True):
 
     ``upgrade_pending``: the new features of this release wait until the upgrade is finalized;
     ``upgrade_blockers`` are the replicas and nodes that still run an older one. ``backed_up_at``:
-    the moment of the last backup that was downloaded whole.
+    the moment of the last backup that was downloaded whole. ``ovn`` is null without overlay
+    networks.
     """
 
     id: str
@@ -418,6 +421,7 @@ class ClusterView(Struct, frozen=True, kw_only=True):
     vms: int
     restore: RestoreView | None
     backed_up_at: datetime | None
+    ovn: OvnService | None
     not_switched_off: tuple[HeldNode, ...]
     revision: str
 

@@ -8,6 +8,9 @@ export interface Answers {
   "GET /vms/{}": VmView;
   "PATCH /vms/{}": VmView;
   "DELETE /vms/{}": OperationView | PlanView;
+  "GET /vms/{}/nics": NicList;
+  "POST /vms/{}/nics": VmView;
+  "DELETE /vms/{}/nics/{}": VmView;
   "GET /vms/{}/placement": PlacementView;
   "GET /vms/{}/metrics": SeriesView;
   "POST /vms/{}/actions/console": ConsoleTicketView;
@@ -213,6 +216,7 @@ export interface Answers {
 export interface Bodies {
   "POST /vms": VmOrderInput;
   "PATCH /vms/{}": VmPatchInput;
+  "POST /vms/{}/nics": NicSpecInput;
   "POST /vms/{}/actions/console": NewConsoleInput;
   "POST /vms/{}/actions/shutdown": ShutdownOrderInput;
   "POST /vms/{}/actions/migrate": MigrateOrderInput;
@@ -835,7 +839,7 @@ export interface CloudInitInput {
  * `not_switched_off` are silent nodes whose VMs wait for a person. `upgrade_pending`: the new
  * features of this release wait until the upgrade is finalized; `upgrade_blockers` are the
  * replicas and nodes that still run an older one. `backed_up_at`: the moment of the last backup
- * that was downloaded whole.
+ * that was downloaded whole. `ovn` is null without overlay networks.
  */
 export interface ClusterView {
   id: string;
@@ -853,6 +857,7 @@ export interface ClusterView {
   vms: number;
   restore: RestoreView | null;
   backed_up_at: string | null;
+  ovn: OvnService | null;
   not_switched_off: HeldNode[];
   revision: string;
 }
@@ -2403,6 +2408,10 @@ export interface NewVolumeInput {
   protected?: boolean;
 }
 
+export interface NicList {
+  items: NicView[];
+}
+
 export type NicModel = "e1000" | "e1000e" | "unknown" | "virtio-net" | "vmxnet3";
 
 export type NicModelInput = "e1000" | "e1000e" | "virtio-net" | "vmxnet3";
@@ -2436,6 +2445,21 @@ export interface NicStatusView {
   network: string;
   mac: string;
   address: string | null;
+}
+
+/**
+ * `address` is the assigned one with its prefix length, such as 10.0.4.17/24. `gateway` is set
+ * if the NIC is to have a default route. `dhcp`: the guest can ask for these settings; otherwise
+ * it has them from cloud-init, or from its administrator.
+ */
+export interface NicView {
+  network: string;
+  overlay: boolean;
+  mac: string;
+  address: string | null;
+  gateway: string | null;
+  dhcp: boolean;
+  slot: number | null;
 }
 
 /** Whether an expression is true for a node. One that fails has an `error`, and refuses. */
@@ -2499,6 +2523,15 @@ export interface NodeOff {
   at: string;
   by: string;
   proof: OffProof;
+}
+
+/**
+ * `vms` counts those in overlay networks that the node has or is getting, running or not.
+ * `behind_since`: it does not take in the changes of these networks.
+ */
+export interface NodeOvnView {
+  vms: number;
+  behind_since: string | null;
 }
 
 /**
@@ -2588,7 +2621,8 @@ export interface NodeStates {
  * `gone`: an operator has declared it gone. `off`: it is proven off, and its VMs may start on
  * other nodes; `not_switched_off` is the reason why a silent one is not. `power` is null if no
  * power device can switch it off. `unrecorded_vms` are VMs on the node that have no record.
- * `faults` keep a connected node from running guests: it gets no new VMs.
+ * `faults` keep a connected node from running guests: it gets no new VMs. `ovn` is null if it
+ * has nothing to do with overlay networks.
  */
 export interface NodeView {
   id: string;
@@ -2615,6 +2649,7 @@ export interface NodeView {
   not_switched_off: Hold | null;
   unrecorded_vms: string[];
   faults: NodeFault[];
+  ovn: NodeOvnView | null;
   allocated: Allocated;
 }
 
@@ -2710,6 +2745,21 @@ export interface OvnFacts {
   mtu: number;
   fault: string;
 }
+
+/**
+ * What the leading `replica` has last recorded about its databases, and their `release`. `since`
+ * is when they began or ceased to serve. `why` is the error of FAILED.
+ */
+export interface OvnService {
+  state: OvnState;
+  replica: string;
+  release: string;
+  why: string;
+  since: string;
+}
+
+/** Whether the leader serves OVN's databases to the nodes. If not, changes wait. */
+export type OvnState = "failed" | "not_installed" | "recovering" | "serving" | "starting" | "too_new" | "unknown";
 
 /** A part of a VM, such as a disk: what it is at the source, and what it is here. */
 export interface PartView {
@@ -3059,6 +3109,7 @@ export interface ReplicaView {
   url: string;
   agent_address: string;
   version: string;
+  has_ovn_copy: boolean;
 }
 
 /** A VM that would get another CPU model, or KVM, if it were stopped and started. */

@@ -1,0 +1,1 @@
+"""Keeps OVN in line with the records, and records what it does."""
