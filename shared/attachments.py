@@ -1,5 +1,5 @@
-"""Records the networks, images and files behind a VM's NICs and disks, as they were when it was
-made.
+"""Records the networks, images and files behind a VM's NICs and disks, as they were when the VM
+got them.
 
 A node needs nothing else to attach them: networks and images are not looked up again, and neither
 changes while a VM uses it.

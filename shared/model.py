@@ -215,6 +215,7 @@ class NicSpec(Struct, frozen=True, kw_only=True, gc=False):
 
 
 DISKS_MAX = 16
+NICS_MAX = 8
 
 
 class VmSpec(Struct, frozen=True, kw_only=True, gc=False):
@@ -231,7 +232,7 @@ class VmSpec(Struct, frozen=True, kw_only=True, gc=False):
     boot: BootSpec = BootSpec()
     power: Power = Power.RUNNING
     disks: Annotated[tuple[DiskSpec, ...], Meta(max_length=DISKS_MAX)] = ()
-    nics: Annotated[tuple[NicSpec, ...], Meta(max_length=8)] = ()
+    nics: Annotated[tuple[NicSpec, ...], Meta(max_length=NICS_MAX)] = ()
     placement: PlacementSpec = PlacementSpec()
     ha: HaSpec = HaSpec()
     migration: MigrationSpec = MigrationSpec()

@@ -20,7 +20,16 @@ from controlplane.services.schemas.requests import (
 )
 from controlplane.services.schemas.views import PlacementView
 from controlplane.services.spec.vm_defaults import resolved_vm
-from controlplane.services.vm import adoption, clones, console, consoles, guests, migrations, vms
+from controlplane.services.vm import (
+    adoption,
+    clones,
+    console,
+    consoles,
+    guests,
+    migrations,
+    nics,
+    vms,
+)
 from shared.states import VmAction
 
 _VM = "/vms/{vm}"
@@ -67,6 +76,13 @@ ROUTES: tuple[Route, ...] = (
         _VM, vms.change_vm, "Change fields of a VM in place (merge patch)", immutable=VM_IMMUTABLE
     ),
     delete(_VM, vms.delete_vm, "Delete a VM and its disks", plan=plans.plan_delete),
+    get(f"{_VM}/nics", nics.list_nics, "List a VM's NICs in the guest's order"),
+    post(f"{_VM}/nics", nics.add_nic, "Give a stopped VM a NIC after its others"),
+    delete(
+        f"{_VM}/nics/{{nic}}",
+        nics.remove_nic,
+        "Remove a stopped VM's NIC, named by its MAC or its network",
+    ),
     get(f"{_VM}/placement", placement.explain_vm, "Explain where a VM can run now, node by node"),
     get(
         f"{_VM}/metrics",

@@ -26,7 +26,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "event": ("EventView", "Place"),
     "operation": ("OperationView",),
     "migration": ("MigrationView",),
-    "vm": ("VmView", "VmRow", "ConsoleTicketView", "ForeignDomainList", "SnapshotList"),
+    "vm": ("VmView", "VmRow", "ConsoleTicketView", "ForeignDomainList", "SnapshotList", "NicList"),
     "plan": ("PlanView",),
     "node": ("NodeView", "NodeRow", "AdmissionView", "NewJoinTokenView"),
     "cluster": ("ClusterView", "FindingList", "SettingsView"),

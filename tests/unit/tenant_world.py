@@ -21,6 +21,7 @@ from controlplane.commands.preconditions import Conditional
 from controlplane.commands.resources.flavors import CreateFlavor
 from controlplane.commands.resources.images import RegisterImage
 from controlplane.commands.resources.networks import CreateNetwork
+from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
 from controlplane.commands.resources.placement_rules import AddPlacementRule
 from controlplane.commands.resources.ssh_keys import AddSshKey
 from controlplane.commands.resources.templates import CreateTemplate
@@ -44,6 +45,7 @@ from shared.foreign_domains import ForeignDomain
 from shared.identity import WHOLE_CLUSTER, Role, ServiceAccount, Tenant, User
 from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower, VmSpec
 from shared.networks import Network
+from shared.ovn import OvnFacts
 from shared.placement_rules import PlacementRule
 from shared.spec_patch import SpecParts
 from shared.standbys import Standby
@@ -63,6 +65,7 @@ ALERT = Alert(
     value=1.0,
     labels={"node": "n1"},
 )
+OVN = OvnFacts(release="23.03.1", address="10.0.0.1", mtu=1442)
 MACS = {"red": "52:54:00:00:00:01", "blue": "52:54:00:00:00:02"}
 
 
@@ -77,7 +80,7 @@ class Cluster:
             name="old", uuid="1", power=ObservedPower.RUNNING, spec=None, refused=refused
         )
         self.world.foreign_domains = (old,)
-        self.nodes = [self.world.join(name) for name in ("n1", "n2")]
+        self.nodes = [self.world.join(name, ovn=OVN) for name in ("n1", "n2")]
         self.tenants = {name: self._tenant(name) for name in ("red", "blue")}
         self.ids = {name: self._furnish(name) for name in self.tenants}
         self.tokens = {
@@ -173,6 +176,7 @@ class Cluster:
             "backup": series.backups[0].id,
             "operation": world.apply(migrate),
             "image": image_id,
+            "network": world.apply(CreateOvnNetwork(name=f"{name}-network", tenant=tenant, by=by)),
             "volume": world.apply(volume),
             "template": world.apply(CreateTemplate(template=template, by=by)),
             "ssh_key": world.apply(AddSshKey(key=key, by=by)),
@@ -229,6 +233,7 @@ class Cluster:
             "kind": "node",
             "session": "current",
             "disk": "root",
+            "nic": "lan",
             "snapshot": "first",
         }
 

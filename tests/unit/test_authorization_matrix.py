@@ -168,6 +168,8 @@ async def test_cluster_admin_lists_objects_of_one_tenant_or_of_all() -> None:
         ("/vms", new_vm("new", guest={"ssh_keys": ["{ssh_key}"]})),
         ("/vms", {"name": "new", "template": "{template}"}),
         ("/placement-plans", {"name": "new", "template": "{template}"}),
+        ("/vms", new_vm("new", nics=[{"network": "{network}"}])),
+        ("/vms/red-vm/nics", {"network": "{network}"}),
         ("/vms/red-vm/cdroms/actions/insert", {"image": "{image}"}),
         ("/volumes/red-volume/actions/attach", {"vm": "{vm}"}),
         ("/users/somebody/actions/grant", {"role": "viewer", "tenant": "{tenant}"}),

@@ -274,3 +274,17 @@ class SnapshotView(Struct, frozen=True):
 
 class SnapshotList(Struct, frozen=True):
     items: tuple[SnapshotView, ...] = ()
+
+
+class NicView(Struct, frozen=True):
+    network: str = ""
+    overlay: bool = False
+    mac: str = ""
+    address: str | None = None
+    gateway: str | None = None
+    dhcp: bool = False
+    slot: int | None = None
+
+
+class NicList(Struct, frozen=True):
+    items: tuple[NicView, ...] = ()

@@ -36,6 +36,7 @@ from controlplane.cli.vm.fields import spec_fields
 from controlplane.cli.vm.file_merges import merge_files
 from controlplane.cli.vm.guest import guest
 from controlplane.cli.vm.label import label
+from controlplane.cli.vm.nics import nic
 from controlplane.cli.vm.standby_copies import copies_of, standby_fields
 from controlplane.cli.vm.state import describe_failed, node_of, state_of, vm_of_row
 
@@ -116,6 +117,7 @@ vm.add_command(release_vms)
 add_protection(vm, "vms", "VM")
 vm.add_command(snapshot)
 vm.add_command(cdrom)
+vm.add_command(nic)
 for action in ACTIONS:
     vm.add_command(action)
 

@@ -85,11 +85,11 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
             check_name_free(transaction, vm.tenant, changed.name)
         if is_resized(vm, changed):
             require_level(transaction, HARDWARE_LEVEL, "another size of a VM")
-            _check_redefinable(transaction, vm, "size")
+            check_redefinable(transaction, vm, "size")
             # It no longer has the size that its flavor names.
             changed = replace(changed, flavor=None)
         if changed.spec.hardware != vm.spec.hardware:
-            _check_redefinable(transaction, vm, "hardware")
+            check_redefinable(transaction, vm, "hardware")
         claim = vm.status.migration
         if claim is not None and changed.spec.migration != vm.spec.migration:
             raise StateConflict(
@@ -123,7 +123,7 @@ def is_resized(before: Vm, after: Vm) -> bool:
     return (was.vcpus, was.memory_mib) != (is_now.vcpus, is_now.memory_mib)
 
 
-def _check_redefinable(transaction: Transaction, vm: Vm, what: str) -> None:
+def check_redefinable(transaction: Transaction, vm: Vm, what: str) -> None:
     """Raise StateConflict unless the VM is stopped, and its next start defines its domain anew."""
     refusal = f"the {what} of {vm.name!r} cannot be changed"
     if vm.adoption is not None:

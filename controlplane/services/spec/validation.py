@@ -160,6 +160,15 @@ def _known_to_a_node(state: ClusterState, tenant: str, spec: VmSpec) -> Iterator
         yield from _network_faults(state, tenant, nic.network, f"/spec/nics/{i}/network", offered)
 
 
+def network_faults(
+    state: ClusterState, tenant: str, name: str, pointer: str
+) -> Iterator[FieldError]:
+    """Yield a fault for a network that no node has; none while no node has reported."""
+    offered = _offered(state)
+    if offered is not None:
+        yield from _network_faults(state, tenant, name, pointer, offered)
+
+
 def _network_faults(
     state: ClusterState, tenant: str, name: str, pointer: str, offered: _Offered
 ) -> Iterator[FieldError]:

@@ -1,0 +1,134 @@
+"""Adds NICs to stopped VMs, and removes them; the next start defines the domain with the change."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.operations import put_vm
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.commands.vm.vm_allocation import (
+    Library,
+    free_mac,
+    port_of,
+    too_many_ovn_nics,
+    with_default_route,
+)
+from controlplane.commands.vm.vm_patch import check_redefinable
+from shared.attachments import Port
+from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
+from shared.mac_addresses import mac_fault, plain_mac
+from shared.model import NICS_MAX, NicSpec, Vm
+from shared.vm_properties import ports_of
+
+NIC_CHANGES = "vm nic add and rm"
+
+
+class AddNic(Struct, frozen=True, kw_only=True, tag="add_nic"):
+    """Gives a VM a NIC after its others, and returns the VM's id.
+
+    Raises NotFound, UpgradeUnfinished, ValidationFailed; StateConflict unless it is stopped.
+    """
+
+    vm_id: str
+    nic: NicSpec
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        vm = _changeable(transaction, self.vm_id)
+        # Not the MAC of its position: the guest may have settings for a removed NIC with that one.
+        mac = self.nic.mac or free_mac(transaction, transaction.new_id("nic"), 0)
+        faults: list[FieldError] = []
+        changed = with_nic(transaction, vm, self.nic, mac, faults)
+        if faults:
+            raise ValidationFailed(tuple(faults))
+        _record(transaction, changed, changed.ports[-1], self.by, "add_nic", "nic_added")
+        return vm.id
+
+
+class RemoveNic(Struct, frozen=True, kw_only=True, tag="remove_nic"):
+    """Removes the NIC that ``nic`` names, as in ``nic_index``, and returns the VM's id.
+
+    Raises NotFound, UpgradeUnfinished; StateConflict unless it is stopped.
+    """
+
+    vm_id: str
+    nic: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        index = nic_index(transaction.vm(self.vm_id), self.nic)
+        vm = _changeable(transaction, self.vm_id)
+        nics, ports = list(vm.spec.nics), list(ports_of(vm.id, vm.spec, vm.ports))
+        del nics[index]
+        removed = ports.pop(index)
+        changed = _with_nics(transaction, vm, nics, ports)
+        _record(transaction, changed, removed, self.by, "remove_nic", "nic_removed")
+        return vm.id
+
+
+def with_nic(library: Library, vm: Vm, nic: NicSpec, mac: str, faults: list[FieldError]) -> Vm:
+    """Return a VM with one more NIC; it is not usable if this adds to ``faults``."""
+    others = ports_of(vm.id, vm.spec, vm.ports)
+    if len(others) >= NICS_MAX:
+        message = f"{vm.name!r} has {NICS_MAX} NICs, the maximum: remove one first"
+        faults.append(FieldError("/network", "not_allowed", message))
+    if nic.slot is not None and any(each.slot == nic.slot for each in vm.spec.nics):
+        faults.append(FieldError("/slot", "duplicate", "another NIC of this VM already has it"))
+    if nic.mac is not None and (reason := mac_fault(nic.mac)) is not None:
+        faults.append(FieldError("/mac", "not_allowed", reason))
+    port = port_of(library, vm.tenant, vm.id, nic, mac, others, "", faults)
+    if port.ovn is not None:
+        faults += too_many_ovn_nics(library, (port,), "")
+    return _with_nics(library, vm, (*vm.spec.nics, nic), (*others, port))
+
+
+def nic_index(vm: Vm, reference: str) -> int:
+    """Return the position of the NIC with a MAC, or of the only one in a network.
+
+    Raises NotFound; StateConflict if the VM has several in the network.
+    """
+    ports, mac = ports_of(vm.id, vm.spec, vm.ports), plain_mac(reference)
+    found = [
+        index
+        for index, (nic, port) in enumerate(zip(vm.spec.nics, ports, strict=True))
+        if reference in (nic.network, port.network, port.network_key) or port.mac == mac
+    ]
+    if not found:
+        raise NotFound(
+            f"{vm.name!r} has no NIC with this network or MAC: see novacron vm nic ls {vm.name}"
+        )
+    if len(found) > 1:
+        macs = ", ".join(ports[index].mac for index in found)
+        raise StateConflict(
+            f"{vm.name!r} has {len(found)} NICs in {reference!r}: name one by its MAC ({macs})"
+        )
+    return found[0]
+
+
+def _changeable(transaction: Transaction, vm_id: str) -> Vm:
+    require_level(transaction, STORAGE_LEVEL, NIC_CHANGES)
+    vm = transaction.vm(vm_id)
+    if vm.deleting:
+        raise StateConflict(f"{vm.name!r} is being deleted")
+    check_redefinable(transaction, vm, "NICs")
+    return vm
+
+
+def _with_nics(library: Library, vm: Vm, nics: Sequence[NicSpec], ports: Sequence[Port]) -> Vm:
+    """Record the ports also of a VM from before 0.4, whose MACs followed from their positions."""
+    spec = replace(vm.spec, nics=tuple(nics))
+    return replace(vm, spec=spec, ports=with_default_route(library, ports))
+
+
+def _record(
+    transaction: Transaction, vm: Vm, port: Port, by: Author, action: str, event: str
+) -> None:
+    transaction.audit(f"vm.{action}", vm.id, by, vm.tenant)
+    transaction.event(
+        f"vm.{event}", vm.id, by, tenant=vm.tenant, network=port.network, mac=port.mac
+    )
+    put_vm(transaction, vm)
