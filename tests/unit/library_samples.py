@@ -33,6 +33,7 @@ from shared.cpu_models import CpuSettings
 from shared.errors import FieldError
 from shared.model import ApiKey, Cluster, Problem
 from shared.node_faults import NodeFault, NodeFaultKind, ReportedFault
+from shared.ovn import OvnNetwork, OvnService, OvnState
 from shared.placement_policies import PlacementPolicy, SpareNodes
 from shared.protocol import FilesKept, FilesToDelete
 from shared.quotas import Quota
@@ -76,7 +77,7 @@ LIBRARY: tuple[Struct, ...] = (
         description="the web team",
         created_at=AT,
         updated_at=AT,
-        quota=Quota(vms=5),
+        quota=Quota(vms=5, networks=2),
         placement_policy=PlacementPolicy.PACK,
     ),
     identity.User(
@@ -220,6 +221,8 @@ LIBRARY: tuple[Struct, ...] = (
         guarded=False,
         dhcp6=True,
         kept=("10.0.4.17",),
+        tenant="acme",
+        ovn=OvnNetwork(key=4711, mtu=1442),
     ),
     cloud_init.SshKey(
         id="ssh-key-1",
@@ -280,6 +283,7 @@ NODE_FIELDS: dict[str, Any] = {
     "taints": (Taint(key="gpu", value="yes", effect=TaintEffect.AVOID),),
     "faults": (NodeFault(kind=NodeFaultKind.STARTS_NO_GUESTS, why="no memory", since=AT),),
     "standby_gib": {"fast": 5},
+    "ovn_behind_since": AT,
 }
 
 CLUSTER = Cluster(
@@ -301,4 +305,5 @@ CLUSTER = Cluster(
     audit=AuditSettings(keep_days=4000),
     backups=BackupSlots(from_node=3, into_vault=4),
     backed_up_at=AT,
+    ovn=OvnService(state=OvnState.FAILED, replica="r1", release="23.03.1", why="hangs", since=AT),
 )

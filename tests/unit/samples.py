@@ -33,6 +33,7 @@ from shared import (
     inventory,
     migration,
     model,
+    ovn,
     protocol,
     restores,
     spec_parts,
@@ -74,6 +75,7 @@ PORT = attachments.Port(
     dns=("10.0.4.2",),
     guarded=True,
     dhcp6=True,
+    ovn=ovn.OvnPort(network="network-1", port="6f1c2a3e-0b7d-5c49-9e21-3d8a4b5c6d7e", mtu=1442),
 )
 FILES = attachments.DiskFiles(disk="root", files=("a.qcow2", "a+1.qcow2"))
 DISKS = attachments.DiskState(
@@ -128,6 +130,7 @@ INVENTORY = inventory.Inventory(
     spare_memory_mib=8192,
     devices=(inventory.DeviceFacts(name="gpu", count=2, faults=("0000:3b:00.0: gone",)),),
     hugepages=(inventory.HugePageFacts(size_mib=2, total=512, free=128),),
+    ovn=ovn.OvnFacts(release="23.03.1", address="10.0.0.11", mtu=1442, fault="it hangs"),
 )
 TARGET = protocol.MigrationTarget(
     node_name="kvm2",
@@ -391,6 +394,8 @@ SAMPLES: tuple[Struct, ...] = (
         started_at=AT,
         boot_id="boot-9",
         certificate_ends_at=AT,
+        ovn_port=6651,
+        has_ovn_copy=True,
     ),
     protocol.Hello(
         protocol=1,
