@@ -189,6 +189,25 @@ RULES: tuple[AlertRule, ...] = (
         summary="Node {node} gets no VMs: libvirt there does not answer, or starts no guests",
     ),
     AlertRule(
+        name="overlay_changes_wait",
+        figure="novacron_overlay_changes_wait",
+        above=0,
+        # A new leader serves after seconds, and after a restore within a minute.
+        for_s=2 * MINUTE_S,
+        severity=Severity.WARNING,
+        summary="Changes of overlay networks wait: guests that start are not connected to them",
+    ),
+    AlertRule(
+        name="node_overlay_fault",
+        figure="novacron_node_overlay_fault",
+        by=("node",),
+        above=0,
+        # apt stops Open vSwitch while it updates it.
+        for_s=2 * MINUTE_S,
+        severity=Severity.WARNING,
+        summary="Node {node} does not follow overlay networks, and gets no VMs in them",
+    ),
+    AlertRule(
         name="node_off",
         figure="novacron_node_off",
         by=("node",),

@@ -27,6 +27,7 @@ from shared.coordination import Replica
 from shared.imports import Import
 from shared.model import Cluster, Node, NodeState
 from shared.node_power import NodeLossSettings
+from shared.ovn import OvnState
 from shared.units import GIB
 
 PERIOD_S = 15.0
@@ -99,6 +100,14 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
     "novacron_import_old_guest_runs": (
         ("import",),
         "1 if the old guest of an import runs, although the VM here has the right to.",
+    ),
+    "novacron_overlay_changes_wait": (
+        (),
+        "1 if there are overlay networks, and the leader does not serve their databases.",
+    ),
+    "novacron_node_overlay_fault": (
+        OF_NODE,
+        "1 if the node has OVN, and cannot connect guests or does not take in changes.",
     ),
     "novacron_node_power_unreachable": (
         OF_NODE,
@@ -202,6 +211,7 @@ class HealthFigures:
         differences: Rows = {}
         pressures: Rows = {}
         emulated: Rows = {}
+        overlays: Rows = {}
         pools = _Pools()
         for position, versioned in enumerate(list(self._state.nodes.values()), start=1):
             node = versioned.record
@@ -211,6 +221,8 @@ class HealthFigures:
             unable[key] = int(cannot_run_guests(node))
             emulated[key] = vms.emulated.get(node.id, 0)
             pools.add(node)
+            if (has_fault := _has_ovn_fault(node, cluster)) is not None:
+                overlays[key] = int(has_fault)
             if node.power is not None and node.power.devices:
                 power[key] = int(bool(node.power.faults) or node.power.says_on is False)
             if node.id in clocks:
@@ -228,6 +240,7 @@ class HealthFigures:
             "novacron_node_clock_difference_seconds": differences,
             "novacron_node_usage_memory_pressure_percent": pressures,
             "novacron_node_emulated_vms": emulated,
+            "novacron_node_overlay_fault": overlays,
             "novacron_pool_free_bytes": pools.free,
             "novacron_pool_capacity_bytes": pools.capacity,
         }
@@ -237,6 +250,9 @@ class HealthFigures:
         cluster = self._state.cluster()
         if cluster is not None and cluster.schema_level >= BACKUPS_LEVEL:
             yield "novacron_backup_timestamp_seconds", _last_backup(cluster).timestamp()
+        if cluster is not None:
+            waits = cluster.ovn is not None and cluster.ovn.state is not OvnState.SERVING
+            yield "novacron_overlay_changes_wait", int(waits)
         counts = self._sources.counts
         yield "novacron_foreign_writes_total", counts.foreign_writes
         self._answers.append((counts.store_answers, counts.slow_store_answers))
@@ -289,6 +305,17 @@ def is_missing(node: Node, now: datetime, left_alone: timedelta) -> bool:
 def cannot_run_guests(node: Node) -> bool:
     """Return whether a node is connected, in service and unable to run guests."""
     return bool(node.faults) and node.state is NodeState.READY and not node.hands_off
+
+
+def _has_ovn_fault(node: Node, cluster: Cluster | None) -> bool | None:
+    """Return whether a node in service fails overlay networks; None if that is not known."""
+    facts = None if node.inventory is None else node.inventory.ovn
+    if facts is None or node.state is not NodeState.READY:
+        return None
+    service = None if cluster is None else cluster.ovn
+    if not facts.fault and service is not None and service.state is not OvnState.SERVING:
+        return None
+    return not node.hands_off and (bool(facts.fault) or node.ovn_behind_since is not None)
 
 
 class _Pools:

@@ -181,11 +181,24 @@ def _status_fields(seen: ClusterView) -> list[tuple[str, str]]:
         ("Alarms", "\n".join(alarms) or "none"),
         ("Store", seen.store.detail or out.NOTHING),
         ("Last backup", out.stamp(seen.backed_up_at)),
+        *_overlay_networks(seen),
         ("Nodes", nodes or "none"),
         *_not_switched_off(seen),
         ("VMs", str(seen.vms)),
         *(() if seen.restore is None else _restore_fields(seen.restore)),
     ]
+
+
+def _overlay_networks(seen: ClusterView) -> list[tuple[str, str]]:
+    ovn = seen.ovn
+    if ovn is None:
+        return []
+    if ovn.state != "serving":
+        why = ovn.state.replace("_", " ")
+        return [("Overlay networks", f"changes wait ({why}): see novacron doctor")]
+    copies = [r.name for r in seen.replicas if r.has_ovn_copy and r.name != ovn.replica]
+    kept = f"copies on {', '.join(copies)}" if copies else "no copy"
+    return [("Overlay networks", f"served by {ovn.replica} (OVN {ovn.release}), {kept}")]
 
 
 def _not_switched_off(seen: ClusterView) -> list[tuple[str, str]]:

@@ -236,12 +236,26 @@ def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
         ("Pools", "\n".join(pools) or out.NOTHING),
         ("Devices", "\n".join(devices) or out.NOTHING),
         ("Networks", ", ".join(has.networks) or out.NOTHING),
+        *_overlay_networks(seen, has),
         ("Artefacts", ", ".join(has.artefacts) or out.NOTHING),
         ("Versions", ", ".join(f"{k} {v}" for k, v in has.versions.items()) or out.NOTHING),
         ("Labels", out.labels(seen.labels)),
         ("Boot id", seen.boot_id or out.NOTHING),
         ("Created", f"{out.stamp(seen.created_at)} ({out.age(seen.created_at, now)} ago)"),
     ]
+
+
+def _overlay_networks(seen: NodeView, has: Inventory) -> list[tuple[str, str]]:
+    if has.ovn is None or seen.ovn is None:
+        return []
+    lines = [
+        f"OVN {has.ovn.release}, tunnels at {has.ovn.address}, MTU {has.ovn.mtu}",
+        f"VMs in them: {seen.ovn.vms}",
+        has.ovn.fault,
+    ]
+    if seen.ovn.behind_since is not None:
+        lines.append(f"takes in no changes since {out.stamp(seen.ovn.behind_since)}")
+    return [("Overlay networks", "\n".join(filter(None, lines)))]
 
 
 def _device(device: DeviceFacts) -> tuple[str, ...]:

@@ -124,19 +124,23 @@ class ServeOvn:
                 ) as central:
                     await self._write(writer, central)
             finally:
-                self.writer = self._next_writer = None
+                self._next_writer = None
 
     async def _write(self, writer: WiringWriter, central: Central) -> None:
-        while self._state.ovn_network_ids() and self._obstacle() is None:
-            self._woken.clear()
-            await writer.write(central)
-            self.writer = writer
-            self._note(OvnState.SERVING)
-            self._notify()
-            await asyncio.sleep(PAUSE_S)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_AGAIN_S):
-                    await self._woken.wait()
+        try:
+            while self._state.ovn_network_ids() and self._obstacle() is None:
+                self._woken.clear()
+                await writer.write(central)
+                self.writer = writer
+                self._note(OvnState.SERVING)
+                self._notify()
+                await asyncio.sleep(PAUSE_S)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(LOOK_AGAIN_S):
+                        await self._woken.wait()
+        finally:
+            # No migration may begin while the processes end.
+            self.writer = None
 
     def _note(self, condition: OvnState | None, why: str = "") -> None:
         if (condition, why) == (self.condition, self.why):

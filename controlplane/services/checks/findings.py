@@ -22,6 +22,7 @@ from controlplane.services.checks.nodes import (
     check_nodes,
 )
 from controlplane.services.checks.operations import check_operation
+from controlplane.services.checks.ovn import check_ovn
 from controlplane.services.checks.placement_rules import check_placement_rules
 from controlplane.services.checks.standbys import check_standbys
 from controlplane.services.checks.vms import check_vm
@@ -128,6 +129,7 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *check_backups(state, now),
         *check_imports(state),
         *check_nodes(state, versions),
+        *check_ovn(state, context.replicas(), now),
         *check_cpu_models(settings),
         *_restarts(settings),
         *await _losses(context, principal),

@@ -13,6 +13,7 @@ from controlplane.services.schemas.node_loss import node_loss
 from shared.model import AttemptState, Node, ObservedPower, Power, Vm
 from shared.vm_properties import (
     AS_RECORDED,
+    CONNECTED,
     HELD_BACK,
     HELD_UP,
     LOCATED,
@@ -24,7 +25,10 @@ from shared.vm_properties import (
 
 # A node downloads nothing between the permit and the guest's first instruction.
 START_LIMIT = timedelta(minutes=2)
+# A node connects a guest to overlay networks within seconds, also under a new leader.
+CONNECT_LIMIT = timedelta(seconds=30)
 _CODES = {
+    CONNECTED: FindingCode.VM_NOT_CONNECTED,
     PLACED: FindingCode.VM_UNPLACED,
     LOCATED: FindingCode.VM_DATA_UNREACHABLE,
     RECOVERED: FindingCode.VM_UNPROVEN,
@@ -32,6 +36,7 @@ _CODES = {
 }
 _DETAILS = {RECOVERED: "nobody knows yet on which node it runs, since the cluster was restored"}
 _REMEDIES = {
+    CONNECTED: "it is connected by itself once that is mended; see docs/networks.md",
     PLACED: f"novacron vm explain {NAME} shows what each node lacks",
     LOCATED: f"novacron vm show {NAME}",
     RECOVERED: f"novacron vm show {NAME}; see docs/backup.md",
@@ -56,6 +61,8 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield _of_condition(vm, RECOVERED, FindingVerdict.FAILED)
     elif (found := _not_running(vm, now)) is not None:
         yield found
+    elif _stays_unconnected(vm, now):
+        yield _of_condition(vm, CONNECTED, FindingVerdict.FAILED)
     elif status.fault is not None and not _is_at_rest(vm):
         detail = status.fault.detail or status.fault.title
         remedy = f"novacron vm show {NAME}"
@@ -95,6 +102,12 @@ def _is_well(vm: Vm, node: Node | None) -> bool:
 def _is_at_rest(vm: Vm) -> bool:
     attempt = vm.status.attempt
     return attempt is None or attempt.state is AttemptState.ENDED
+
+
+def _stays_unconnected(vm: Vm, now: datetime) -> bool:
+    noted, attempt = condition(vm, CONNECTED), vm.status.attempt
+    runs = attempt is not None and attempt.state is AttemptState.RUNNING
+    return runs and noted is not None and now - noted.since > CONNECT_LIMIT
 
 
 def _not_running(vm: Vm, now: datetime) -> Issue | None:

@@ -60,6 +60,11 @@ class FindingCode(enum.StrEnum):
     BACKUP_TARGET_UNUSABLE = "backup_target_unusable"
     BACKUP_TIME_ZONE = "backup_time_zone"
     BACKUP_ONE_TARGET = "backup_one_target"
+    OVN_NOT_SERVING = "ovn_not_serving"
+    OVN_TOO_NEW = "ovn_too_new"
+    OVN_NO_COPY = "ovn_no_copy"
+    NODE_OVN_FAULT = "node_ovn_fault"
+    NODE_OVN_BEHIND = "node_ovn_behind"
     VMS_TO_RESTART = "vms_to_restart"
     VM_CRASHED = "vm_crashed"
     VM_UNPLACED = "vm_unplaced"
@@ -70,6 +75,7 @@ class FindingCode(enum.StrEnum):
     VM_UNPROVEN = "vm_unproven"
     VM_CHANGED_BY_RESTORE = "vm_changed_by_restore"
     VM_CHANGED_OUTSIDE = "vm_changed_outside"
+    VM_NOT_CONNECTED = "vm_not_connected"
     VM_FAULT = "vm_fault"
     VM_NODE_SILENT = "vm_node_silent"
     IMPORT_OLD_GUEST_RUNS = "import_old_guest_runs"
@@ -88,6 +94,7 @@ class FindingCode(enum.StrEnum):
     NODE_CERTIFICATES = "node_certificates"
     CLOCKS = "clocks"
     CPU_MODEL = "cpu_model"
+    OVN = "ovn"
     VMS = "vms"
 
 

@@ -22,6 +22,10 @@ groups:
         expr: max by (phase) (last_over_time(novacron_stuck_vms[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:node_cannot_run_guests
         expr: max by (node) (last_over_time(novacron_node_cannot_run_guests[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:overlay_changes_wait
+        expr: max(last_over_time(novacron_overlay_changes_wait[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:node_overlay_fault
+        expr: max by (node) (last_over_time(novacron_node_overlay_fault[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:node_off
         expr: max by (node) (last_over_time(novacron_node_off[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:store_spare_members
@@ -112,6 +116,22 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} gets no VMs: libvirt there does not answer, or starts no guests"
           runbook_url: docs/runbooks/node-cannot-run-guests.md
+      - alert: NovaCronOverlayChangesWait
+        expr: novacron:overlay_changes_wait > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Changes of overlay networks wait: guests that start are not connected to them"
+          runbook_url: docs/runbooks/overlay-changes-wait.md
+      - alert: NovaCronNodeOverlayFault
+        expr: novacron:node_overlay_fault > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.node }} does not follow overlay networks, and gets no VMs in them"
+          runbook_url: docs/runbooks/node-overlay-fault.md
       - alert: NovaCronNodeOff
         expr: novacron:node_off > 0
         for: 15m
