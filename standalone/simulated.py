@@ -1,8 +1,8 @@
 """Runs a cluster of simulated nodes in this process, with a real HTTPS API on the loopback.
 
 Control plane and agents run their normal code and communicate over gRPC and TLS; etcd is an
-in-memory model, and guests are simulated. Certificates and token come from the code of ``novacron
-init``, in a temporary directory that is deleted at the end.
+in-memory model, and guests and OVN are simulated. Certificates and token come from the code of
+``novacron init``, in a temporary directory that is deleted at the end.
 """
 
 from __future__ import annotations
@@ -32,6 +32,8 @@ from controlplane.images.download import fetcher
 from controlplane.images.files import ImageFolder
 from controlplane.images.settings import ImageSettings
 from controlplane.issuer import VAULT_LIFETIME, Issuer
+from controlplane.ovn.port import Databases
+from controlplane.ovn.simulated import SimulatedOvn
 from controlplane.pki import end_of
 from controlplane.replica_files import read_bootstrap, read_issuer, read_key_ring
 from controlplane.replica_images import ReplicaImagePorts
@@ -92,7 +94,8 @@ async def serve(stop: asyncio.Event, ready: Ready, plugs: Mapping[str, Plug] | N
         fabric, vaults = SimulatedFabric(), SimulatedVaults(SystemClock())
         fabric.vaults = vaults
         add_source(vaults.reached(VAULT_ADDRESS))
-        replica = _Replica(files, vaults)
+        ovn = SimulatedOvn()
+        replica = _Replica(files, vaults, ovn.add_replica(LOOPBACK))
         try:
             await replica.start()
             rng = random.SystemRandom()
@@ -106,6 +109,7 @@ async def serve(stop: asyncio.Event, ready: Ready, plugs: Mapping[str, Plug] | N
                         replica.agents_address,
                         _material(files, f"nodes/{name}/agent"),
                         fabric,
+                        ovn,
                         SystemClock(),
                         rng,
                         plugs[name],
@@ -120,7 +124,7 @@ async def serve(stop: asyncio.Event, ready: Ready, plugs: Mapping[str, Plug] | N
 class _Replica:
     """Runs the control plane with its network servers on a model of etcd."""
 
-    def __init__(self, files: CellFiles, vaults: SimulatedVaults) -> None:
+    def __init__(self, files: CellFiles, vaults: SimulatedVaults, ovn: Databases) -> None:
         api_port, agents_port = free_ports(2)
         issued = files.root / "replicas" / REPLICA / "controlplane"
         self.agents_address = f"{LOOPBACK}:{agents_port}"
@@ -161,6 +165,7 @@ class _Replica:
             hashing=self._passwords,
             receivers=ConfiguredReceivers(AlertSettings(), encryptor, SystemClock()),
             vaults=vaults,
+            ovn=ovn,
         )
         self._control_plane = ControlPlane(self._settings(), self._ports)
         self._api = ApiServer(

@@ -18,6 +18,7 @@ from agent.session.grpc import Dialler
 from agent.simulated.consoles import SimulatedConsoles
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
+from agent.simulated.facts import simulated_ovn
 from agent.simulated.guest_agents import SimulatedGuestAgents
 from agent.simulated.node import SimulatedNodeState
 from agent.simulated.restores import SimulatedExports
@@ -28,6 +29,7 @@ from agent.telemetry.metrics_server import MetricsServer
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader
+from controlplane.ovn.simulated import SimulatedOvn
 from shared.clock import Clock
 from shared.executor import inline
 from shared.samples import Sample
@@ -79,6 +81,7 @@ async def run_node(
     replica: str,
     tls: TlsMaterial,
     fabric: SimulatedFabric,
+    ovn: SimulatedOvn,
     clock: Clock,
     rng: random.Random,
     plug: Plug,
@@ -87,11 +90,13 @@ async def run_node(
 
     Its metrics are at a port of the loopback, where the control plane sends a Prometheus.
     """
+    tunnels = f"192.0.2.{len(ovn.nodes) + 1}"
     facts = simulated_facts(
         cpus=CPUS,
         memory_mib=MEMORY_MIB,
         pools=("default", SHARED_POOL),
         shared_pools=(SHARED_POOL,),
+        ovn=simulated_ovn(tunnels),
     )
     # Report encrypted migration and KVM, like a real node, although both are simulated.
     facts = replace(facts, migration_tls=True, virtualization=KVM)
@@ -100,13 +105,17 @@ async def run_node(
         SimulatedNodeState(facts, fabric, name),
         _Disk(MemoryLog(), MemoryDownloadStates()),
     )
+    chassis = ovn.add_node(name, tunnels, state.ovn_taps)
     for boot in itertools.count(1):
         await plug.wait_in()
+        chassis.follows = True
         boot_id = f"boot-{boot}-{name}"
         await until_one_ends(
             plug.wait_pulled(), _run_agent(name, boot_id, state, disk, replica, tls, clock, rng)
         )
         state.reboot()
+        chassis.reboot()
+        chassis.follows = False
 
 
 async def _run_agent(
