@@ -21,6 +21,7 @@ from msgspec import Struct
 from shared.errors import FieldError, ValidationFailed
 from shared.tls import Identity, ProcessRole
 
+_COMMON_NAME_MAX = 64
 CA_LIFETIME = timedelta(days=3653)
 # The longest that common TLS stacks accept; for certificates that an operator renews.
 LEAF_LIFETIME = timedelta(days=825)
@@ -127,7 +128,7 @@ def issue(
     ).value
     certificate = (
         x509.CertificateBuilder()
-        .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, identity.name)]))
+        .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, _common_name(identity))]))
         .issuer_name(authority.certificate.subject)
         .public_key(key)
         .serial_number(serial or new_serial())
@@ -233,6 +234,16 @@ def _host_name(address: str) -> x509.GeneralName:
         return x509.IPAddress(ipaddress.ip_address(address))
     except ValueError:
         return x509.DNSName(address)
+
+
+def _common_name(identity: Identity) -> str:
+    """OVN takes a certificate of the agents' CA for the node that has its common name.
+
+    A vault may be named like a node, so its common name gets a space, which no name has.
+    """
+    if identity.role is ProcessRole.VAULT:
+        return f"vault {identity.name}"[:_COMMON_NAME_MAX]
+    return identity.name
 
 
 def _usage(*, signs_certificates: bool, enciphers_keys: bool = False) -> x509.KeyUsage:

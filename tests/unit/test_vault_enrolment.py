@@ -120,3 +120,17 @@ async def test_backup_objects_are_refused_before_the_upgrade_is_finalized() -> N
             refused = await client.post(f"/api/v1/{path}", json=body)
             assert refused.json()["code"] == "upgrade_unfinished", path
         assert (await client.post(TOKENS, json={})).status_code == 201
+
+
+async def test_vault_cannot_pass_for_a_node_of_its_name() -> None:
+    world = World()
+    node = {"name": "cellar", "agent_request": REQUEST, "qemu_request": REQUEST}
+    async with world.client() as client, world.client(token=None) as stranger:
+        joined = await stranger.post(JOIN, json=joining(await token_for(client, vault="cellar")))
+        node["token"] = await token_for(client)
+        elsewhere = await stranger.post("/api/v1/enrolments", json=node | {"address": "10.0.0.8"})
+        beside = await stranger.post("/api/v1/enrolments", json=node | {"address": "10.0.0.9"})
+
+    issued = joined.json()["certificates"]["certificate"].encode()
+    assert x509.load_pem_x509_certificate(issued).subject.rfc4514_string() == "CN=vault cellar"
+    assert (elsewhere.status_code, beside.status_code) == (409, 200)

@@ -10,7 +10,9 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from shared.addresses import host_and_port
 from shared.admission import Admission, JoinToken
+from shared.backups import Vault
 from shared.errors import Conflict, Forbidden, NotFound, StateConflict, Unauthenticated
 
 # Valid tokens at a time; each is for one machine.
@@ -134,6 +136,8 @@ class Enrol(Struct, frozen=True, kw_only=True, tag="enrol"):
                 f"the join token is valid only for {', '.join(token.nodes)}, not for {self.name!r}"
             )
         self._refuse_to_displace(transaction, known)
+        if known is None and transaction.node_by_name(self.name) is None:
+            self._refuse_name_of_vault(transaction)
         transaction.put(replace(token, used_by=self.name, used_key=self.key_sha256))
         admission = Admission(
             id=self.name,
@@ -149,6 +153,17 @@ class Enrol(Struct, frozen=True, kw_only=True, tag="enrol"):
         transaction.event(kind, self.name, by, name=self.name, address=self.address)
         transaction.audit(kind, self.name, by)
         return admission
+
+    def _refuse_name_of_vault(self, transaction: Transaction) -> None:
+        """Raise Conflict for the name of a vault on another machine.
+
+        If its certificate is from release 0.5, OVN would take that for the node's.
+        """
+        vault = transaction.by_name(Vault, self.name)
+        if vault is not None and host_and_port(vault.address)[0].lower() != self.address.lower():
+            raise Conflict(
+                f"the vault at {vault.address} has the name {self.name!r}: give this node another"
+            )
 
     def _refuse_to_displace(self, transaction: Transaction, known: Admission | None) -> None:
         """Raise Conflict for a name or an address that another machine has, or may have.
