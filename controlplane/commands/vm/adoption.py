@@ -43,6 +43,7 @@ from shared.model import (
     VmStatus,
 )
 from shared.networks import Network
+from shared.ovn import INTEGRATION_BRIDGE
 from shared.problems import problem
 from shared.protocol import VmReport
 from shared.vm_properties import PLACED
@@ -127,7 +128,7 @@ def plugged(
     networks: Iterable[Network], domain: ForeignDomain
 ) -> tuple[tuple[Port, ...], tuple[str, ...]]:
     """Return the ports of a domain's NICs, and a tie for each NIC whose bridge has no network."""
-    known = sorted(networks, key=lambda network: network.id)
+    known = sorted((each for each in networks if each.ovn is None), key=lambda each: each.id)
     ports, ties = list[Port](), list[str]()
     for nic in domain.nics:
         port = _port(known, nic)
@@ -135,6 +136,9 @@ def plugged(
             ports.append(port)
             if port.nat is not None:
                 ties.append(f"its NIC {nic.mac} gets its address in {nic.network} from its node")
+            continue
+        if nic.bridge == INTEGRATION_BRIDGE:
+            ties.append(f"its NIC {nic.mac} is in a network of OVN, which no adopted VM can be in")
             continue
         ties.append(
             f"its NIC {nic.mac} is on bridge {nic.bridge}, which has no network: create one "

@@ -80,7 +80,7 @@ def released(transaction: Transaction, vm: Vm, by: Author) -> None:
             "volume.released", volume.id, by, tenant=volume.tenant, name=volume.name, vm=vm.id
         )
     for port in vm.ports:
-        network = transaction.named(Network, port.network)
+        network = transaction.named(Network, port.network_key)
         if network is not None and port.address is not None:
             kept = dict.fromkeys((*network.kept, bare_address(port.address)))
             transaction.put(replace(network, kept=tuple(kept)))
@@ -127,6 +127,11 @@ def _blockers_of_created(transaction: Transaction, vm: Vm) -> Iterator[str]:
     """Yield the same for a VM that NovaCron has created: its node writes its final definition."""
     attempt, node = vm.status.attempt, transaction.find(Node, vm.status.node or "")
     phase = vm_phase(vm)
+    if private := _listed(port.network for port in vm.ports if port.ovn is not None):
+        yield (
+            f"only NovaCron's VMs can be in overlay networks ({private}): stop it, remove those "
+            f"NICs (novacron vm nic rm {vm.name} NETWORK), and start it again"
+        )
     if phase in _IN_BETWEEN:
         yield f"it is {phase.value}: wait until it runs or has stopped"
     elif attempt is None or node is None or attempt.node != node.id:

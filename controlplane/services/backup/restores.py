@@ -47,6 +47,7 @@ from controlplane.services.spec.validation import name_faults, new_vm_faults, po
 from controlplane.services.spec.vm_copies import (
     NO_FAULTS,
     copied_spec,
+    exposed_nics,
     kept_flavor,
     without_deleted_references,
 )
@@ -220,7 +221,10 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
         flavor=kept_flavor(state, tenant, archived, spec),
     )
     check_spec(state, new.spec)
-    faults += (_with_remedy(each, order) for each in new_vm_faults(state, tenant, new))
+    keeps_nics = order.spec is None or order.spec.nics is UNSET
+    gone = {each.pointer: each for each in exposed_nics(state, tenant, archived) if keeps_nics}
+    others = (each for each in new_vm_faults(state, tenant, new) if each.pointer not in gone)
+    faults += (_with_remedy(each, order) for each in (*gone.values(), *others))
     faults = [each for each in faults if each.code not in NO_FAULTS]
     if faults:
         raise ValidationFailed(tuple(faults))

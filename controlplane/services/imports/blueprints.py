@@ -203,7 +203,7 @@ class _Draft:
                 f"--network {shlex.quote(f'{nic.network}=NAME')}"
             )
             self._faults.append(FieldError("/networks", "missing", message))
-        network = self._state.named(Network, name or "")
+        network = usable(self._state, Network, name or "", self._wishes.tenant)
         address = None if network is None else self._address_in(network)
         return NicSpec(
             network=name or _NO_NETWORK, mac=nic.mac or None, address=address, slot=nic.slot
@@ -222,7 +222,7 @@ class _Draft:
         address = next((each for each in self._addresses if _is_in(each, subnet)), None)
         if address is not None:
             self._addresses.remove(address)
-        elif not network.nat:
+        elif not network.nat and network.ovn is None:
             effect = (
                 "blocks all others" if network.guarded else "may give the guest's to another VM"
             )

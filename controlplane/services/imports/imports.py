@@ -23,6 +23,7 @@ from controlplane.commands.imports.standing import (
 )
 from controlplane.commands.imports.starts import StartImport
 from controlplane.commands.imports.way_back import GoBack
+from controlplane.commands.shared_objects import own_or_common
 from controlplane.commands.transaction import Author, Command
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.sagas.import_back import GOING_BACK
@@ -131,7 +132,7 @@ async def _copy(
     networks = {
         there: here
         for there, here in new.networks.items()
-        if there in used or here is None or context.state.named(Network, here)
+        if there in used or here is None or own_or_common(context.state, Network, here, tenant)
     }
     return plan.view, RequestCopy(
         wanted=wanted,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
@@ -10,9 +10,11 @@ from controlplane.commands.shared_objects import usable
 from controlplane.state import ClusterState
 from shared.attachments import bare_address
 from shared.cloud_init import SshKey
+from shared.errors import FieldError
 from shared.flavors import Flavor
 from shared.images import Image
 from shared.model import Power, Vm, VmSpec
+from shared.networks import Network
 from shared.spec_parts import Cdrom
 from shared.vm_properties import ports_of
 
@@ -47,6 +49,20 @@ def without_deleted_references(state: ClusterState, tenant: str, spec: VmSpec) -
     keys = (each for each in spec.guest.ssh_keys if state.named(SshKey, each, tenant) is not None)
     guest = replace(spec.guest, ssh_keys=tuple(keys))
     return replace(spec, cdroms=tuple(cdroms), guest=guest)
+
+
+def exposed_nics(state: ClusterState, tenant: str, vm: Vm) -> Iterator[FieldError]:
+    """Yield a fault for each NIC of an earlier VM whose overlay network the tenant no longer has.
+
+    Its name may mean a network of the cell by now, in which others could reach the copy.
+    """
+    for index, (nic, port) in enumerate(zip(vm.spec.nics, vm.ports, strict=False)):
+        if port.ovn is not None and state.named(Network, nic.network, tenant) is None:
+            message = (
+                f"there is no overlay network {port.network!r} any more: create it again "
+                f"(novacron network create {port.network} --overlay)"
+            )
+            yield FieldError(f"/spec/nics/{index}/network", "not_found", message)
 
 
 def kept_flavor(state: ClusterState, tenant: str, vm: Vm, spec: VmSpec) -> Flavor | None:
