@@ -24,6 +24,7 @@ from shared.inventory import PoolFacts
 from shared.model import Cluster, NodeState, ObservedPower
 from shared.node_faults import NodeFault, NodeFaultKind
 from shared.node_power import NodePower, PowerDevice, PowerFault, as_off
+from shared.ovn import OvnFacts, OvnService, OvnState
 from shared.samples import Sample
 from shared.units import GIB
 from shared.virtualization import EMULATION, KVM
@@ -327,3 +328,19 @@ async def test_backup_figure_shows_the_latest_recorded_backup() -> None:
         world.apply(RecordBackup(at=BORN + timedelta(days=days), by=LEADER))
     last = BORN + timedelta(days=3)
     assert await world.value("backup_timestamp_seconds") == last.timestamp()
+
+
+async def test_a_node_is_judged_by_overlay_networks_only_while_they_are_served() -> None:
+    world = Watched()
+    serving = OvnService(state=OvnState.SERVING, replica="r1", since=BORN)
+    cluster = Cluster(id="cluster-1", cell=CELL, created_at=BORN, ovn=serving)
+    world.state.put(cluster, 1)
+    inventory = replace(INVENTORY, ovn=OvnFacts(release="23.03.1", address="192.0.2.1", mtu=1442))
+    world.change(world.node_id, inventory=inventory, ovn_behind_since=BORN)
+    assert await world.value("overlay_changes_wait") == 0
+    assert await world.rows("node_overlay_fault") == {("n1", world.node_id): 1}
+
+    world.state.put(replace(cluster, ovn=replace(serving, state=OvnState.TOO_NEW)), 2)
+
+    assert await world.value("overlay_changes_wait") == 1
+    assert await world.rows("node_overlay_fault") == {}
