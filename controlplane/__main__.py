@@ -22,6 +22,7 @@ from controlplane.app import ControlPlane, ReplicaPorts, ReplicaSettings
 from controlplane.config import DEFAULT_CONFIG, ControlPlaneConfig
 from controlplane.images.download import fetcher
 from controlplane.images.files import ImageFolder
+from controlplane.ovn.databases import OvnDatabases
 from controlplane.pki import end_of
 from controlplane.power.fence_agents import FenceAgents
 from controlplane.replica_files import (
@@ -31,6 +32,7 @@ from controlplane.replica_files import (
     images_directory,
     metrics_directory,
     only_process,
+    ovn_directory,
     read_bootstrap,
     read_issuer,
     read_key_ring,
@@ -51,7 +53,7 @@ from controlplane.telemetry.stalls import watch_stalls
 from controlplane.telemetry.windows import Windows
 from controlplane.vaults.tls_calls import TlsVaults
 from shared.addresses import host_and_port
-from shared.clock import SystemClock
+from shared.clock import Clock, SystemClock
 from shared.config import load_config
 from shared.daemon import run_daemon
 from shared.executor import ThreadOffload
@@ -133,12 +135,12 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
         receivers=ConfiguredReceivers(config.alerts, encryptor, clock),
         prometheus=None if config.prometheus is None else PrometheusQuery(config.prometheus),
         vaults=TlsVaults(bootstrap.cluster.cell, _tls_files(config), agents_ca),
+        ovn=_ovn(config, agents_ca, clock),
     )
     replica = ControlPlane(_settings(config, end_of(tls.certificate)), ports)
     agents = _agents_port(bootstrap.cluster.cell, replica)
     api = ApiServer(build_app(replica.context(), metrics), _api_settings(config))
-    listen = listening_at(config.agents.listen, host_and_port(config.agents.advertise)[0])
-    await agents.start(listen, tls, agents_ca)
+    await agents.start(_agents_listen(config), tls, agents_ca)
     log.info("serving", extra={"api": config.api.listen, "agents": config.agents.listen})
     try:
         await run_until_asked_to_stop(
@@ -169,6 +171,15 @@ def _agents_port(cell: str, replica: ControlPlane) -> AgentServer:
         replica.peers,
         replica.renew,
     )
+
+
+def _agents_listen(config: ControlPlaneConfig) -> str:
+    return listening_at(config.agents.listen, host_and_port(config.agents.advertise)[0])
+
+
+def _ovn(config: ControlPlaneConfig, agents_ca: bytes, clock: Clock) -> OvnDatabases:
+    folder, (address, _) = ovn_directory(config.data_dir), host_and_port(_agents_listen(config))
+    return OvnDatabases(folder, address, config.ovn, _tls_files(config), agents_ca, clock)
 
 
 def _tls_files(config: ControlPlaneConfig) -> TlsFiles:

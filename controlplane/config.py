@@ -11,6 +11,7 @@ from controlplane.alerts.settings import AlertSettings
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.election import ElectionSettings
 from controlplane.images.settings import ImageSettings
+from controlplane.ovn.settings import OvnSettings
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.store.port import ETCD_QUOTA_BYTES
@@ -100,6 +101,7 @@ class ControlPlaneConfig(Struct, frozen=True, kw_only=True, forbid_unknown_field
     scheduler: SchedulerSettings = SchedulerSettings()
     migrations: MigrationLimits = MigrationLimits()
     images: ImageSettings = ImageSettings()
+    ovn: OvnSettings = OvnSettings()
     alerts: AlertSettings = AlertSettings()
     prometheus: PrometheusSettings | None = None
     backups: BackupsConfig = BackupsConfig()

@@ -43,6 +43,10 @@ def images_directory(data_dir: Path) -> Path:
     return data_dir / "images"
 
 
+def ovn_directory(data_dir: Path) -> Path:
+    return data_dir / "ovn"
+
+
 def read_bootstrap(config: BootstrapConfig) -> Bootstrap:
     """Read the files of ``novacron init``. Raises ConfigInvalid with every fault."""
     faults: list[FieldError] = []

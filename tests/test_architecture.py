@@ -285,6 +285,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "agent/libvirt/probe.py": "runs in a thread of the driver, beside any loop",
         "agent/libvirt/connection_pool.py": "runs in threads of the driver, beside any loop",
         "agent/libvirt/hung.py": "the same",
+        "agent/ovn_host.py": "the same; and reads the CPU time of Open vSwitch",
         "agent/libvirt/disk_copies.py": "the same",
         "agent/libvirt/restores.py": "the same",
         "agent/libvirt/file_fetch.py": "the same",
@@ -292,6 +293,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "shared/joining.py": "a command that waits for a control plane, without a loop",
         "agent/relay/": "relay processes have no loop; and the age of their files",
         "shared/relay/": "relay processes have no loop",
+        "controlplane/ovn/parent.py": "a process without a loop",
         "vault/engine/": "a process without a loop",
         "vault/visitor/": "the same, on another machine",
         "standalone/programs.py": "looks after processes, without a loop",
@@ -300,6 +302,7 @@ RESERVED: dict[str, dict[str, str]] = {
     },
     "uuid": {
         "shared/ids.py": "UUIDv5 is a hash: nothing is drawn",
+        "controlplane/ovn/north.py": "the same",
         "agent/__main__.py": "the incarnation of a process",
         "controlplane/__main__.py": "the incarnation of a process",
         "standalone/simulated": "the incarnations of what shares this process",
@@ -360,6 +363,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "agent/enrolment/identity_files.py": "reads the dates of a certificate",
     },
     "subprocess": {
+        "controlplane/ovn/parent.py": "runs OVN's programs",
         "standalone/": "runs the programs of a cell, as systemd does elsewhere",
         "vault/engines.py": "Debian's borg needs other libraries than the vault",
         "vault/engine/visit.py": "ssh takes the visitor to an import source",

@@ -1,0 +1,245 @@
+"""Runs OVN's databases on a replica: as the leader's service, or as a follower's copy."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from pathlib import Path
+
+from controlplane.ovn import processes, south
+from controlplane.ovn.central import (
+    NORTH_FILE,
+    NORTH_SOCKET,
+    SOUTH_FILE,
+    SOUTH_SOCKET,
+    Progress,
+    RunningCentral,
+)
+from controlplane.ovn.ovsdb import Connection
+from controlplane.ovn.port import NOT_INSTALLED, Central
+from controlplane.ovn.processes import Processes
+from controlplane.ovn.programs import NORTH_SCHEMA, SOUTH_SCHEMA, Programs
+from controlplane.ovn.settings import OvnSettings
+from controlplane.ovn.wiring import Wiring
+from shared import durable_files
+from shared.addresses import host_and_port
+from shared.clock import Clock
+from shared.errors import Unavailable
+from shared.machine_addresses import in_url
+from shared.relay.link import TlsFiles, client_context
+
+log = logging.getLogger(__name__)
+
+TRUSTED_FILE = "trusted.crt"
+# How often a follower compares its copy with the leader's database, or tries to reach that.
+COMPARE_S = 0.5
+LEADER_LIMIT_S = 10.0
+
+_SOUTH = "OVN's south database"
+
+
+class OvnDatabases:
+    """Implements ``Databases`` with OVN's programs, and files in ``folder``.
+
+    ``address`` is where the leader listens. ``tls`` is the replica's; ``agents_ca`` has the CAs of
+    nodes' certificates, if those are others.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        address: str,
+        settings: OvnSettings,
+        tls: TlsFiles,
+        agents_ca: bytes,
+        clock: Clock,
+        programs: Programs | None = None,
+    ) -> None:
+        self.copy_port = settings.copy_port
+        self.is_copy_current = False
+        self._folder = folder.absolute()
+        self._address = address
+        self._settings = settings
+        self._tls = TlsFiles(*(str(Path(file).absolute()) for file in tls))
+        self._agents_ca = agents_ca
+        self._clock = clock
+        self._programs = programs or Programs()
+        self._files_in_use = asyncio.Lock()
+
+    async def release(self) -> str:
+        with _as_unavailable():
+            return await self._programs.release()
+
+    @contextlib.asynccontextmanager
+    async def serve(
+        self, wiring: Wiring, tunnels: Mapping[str, str], changed: Callable[[], None]
+    ) -> AsyncIterator[Central]:
+        # The caller may change its own while the service begins.
+        wiring, tunnels = Wiring(dict(wiring.switches), dict(wiring.ports)), dict(tunnels)
+        progress = Progress()
+        async with self._files_in_use, contextlib.AsyncExitStack() as stack:
+            with _as_unavailable():
+                await self._make_folder()
+                address = await self._free_address()
+                trusted = Path(self._tls.ca).read_bytes() + b"\n" + self._agents_ca  # noqa: ASYNC240
+                await asyncio.to_thread(
+                    durable_files.replace, self._folder / TRUSTED_FILE, trusted, 0o600
+                )
+                has_copy = await self._prepare_south_file()
+                try:
+                    central = await self._begin(stack, wiring, tunnels, progress)
+                except Unavailable as error:
+                    if not has_copy:
+                        raise
+                    await stack.aclose()
+                    await self._discard_copy(error)
+                    central = await self._begin(stack, wiring, tunnels, progress)
+                await central.open(address, self._settings)
+            progress.listener = changed
+            yield central
+
+    async def copy(self, leader: str) -> None:
+        async with self._files_in_use:
+            with _as_unavailable():
+                await self._make_folder()
+                await self._prepare_south_file()
+                while True:
+                    await self._copy_while_reachable(leader)
+                    await asyncio.sleep(COMPARE_S)
+
+    async def _begin(
+        self,
+        stack: contextlib.AsyncExitStack,
+        wiring: Wiring,
+        tunnels: Mapping[str, str],
+        progress: Progress,
+    ) -> RunningCentral:
+        """Start the programs, which ``stack`` ends, and fill the databases. No port is open."""
+        await self._programs.create(self._folder / NORTH_FILE, NORTH_SCHEMA)
+        stack.callback((self._folder / NORTH_FILE).unlink, missing_ok=True)
+        group = await stack.enter_async_context(
+            processes.running(self._programs, self._folder, progress)
+        )
+        control = await self._start_south(group, str(self._folder / TRUSTED_FILE))
+        await group.start("north", "ovsdb-server", f"--remote=punix:{NORTH_SOCKET}", NORTH_FILE)
+        central = RunningCentral(
+            group,
+            progress,
+            north=await group.connect(NORTH_SOCKET, "OVN's north database"),
+            south=await group.connect(SOUTH_SOCKET, _SOUTH),
+            south_control=control,
+        )
+        # A node first reports the number that it has from the last service, of which no copy may be
+        # left. No service writes a thousand times a second, so the date is above it.
+        await central.prepare(wiring, tunnels, int(self._clock.now().timestamp() * 1000))
+        return central
+
+    async def _copy_while_reachable(self, leader: str) -> None:
+        """Run the copy for as long as the leader's database answers.
+
+        ovsdb-server says that it replicates also after it has lost the leader. So a connection of
+        the replica's own shows whether the leader is there, and how far it is.
+        """
+        context = client_context(self._tls)
+        try:
+            async with asyncio.timeout(LEADER_LIMIT_S):
+                reader, writer = await asyncio.open_connection(*host_and_port(leader), ssl=context)
+        except OSError as error:
+            log.debug("cannot reach OVN's database", extra={"leader": leader, "why": repr(error)})
+            return
+        address, port, *_ = writer.get_extra_info("peername")
+        original = Connection("the leader's south database", reader, writer)
+        try:
+            if await _number_or_none(original) is None:
+                return
+            async with processes.running(self._programs, self._folder) as group:
+                source = f"--sync-from=ssl:{in_url(address)}:{port}"
+                control = await self._start_south(group, self._tls.ca, source)
+                await self._compare(group, control, original)
+        finally:
+            self.is_copy_current = False
+            await original.close()
+
+    async def _compare(self, group: Processes, control: Connection, original: Connection) -> None:
+        """Keep ``is_copy_current`` true to the facts, until the leader does not answer."""
+        try:
+            own = await group.connect(SOUTH_SOCKET, _SOUTH)
+            while (number := await _number_or_none(original)) is not None:
+                await asyncio.sleep(COMPARE_S)
+                status = await control.call("ovsdb-server/sync-status")
+                has_all = await south.number_in(own) >= number
+                self.is_copy_current = has_all and "replicating" in status
+        except Unavailable as error:
+            raise await group.fail(error) from error
+        finally:
+            self.is_copy_current = False
+
+    async def _start_south(self, group: Processes, ca: str, *arguments: str) -> Connection:
+        """Start the south database without a TCP port, whichever its rows name."""
+        return await group.start(
+            "south",
+            "ovsdb-server",
+            f"--remote=punix:{SOUTH_SOCKET}",
+            f"--private-key={self._tls.key}",
+            f"--certificate={self._tls.certificate}",
+            f"--ca-cert={ca}",
+            *arguments,
+            SOUTH_FILE,
+        )
+
+    async def _make_folder(self) -> None:
+        if not await self._programs.release():
+            raise Unavailable(NOT_INSTALLED)
+        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+
+    async def _prepare_south_file(self) -> bool:
+        """Leave a south database with the installed schema. Return whether it is an earlier one."""
+        file = self._folder / SOUTH_FILE
+        if not file.exists():
+            await self._programs.create(file, SOUTH_SCHEMA)
+            return False
+        try:
+            await self._programs.convert(file, SOUTH_SCHEMA)
+        except Unavailable as error:
+            await self._discard_copy(error)
+            return False
+        return True
+
+    async def _discard_copy(self, error: Unavailable) -> None:
+        log.warning("OVN's south database begins empty", extra={"why": str(error)})
+        await self._programs.create(self._folder / SOUTH_FILE, SOUTH_SCHEMA)
+
+    async def _free_address(self) -> str:
+        """Return the IP address to listen at. ovsdb-server would go on without a port in use."""
+        loop, address = asyncio.get_running_loop(), self._address
+        for port in (self._settings.nodes_port, self._settings.copy_port):
+            try:
+                bound = await loop.create_server(
+                    asyncio.Protocol, address, port, start_serving=False
+                )
+            except OSError as error:
+                raise Unavailable(
+                    f"OVN's database cannot listen at {in_url(address)}:{port} ({error.strerror}): "
+                    "end the program that has the port, such as Debian's unit ovn-central"
+                ) from error
+            address = bound.sockets[0].getsockname()[0]
+            bound.close()
+        return in_url(address)
+
+
+async def _number_or_none(original: Connection) -> int | None:
+    try:
+        return await south.number_in(original, LEADER_LIMIT_S)
+    except Unavailable as error:
+        log.info("OVN's database cannot be copied now", extra={"why": str(error)})
+        return None
+
+
+@contextlib.contextmanager
+def _as_unavailable() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise Unavailable(f"OVN's databases cannot run: {error}") from error
