@@ -214,7 +214,7 @@ fi
 _LEASE = """#!/bin/sh
 [ "$1" = bound ] || exit 0
 ip address add "$ip/$mask" dev "$interface"
-echo "lease $ip/$mask mtu=$mtu router=$router dns=$dns ."
+echo "lease $ip/$mask mtu=$mtu router=$router dns=$dns ." >/dev/ttyS0
 """
 
 _POWER_BUTTON = """#!/bin/sh
