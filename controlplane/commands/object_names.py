@@ -21,6 +21,9 @@ _NAMED: dict[str, type[Record]] = {
     "api-key": ApiKey,
     **{word: kind for kind, word in RESOURCES.items()},
 }
+# Begins the kinds of entries about overlay networks. History takes an entry ``network.…`` of the
+# tenant default for one of the whole cell, as release 0.4 wrote it.
+TENANT_NETWORK = "tenant_network"
 _WITHOUT_NAME = frozenset({"alert", "backup", "cluster", "join-token", "session"})
 
 
@@ -36,7 +39,8 @@ def object_kind(entry_kind: str) -> str:
 
     It is empty for refused attempts, whose object is a route.
     """
-    word = entry_kind.partition(".")[0].replace("_", "-")
+    subject = entry_kind.partition(".")[0]
+    word = "network" if subject == TENANT_NETWORK else subject.replace("_", "-")
     return word if word in _NAMED or word in _WITHOUT_NAME else ""
 
 

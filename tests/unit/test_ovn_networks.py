@@ -75,6 +75,23 @@ async def test_network_of_the_default_tenant_is_not_for_all(world: OvnApiWorld) 
         assert faults["/spec/nics/0/network"].startswith("there is no network")
 
 
+@pytest.mark.parametrize("is_archived", [False, True])
+async def test_history_of_a_network_is_its_tenants_also_for_the_default_one(
+    world: OvnApiWorld, is_archived: bool
+) -> None:
+    world.tokens["ada"] = token_of(world, make_user(world, "ada", {"default": Role.TENANT_ADMIN}))
+    await world.overlay("ours", by="ada")
+    await world.overlay("theirs", by="red")
+    await world.bridged("office")
+    if is_archived:
+        await world.trim_history()
+
+    for path in ("events", "audit-records"):
+        entries = (await world.call(f"GET {path}", by="ada"))["items"]
+        names = [each["object_name"] for each in entries if each["object_kind"] == "network"]
+        assert names == ["ours"]
+
+
 async def test_overlay_network_cannot_be_shared(world: OvnApiWorld) -> None:
     network = await world.overlay(by="default")
 
@@ -289,8 +306,8 @@ async def test_stream_shows_a_network_only_to_its_tenant(
     world: OvnApiWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(stream, "GROUP_S", 0.0)
-    own = Reader(world, "objects=network&kind=network.*")
-    other = Reader(world, "objects=network&kind=network.*", token=world.tokens["red"])
+    own = Reader(world, "objects=network")
+    other = Reader(world, "objects=network", token=world.tokens["red"])
     await own.frames()
     await other.frames()
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.object_names import TENANT_NETWORK
 from controlplane.commands.resources.shares import forget_share
 from controlplane.commands.transaction import Author, Transaction, word_of
 from controlplane.record_kinds import RESOURCES
 from controlplane.state import name_of
 from shared.errors import NameTaken
 from shared.model import Record
+from shared.networks import Network
 
 _MOMENTS = ("created_at", "updated_at")
 
@@ -42,6 +44,6 @@ def _record_change(
     transaction: Transaction, record: Record, by: Author, verb: str, past: str
 ) -> None:
     kind, tenant, name = name_of(record)
-    subject = RESOURCES[kind].replace("-", "_")
+    subject = TENANT_NETWORK if kind is Network and tenant else RESOURCES[kind].replace("-", "_")
     transaction.audit(f"{subject}.{verb}", record.id, by, tenant or None)
     transaction.event(f"{subject}.{past}", record.id, by, tenant=tenant or None, name=name)

@@ -127,7 +127,7 @@ def _blockers_of_created(transaction: Transaction, vm: Vm) -> Iterator[str]:
     """Yield the same for a VM that NovaCron has created: its node writes its final definition."""
     attempt, node = vm.status.attempt, transaction.find(Node, vm.status.node or "")
     phase = vm_phase(vm)
-    if private := _listed(port.network for port in vm.ports if port.ovn is not None):
+    if private := _listed({port.network for port in vm.ports if port.ovn is not None}):
         yield (
             f"only NovaCron's VMs can be in overlay networks ({private}): stop it, remove those "
             f"NICs (novacron vm nic rm {vm.name} NETWORK), and start it again"

@@ -184,7 +184,7 @@ def _overlay_subnet_fault(text: str) -> tuple[str, str] | None:
         return code, f"must have a prefix from /{_OVERLAY_PREFIX_MIN} to /{_OVERLAY_PREFIX_MAX}"
     for special, kind in _SPECIAL_SUBNETS.items():
         if subnet.overlaps(ipaddress.IPv4Network(special)):
-            return "not_allowed", f"has {kind} addresses ({special}): use such as 10.0.4.0/24"
+            return "not_allowed", f"has {kind} addresses ({special}), which no guest can have"
     return None
 
 
