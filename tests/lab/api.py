@@ -40,13 +40,14 @@ class LabApi:
         self.client = Client(context, quiet, random.Random())
 
     @classmethod
-    def of(cls, state: LabState) -> LabApi:
-        """Log in as the administrator of a lab."""
+    def of(cls, state: LabState, tenant: str = "") -> LabApi:
+        """Log in as the administrator of a lab, to work in its own tenant or in another."""
         return cls(
             ClientContext(
                 endpoints=state.api,
                 ca=Path(state.ca).read_text(),
                 token=Path(state.token).read_text().strip(),
+                tenant=tenant,
             )
         )
 

@@ -36,6 +36,7 @@ from tests.lab.processes import ProcessKey, find_by_mount, kill_all
 from tests.lab.runtime import Release
 from tests.lab.state import (
     OVN_DAEMONS,
+    OVN_RECONNECT,
     agent_program,
     anchor_program,
     libvirtd_program,
@@ -217,7 +218,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
         # First, since a killed process's connections are closed by the kernel, which others hear.
         network.unplug_node(self.name)
         kinds = (agent_program, libvirtd_program, virtlockd_program, anchor_program)
-        names = [ovn_program(self.name, daemon) for daemon in OVN_DAEMONS]
+        names = [ovn_program(self.name, daemon) for daemon in (*OVN_DAEMONS, OVN_RECONNECT)]
         names += [program(self.name) for program in kinds]
         programs = [name for name in names if link.program(name) is not None]
         for program in programs:

@@ -6,6 +6,7 @@ guests pass through ovs-vswitchd itself, and the tunnels' address has to sit on 
 
 from __future__ import annotations
 
+import json
 import shutil
 from collections.abc import Sequence
 from pathlib import Path
@@ -14,17 +15,22 @@ from shared.ovn import INTEGRATION_BRIDGE
 from tests.lab import network, runtime
 from tests.lab.commands import attempt, run
 from tests.lab.configs import Replica
-from tests.lab.layout import NODE_CONFIG_DIR, PREFIX_LENGTH, tunnel_address
+from tests.lab.layout import NODE_CONFIG_DIR, PREFIX_LENGTH, REPOSITORY, tunnel_address
 from tests.lab.link import SupervisorLink
 from tests.lab.nodes import LightNode, entering
-from tests.lab.state import OVN_DAEMONS, anchor_program, ovn_program
+from tests.lab.state import OVN_DAEMONS, OVN_RECONNECT, anchor_program, ovn_program
 from tests.lab.supervisor import Program
 
 COMMANDS = (*OVN_DAEMONS, "ovsdb-tool", "ovs-vsctl", "ovn-northd")
 NODES_PORT = 6642
 TUNNEL_BRIDGE = "br-phy"
 
+# As in the role's module `ovn_node_info`.
+_PROBE_MS = 4000
 _DATABASE = Path("/var/lib/openvswitch/conf.db")
+_RECONNECT_SOURCE = REPOSITORY / "ansible/roles/agent/files/ovn_reconnect.py"
+_RECONNECT = NODE_CONFIG_DIR / _RECONNECT_SOURCE.name
+_RECORD = NODE_CONFIG_DIR / "ovn.json"
 _SOCKET = "/run/openvswitch/db.sock"
 _ARGUMENTS = {
     "ovsdb-server": (str(_DATABASE), f"--remote=punix:{_SOCKET}"),
@@ -47,15 +53,16 @@ def start(node: LightNode, replicas: Sequence[Replica], link: SupervisorLink) ->
     for directory in (database.parent, _socket(node).parent, node.directory / "run" / "ovn"):
         directory.mkdir(mode=0o755)
     run("ovsdb-tool", "create", str(database))
-    start_daemon(node, "ovsdb-server", link)
+    _start_daemon(node, "ovsdb-server", link)
     link.wait_for(
         ovn_program(node.name, "ovsdb-server"), _socket(node).exists, f"{node.name}'s ovsdb-server"
     )
-    start_daemon(node, "ovs-vswitchd", link)
-    address = tunnel_address(node.address)
+    _start_daemon(node, "ovs-vswitchd", link)
+    address, settings = tunnel_address(node.address), _settings(node, replicas)
     vsctl(
         node,
-        *("--retry", "init", "--", "set", "open_vswitch", ".", *_settings(node, replicas)),
+        *("--retry", "init", "--", "set", "open_vswitch", "."),
+        *(f'external-ids:{key}="{value}"' for key, value in settings.items()),
         *("--", "add-br", TUNNEL_BRIDGE, "--", "add-port", TUNNEL_BRIDGE, network.TUNNEL_UPLINK),
         *("--", "set", "bridge", TUNNEL_BRIDGE, "datapath_type=netdev"),
         # The same after each boot, as a real card's: others still have it in their ARP tables.
@@ -64,26 +71,15 @@ def start(node: LightNode, replicas: Sequence[Replica], link: SupervisorLink) ->
     inside = entering(anchor)
     run(*inside, "ip", "address", "add", f"{address}/{PREFIX_LENGTH}", "dev", TUNNEL_BRIDGE)
     run(*inside, "ip", "link", "set", TUNNEL_BRIDGE, "up")
-    start_daemon(node, "ovn-controller", link)
+    _start_daemon(node, "ovn-controller", link)
     link.wait_for(
         ovn_program(node.name, "ovn-controller"),
         lambda: attempt(*inside, "ip", "link", "show", INTEGRATION_BRIDGE).returncode == 0,
         f"ovn-controller to make {node.name}'s {INTEGRATION_BRIDGE}",
     )
-
-
-def start_daemon(node: LightNode, daemon: str, link: SupervisorLink) -> None:
-    """Start one of the daemons; its pid file is where Debian has it."""
-    link.start(
-        Program(
-            name=ovn_program(node.name, daemon),
-            arguments=(
-                *entering(link.pid_of(anchor_program(node.name))),
-                *(daemon, *_ARGUMENTS[daemon], "--pidfile", "-vconsole:info", "-vsyslog:off"),
-            ),
-            environment=runtime.environment(Path("/")),
-        )
-    )
+    shutil.copyfile(_RECONNECT_SOURCE, node.inside(_RECONNECT))
+    node.inside(_RECORD).write_text(json.dumps({"settings": settings}))
+    _start(node, OVN_RECONNECT, (runtime.python(), "-I", "-S", str(_RECONNECT), str(_RECORD)), link)
 
 
 def vsctl(node: LightNode, *arguments: str) -> str:
@@ -97,17 +93,50 @@ def tunnel_ends(node: LightNode) -> set[str]:
     return {word.partition("=")[2] for word in options.split() if word.startswith("remote_ip=")}
 
 
+def installed_macs(node: LightNode) -> set[str]:
+    """Return the MACs of the guests' NICs whose flows ovn-controller has installed."""
+    installed = ("find", "interface", "external_ids:ovn-installed=true")
+    ids = vsctl(node, "--bare", "--columns=external_ids", *installed)
+    return {word.partition("=")[2] for word in ids.split() if word.startswith("attached-mac=")}
+
+
+def is_connected(node: LightNode, link: SupervisorLink) -> bool:
+    """Return whether a node's ovn-controller runs, and is connected to the south database."""
+    record = link.program(ovn_program(node.name, "ovn-controller"))
+    if record is None:
+        return False
+    control = node.directory / "run" / "ovn" / f"ovn-controller.{record.key.pid}.ctl"
+    asked = attempt("ovs-appctl", "--timeout=5", f"--target={control}", "connection-status")
+    return asked.stdout.strip() == "connected"
+
+
+def _start_daemon(node: LightNode, daemon: str, link: SupervisorLink) -> None:
+    """Start one of Debian's daemons; its pid file is where Debian has it."""
+    options = ("--pidfile", "-vconsole:info", "-vsyslog:off")
+    _start(node, daemon, (daemon, *_ARGUMENTS[daemon], *options), link)
+
+
+def _start(node: LightNode, name: str, command: Sequence[str], link: SupervisorLink) -> None:
+    link.start(
+        Program(
+            name=ovn_program(node.name, name),
+            arguments=(*entering(link.pid_of(anchor_program(node.name))), *command),
+            environment=runtime.environment(Path("/")),
+        )
+    )
+
+
 def _socket(node: LightNode) -> Path:
     return node.directory / _SOCKET.removeprefix("/")
 
 
-def _settings(node: LightNode, replicas: Sequence[Replica]) -> list[str]:
-    settings = {
+def _settings(node: LightNode, replicas: Sequence[Replica]) -> dict[str, str]:
+    return {
         "system-id": node.name,
         "hostname": node.name,
         "ovn-remote": ",".join(f"ssl:{replica.address}:{NODES_PORT}" for replica in replicas),
+        "ovn-remote-probe-interval": str(_PROBE_MS),
         "ovn-encap-type": "geneve",
         "ovn-encap-ip": tunnel_address(node.address),
         "ovn-bridge-datapath-type": "netdev",
     }
-    return [f'external-ids:{key}="{value}"' for key, value in settings.items()]

@@ -21,6 +21,8 @@ PIDS_FILE = STATE_DIR / "pids.json"
 SUPERVISOR = "supervisor"
 # What a node with OVN runs, in the order of their starts.
 OVN_DAEMONS = ("ovsdb-server", "ovs-vswitchd", "ovn-controller")
+# The role's own program beside them, which has ovn-controller find a new leader at once.
+OVN_RECONNECT = "ovn-reconnect"
 
 
 class ProgramPid(Struct, frozen=True, kw_only=True):
