@@ -12,7 +12,6 @@ The record alone says where a NIC may be, so that is right again after any crash
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Iterator
 
 from controlplane.ovn.wiring import Switch, SwitchPort, Wiring
@@ -72,8 +71,7 @@ def switch_ports_of(state: ClusterState, vm: Vm) -> dict[str, SwitchPort]:
             address, _, prefix = port.address.partition("/")
             ports[port.ovn.port] = SwitchPort(
                 switch=port.ovn.network,
-                # Its place in the subnet, which no other NIC has.
-                key=int.from_bytes(socket.inet_aton(address)) % 2 ** (32 - int(prefix)),
+                key=_place_in_subnet(address, int(prefix)),
                 mac=port.mac,
                 address=address,
                 guarded=port.guarded,
@@ -81,6 +79,12 @@ def switch_ports_of(state: ClusterState, vm: Vm) -> dict[str, SwitchPort]:
                 nodes=nodes,
             )
     return ports
+
+
+def _place_in_subnet(address: str, prefix: int) -> int:
+    """Return a number that no other NIC of the network has; subnets are at most a /17."""
+    _, third, fourth = address.rsplit(".", 2)
+    return (int(third) << 8 | int(fourth)) % (1 << 32 - prefix)
 
 
 def places_of(vm: Vm) -> tuple[str, ...]:
