@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import itertools
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
+
+from msgspec import Struct
 
 from controlplane.ovn.port import NOT_INSTALLED, Binding, Central
 from controlplane.ovn.simulated_nodes import Chassis, Linked, South, Taps
@@ -20,12 +23,18 @@ from shared.ovn import is_older
 DEBIAN_12 = "23.03.1"
 DEBIAN_13 = "25.03.0"
 COPY_PORT = 6651
-FOLLOW_PERIOD_S = 0.2
-START_S = 0.5
-WRITE_S = 0.02
 CALL_LIMIT_S = 10.0
 # The processes end when their replica's event loop has stood still for so long.
 BEAT_LIMIT_S = 3.0
+
+
+class OvnTimes(Struct, frozen=True, kw_only=True):
+    """Nodes look every ``follow_s``, and need ``reconnect_s`` to find another replica."""
+
+    follow_s: float = 0.2
+    reconnect_s: float = 0.0
+    start_s: float = 0.5
+    write_s: float = 0.02
 
 
 def _always(*_: str) -> bool:
@@ -33,17 +42,15 @@ def _always(*_: str) -> bool:
 
 
 class SimulatedOvn:
-    """The OVN of one cell.
+    """The OVN of one cell. ``linked`` says whether two machines reach each other."""
 
-    ``linked`` says whether two machines reach each other. A node needs ``reconnect_s`` to find
-    another replica, which takes real ones up to 8 s.
-    """
-
-    def __init__(self, linked: Linked = _always, reconnect_s: float = 0.0) -> None:
+    def __init__(self, linked: Linked = _always, times: OvnTimes | None = None) -> None:
         self.linked = linked
         self.replicas: dict[str, SimulatedDatabases] = {}
         self.nodes: dict[str, Chassis] = {}
-        self._reconnect_s = reconnect_s
+        self.times = times or OvnTimes()
+        # Real numbers follow the clock, so they also rise where a database was lost.
+        self.numbers = itertools.count(1)
         self._followed: dict[str, SimulatedDatabases] = {}
         self._searched_s: dict[str, float] = {}
         self._timer: asyncio.TimerHandle | None = None
@@ -69,7 +76,9 @@ class SimulatedOvn:
     def wake(self) -> None:
         if self._timer is None:
             loop = asyncio.get_running_loop()
-            self._timer = self._context.copy().run(loop.call_later, FOLLOW_PERIOD_S, self._follow)
+            self._timer = self._context.copy().run(
+                loop.call_later, self.times.follow_s, self._follow
+            )
 
     def _follow(self) -> None:
         self._timer = None
@@ -95,8 +104,8 @@ class SimulatedOvn:
         if self._followed.get(node.name) in reached:
             return self._followed[node.name]
         self._followed.pop(node.name, None)
-        searched_s = self._searched_s.pop(node.name, 0.0) + FOLLOW_PERIOD_S
-        if reached and searched_s >= self._reconnect_s:
+        searched_s = self._searched_s.pop(node.name, 0.0) + self.times.follow_s
+        if reached and searched_s >= self.times.reconnect_s:
             self._followed[node.name] = reached[0]
         elif reached:
             self._searched_s[node.name] = searched_s
@@ -129,6 +138,8 @@ class SimulatedDatabases:
         self._changed: Callable[[], None] | None = None
         self._announced: object = None
         self._leader = ""
+        # The processes that were last copied from, and their content then.
+        self._source: asyncio.Event | None = None
         self._copied: object = None
 
     @property
@@ -142,7 +153,8 @@ class SimulatedDatabases:
 
     @property
     def is_copy_current(self) -> bool:
-        return self._copied is not None and self._readable_leader() is not None
+        leader = self._readable_leader()
+        return leader is not None and self._source is leader._ended
 
     async def release(self) -> str:
         return self.installed
@@ -153,10 +165,10 @@ class SimulatedDatabases:
     ) -> AsyncIterator[Central]:
         first = difference(Wiring(), wiring)
         async with self._processes() as ended:
-            self.south.fill(first, tunnels, self.installed)
+            self.south.fill(first, next(self._ovn.numbers), tunnels, self.installed)
             self._changed, self._silent_s = changed, 0.0
             self._ovn.wake()
-            yield _Central(self, ended)
+            yield _Central(self._ovn, self, ended)
 
     async def copy(self, leader: str) -> None:
         async with self._processes() as ended:
@@ -177,13 +189,14 @@ class SimulatedDatabases:
         self.south = South()
 
     def check_beat(self) -> None:
-        self._silent_s = 0.0 if self._runs() else self._silent_s + FOLLOW_PERIOD_S
+        self._silent_s = 0.0 if self._runs() else self._silent_s + self._ovn.times.follow_s
         if self._silent_s >= BEAT_LIMIT_S:
             self.kill()
 
     def follow(self) -> None:
         """Copy what the leader has; or, as the leader, announce what nodes have changed."""
         leader = self._readable_leader()
+        self._source = None if leader is None else leader._ended
         if leader is not None and self._copied is not leader.south.flows():
             self.south, self._copied = leader.south.copy(), leader.south.flows()
         if self.is_serving and self._changed is not None:
@@ -207,18 +220,21 @@ class SimulatedDatabases:
         ended = self._ended = asyncio.Event()
         self.starts += 1
         try:
-            await asyncio.sleep(START_S)
+            await asyncio.sleep(self._ovn.times.start_s)
             if self.fault or ended.is_set():
                 raise Unavailable(self.fault or "ovsdb-server has ended")
             yield ended
         finally:
             ended.set()
-            self._ended = self._changed = self._announced = self._copied = None
+            self._ended = self._changed = self._announced = self._source = self._copied = None
             self._leader, self.hangs = "", False
 
 
 class _Central:
-    def __init__(self, databases: SimulatedDatabases, ended: asyncio.Event) -> None:
+    def __init__(
+        self, ovn: SimulatedOvn, databases: SimulatedDatabases, ended: asyncio.Event
+    ) -> None:
+        self._ovn = ovn
         self._databases = databases
         self._south = databases.south
         self._ended = ended
@@ -237,7 +253,9 @@ class _Central:
 
     async def write(self, change: Rewiring) -> int:
         await self._call()
-        return self._south.write(change)
+        number = next(self._ovn.numbers)
+        self._south.write(change, number)
+        return number
 
     async def read(self) -> Wiring:
         await self._call()
@@ -248,7 +266,7 @@ class _Central:
         self._south.forget(node)
 
     async def _call(self) -> None:
-        await asyncio.sleep(WRITE_S)
+        await asyncio.sleep(self._ovn.times.write_s)
         if self._databases.hangs and not self._ended.is_set():
             await asyncio.sleep(CALL_LIMIT_S)
             raise Unavailable("ovn-northd does not answer")

@@ -98,27 +98,26 @@ class South:
         other._release = self._release
         return other
 
-    def fill(self, rows: Rewiring, tunnels: Mapping[str, str], release: str) -> None:
+    def fill(self, rows: Rewiring, number: int, tunnels: Mapping[str, str], release: str) -> None:
         """Replace all rows, add the nodes of ``tunnels``, and put each port on its first node."""
         self.wiring, self._release = Wiring(), release
         self._tunnels |= tunnels
         self.taken = dict.fromkeys(self._tunnels, 0) | self.taken
-        self.write(rows)
+        self.write(rows, number)
         for uuid, port in self.wiring.ports.items():
             claim = self._claims.get(uuid, Claim())
             if port.nodes and port.nodes[0] in self._tunnels and claim.node != port.nodes[0]:
                 self._claims[uuid] = Claim(port.nodes[0])
 
-    def write(self, change: Rewiring) -> int:
+    def write(self, change: Rewiring, number: int) -> None:
         rewire(self.wiring, change)
         switches, ports = self.wiring.switches, self.wiring.ports
         assert all(port.switch in switches for port in ports.values()), "a port has a switch"
         assert len({each.key for each in switches.values()}) == len(switches), "keys are unique"
         assert len({(each.switch, each.key) for each in ports.values()}) == len(ports), "also here"
         self._claims = {uuid: claim for uuid, claim in self._claims.items() if uuid in ports}
-        self._number += 1
+        self._number = number
         self._changed()
-        return self._number
 
     def forget(self, node: str) -> None:
         self._tunnels.pop(node, None)

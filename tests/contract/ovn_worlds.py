@@ -18,6 +18,7 @@ from controlplane.ovn.databases import OvnDatabases
 from controlplane.ovn.port import Databases
 from controlplane.ovn.programs import Programs
 from controlplane.ovn.settings import OvnSettings
+from controlplane.ovn.simulated import COPY_PORT, OvnTimes, SimulatedOvn
 from controlplane.ovn.simulated_nodes import Lease, Packet, Place
 from controlplane.ovn.wiring import SwitchPort
 from shared.clock import SystemClock
@@ -73,6 +74,51 @@ class World(Protocol):
     async def dhcp(self, place: Place, nic: SwitchPort) -> Lease | None:
         """Return what DHCP answers the guest at a tap; None for silence."""
         ...
+
+
+class SimulatedWorld:
+    """The model of OVN, in a hurry."""
+
+    def __init__(self) -> None:
+        self._ovn = SimulatedOvn(times=OvnTimes(follow_s=0.002, start_s=0.0, write_s=0.0))
+        self._databases = {name: self._ovn.add_replica(name) for name in REPLICAS}
+        self._taps: dict[str, dict[str, bool]] = {node: {} for node in TUNNELS}
+        self.replicas: Mapping[str, Databases] = self._databases
+
+    def source(self, replica: str) -> str:
+        return f"{replica}:{COPY_PORT}"
+
+    async def is_open(self, replica: str) -> bool:
+        return self._databases[replica].is_serving
+
+    def damage_copy(self, replica: str) -> None:
+        self._databases[replica].lose_copy()
+
+    async def start_node(self, node: str) -> None:
+        self._ovn.add_node(node, TUNNELS[node], lambda: self._taps[node])
+
+    async def cut_off(self, node: str) -> None:
+        self._ovn.nodes[node].follows = False
+
+    async def reconnect(self, node: str) -> None:
+        self._ovn.nodes[node].follows = True
+
+    async def plug(self, place: Place) -> None:
+        port = self._ovn.nodes[place.node].flows.wiring.ports.get(place.port)
+        self._taps[place.node][place.port] = port is None or place.node not in port.nodes[1:]
+
+    async def arrive(self, place: Place, nic: SwitchPort) -> None:
+        self._taps[place.node][place.port] = True
+
+    async def unplug(self, place: Place) -> None:
+        del self._taps[place.node][place.port]
+
+    async def send(self, place: Place, nic: SwitchPort, packet: Packet) -> set[Place]:
+        packet = Packet(packet.to, packet.mac or nic.mac, packet.address or nic.address)
+        return self._ovn.nodes[place.node].send(place.port, packet)
+
+    async def dhcp(self, place: Place, nic: SwitchPort) -> Lease | None:
+        return self._ovn.nodes[place.node].dhcp(place.port)
 
 
 class RealWorld:

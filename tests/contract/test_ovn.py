@@ -31,12 +31,12 @@ from tests.contract.ovn_cases import (
     until,
     wiring,
 )
-from tests.contract.ovn_worlds import TUNNELS, World, real_world
+from tests.contract.ovn_worlds import TUNNELS, SimulatedWorld, World, real_world
 
 STRANGE_MAC = "52:00:00:00:ff:ff"
 
 # The worlds without processes.
-MODELS: list[str] = []
+MODELS = ["simulated"]
 
 # Real nodes take two seconds a test: most have them in the long suite only.
 real_in_every_run = pytest.mark.parametrize("ovn", [*MODELS, "real"], indirect=True)
@@ -44,6 +44,9 @@ real_in_every_run = pytest.mark.parametrize("ovn", [*MODELS, "real"], indirect=T
 
 @pytest.fixture(params=[*MODELS, pytest.param("real", marks=pytest.mark.long)])
 async def ovn(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[World]:
+    if request.param in MODELS:
+        yield SimulatedWorld()
+        return
     async with real_world(tmp_path) as world:
         yield world
 
@@ -145,7 +148,8 @@ async def test_read_returns_what_was_written(ovn: World) -> None:
         for wanted in (later, Wiring({}, {}), wiring()):
             await central.write(difference(present, wanted))
             assert central.bindings.keys() == wanted.ports.keys()
-            assert (present := await central.read()) == wanted
+            assert await central.read() == wanted
+            present = wanted
 
 
 @real_in_every_run
