@@ -3,7 +3,7 @@
 #
 #     ansible-playbook -i mine novacron.cluster.add_node -e novacron_node=n4
 #
-# It joins with its own token, and the other nodes open their migration ports to it.
+# It joins with its own token, and the other nodes open their ports of migrations and tunnels to it.
 - name: Check the arguments
   hosts: novacron_controlplane[0]
   gather_facts: false
@@ -42,6 +42,22 @@
         name: novacron.cluster.release
         tasks_from: python
 
+    - name: Refuse a node that cannot get OVN
+      ansible.builtin.include_role:
+        name: novacron.cluster.agent
+        tasks_from: ovn_check
+
+- name: Give the replicas OVN's databases, if the node is the first with OVN
+  hosts: novacron_controlplane
+  gather_facts: false
+  tags: [controlplane]
+  tasks:
+    - name: Install their programs
+      ansible.builtin.include_role:
+        name: novacron.cluster.controlplane
+        tasks_from: ovn
+      when: hostvars[novacron_node].agent_ovn | default(false) | bool
+
 - name: Set up the node
   hosts: "{{ novacron_node | default('none') }}"
   tags: [agent]
@@ -53,7 +69,7 @@
         name: novacron.cluster.agent
         tasks_from: ready
 
-- name: Open the migration ports of the other nodes
+- name: Open the ports of the other nodes
   hosts: "novacron_agents:!{{ novacron_node | default('none') }}"
   gather_facts: false
   tags: [agent]
@@ -63,3 +79,14 @@
         name: novacron.cluster.agent
         tasks_from: firewall
       when: agent_firewall | default(true)
+
+- name: Test the tunnels
+  hosts: "{{ novacron_node | default('none') }}"
+  gather_facts: false
+  tags: [agent, tunnels]
+  tasks:
+    - name: Test that a node with OVN reaches others and the replicas
+      ansible.builtin.include_role:
+        name: novacron.cluster.agent
+        tasks_from: tunnels
+      when: not ansible_check_mode

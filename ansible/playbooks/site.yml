@@ -62,6 +62,25 @@
         name: novacron.cluster.release
         tasks_from: forward
 
+# On all machines before the first one is changed.
+- name: Check what OVN needs
+  hosts: novacron_controlplane:novacron_agents
+  gather_facts: false
+  any_errors_fatal: true
+  tags: [always]
+  tasks:
+    - name: Refuse a node that cannot get OVN, or cannot do without
+      ansible.builtin.include_role:
+        name: novacron.cluster.agent
+        tasks_from: ovn_check
+      when: inventory_hostname in groups['novacron_agents']
+
+    - name: Refuse a replica that cannot serve its databases
+      ansible.builtin.include_role:
+        name: novacron.cluster.controlplane
+        tasks_from: ovn_check
+      when: inventory_hostname in groups['novacron_controlplane']
+
 - name: Install the control plane
   hosts: novacron_controlplane
   gather_facts: false
@@ -106,3 +125,25 @@
   tags: [vault]
   roles:
     - novacron.cluster.vault
+
+# After the nodes, which need them for as long as they have OVN.
+- name: Take OVN's databases away where they are not wanted
+  hosts: novacron_controlplane
+  gather_facts: false
+  tags: [controlplane]
+  tasks:
+    - name: Remove their programs
+      ansible.builtin.include_role:
+        name: novacron.cluster.controlplane
+        tasks_from: ovn_remove
+
+- name: Test the tunnels
+  hosts: novacron_agents
+  gather_facts: false
+  tags: [agent, tunnels]
+  tasks:
+    - name: Test that nodes with OVN reach each other and the replicas
+      ansible.builtin.include_role:
+        name: novacron.cluster.agent
+        tasks_from: tunnels
+      when: not ansible_check_mode

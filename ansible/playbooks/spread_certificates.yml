@@ -23,6 +23,7 @@
         tasks_from: health
       vars:
         controlplane_nodes_silent_max: "{{ groups['novacron_agents'] | length }}"
+        controlplane_awaits_ovn_copies: true
 
 - name: Update the CA's certificate of Prometheus
   hosts: "{{ groups['novacron_monitoring'] | default([]) }}"

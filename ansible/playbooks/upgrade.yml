@@ -125,6 +125,16 @@
   hosts: novacron_leads
   any_errors_fatal: true
   tags: [controlplane]
+  pre_tasks:
+    - name: Wait until the followers can take overlay networks over
+      ansible.builtin.include_role:
+        name: novacron.cluster.controlplane
+        tasks_from: health
+      vars:
+        controlplane_needed: []
+        controlplane_members_lost_max: "{{ (groups['novacron_etcd'] | length - 1) // 2 }}"
+        controlplane_nodes_silent_max: "{{ groups['novacron_agents'] | length }}"
+        controlplane_awaits_ovn_copies: true
   roles:
     - novacron.cluster.controlplane
   post_tasks:

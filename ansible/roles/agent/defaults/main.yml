@@ -8,6 +8,13 @@ agent_log_level: info
 agent_labels: {}
 # Networks for VMs, each with its bridge on this node: {lan: br0}. You create the bridges.
 agent_networks: {}
+# Installs Open vSwitch and OVN, for overlay networks. false takes them away again, unless a VM here has such a network.
+agent_ovn: false
+# The address of this node's tunnels; set it for a network of their own.
+agent_ovn_address: "{{ agent_address }}"
+# The data path of Open vSwitch: system is the kernel's. netdev runs in user space and is slow; you put the tunnels'
+# address on a bridge of Open vSwitch for it.
+agent_ovn_datapath: system
 # libvirt pools for disks; a missing one is created as a directory.
 agent_pools:
   - default
@@ -23,7 +30,7 @@ agent_memory_mib: null
 agent_virtualization: auto
 # Seconds that a machine waits at shutdown for its guests; 0 waits without limit.
 agent_guests_shutdown_s: 300
-# Opens the migration ports only to nodes of this cell, and the metrics only to agent_monitors.
+# Opens the ports of migrations and of OVN only to nodes of this cell, and the metrics only to agent_monitors.
 agent_firewall: true
 # The addresses from which a Prometheus may read the agent's metrics, on port 9177. Without any, or without the
 # firewall, only the node itself can read them.

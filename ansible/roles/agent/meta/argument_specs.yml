@@ -30,6 +30,20 @@ argument_specs:
         description: Networks for VMs, each with its bridge on this node.
         type: dict
         default: {}
+      agent_ovn:
+        description: >-
+          Whether the node has Open vSwitch and OVN, for overlay networks. They are not taken away while a VM on the node
+          has such a network.
+        type: bool
+        default: false
+      agent_ovn_address:
+        description: The address of the node's tunnels; by default C(agent_address).
+        type: str
+      agent_ovn_datapath:
+        description: The data path of Open vSwitch; C(netdev) runs in user space.
+        type: str
+        choices: [system, netdev]
+        default: system
       agent_pools:
         description: libvirt pools for disks.
         type: list
@@ -62,7 +76,8 @@ argument_specs:
         default: auto
       agent_firewall:
         description: >-
-          Whether the migration ports are open only to nodes of this cell, and the metrics only to C(agent_monitors).
+          Whether the ports of migrations and of OVN are open only to nodes of this cell, and the metrics only to
+          C(agent_monitors).
         type: bool
         default: true
       agent_monitors:
@@ -87,6 +102,10 @@ argument_specs:
         default: /etc/novacron/pki
   firewall:
     short_description: Opens the migration ports only to nodes of the inventory, and the metrics to Prometheus
+  ovn_check:
+    short_description: Refuses a node on which OVN cannot be set up, or cannot be taken away
+  tunnels:
+    short_description: Tests that the nodes with OVN reach each other and the replicas
   monitored:
     short_description: Lets the monitoring machines read the agent's metrics
   clear:

@@ -25,6 +25,22 @@
   changed_when: false
   check_mode: false
 
+- name: Look at OVN
+  ansible.builtin.include_tasks: ovn_look.yml
+  vars:
+    agent_ovn_state: absent
+
+- name: Check that OVN can be taken away
+  ansible.builtin.assert:
+    that: agent_ovn_node.faults | length == 0
+    fail_msg: "OVN stays on {{ inventory_hostname }}: {{ agent_ovn_node.faults | join('; ') }}. Mend that and run this playbook again"
+    quiet: true
+
+# Before the firewall, which guards its tunnels.
+- name: Remove OVN
+  ansible.builtin.include_tasks: ovn_remove.yml
+  when: agent_ovn_node.record is not none
+
 - name: Stop NovaCron's services
   ansible.builtin.systemd_service:
     name: "{{ item }}"

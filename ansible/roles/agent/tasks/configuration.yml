@@ -1,4 +1,10 @@
 ---
+- name: Check whether the node has OVN
+  ansible.builtin.include_tasks: ovn_look.yml
+  vars:
+    agent_ovn_state: unchanged
+  when: agent_ovn_tunnel is not defined
+
 - name: Write the agent's configuration
   ansible.builtin.template:
     src: agent.toml.j2

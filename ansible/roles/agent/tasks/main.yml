@@ -1,4 +1,7 @@
 ---
+- name: Check what OVN needs
+  ansible.builtin.include_tasks: ovn_check.yml
+
 - name: Install libvirt and QEMU
   ansible.builtin.include_role:
     name: novacron.cluster.release
@@ -75,5 +78,14 @@
       ansible.builtin.include_tasks: firewall.yml
       when: agent_firewall
 
+    # After the node has its certificate and its firewall, and before its agent asks for VMs with overlay networks.
+    - name: Set up OVN
+      ansible.builtin.include_tasks: ovn.yml
+      when: agent_ovn | bool
+
     - name: Start the agent, or restart it after changes
       ansible.builtin.include_tasks: start.yml
+
+    - name: Take OVN away
+      ansible.builtin.include_tasks: ovn_withdraw.yml
+      when: not agent_ovn | bool and agent_ovn_node.record is not none

@@ -9,3 +9,22 @@ agent_all_settings: >-
   | combine(agent_settings.metrics | default({}))}) if agent_firewall and agent_monitors else agent_settings }}
 # The program of the version in the inventory, which may not be the current one.
 agent_program_of_version: /opt/novacron/{{ novacron_version }}/agent/environment/bin/novacron-agent
+# What the role has done for OVN on this machine; while this file exists, the node has OVN.
+agent_ovn_record: /etc/novacron/ovn.json
+agent_ovn_reconnect: /usr/local/lib/novacron/ovn_reconnect.py
+# Debian's units that the role adds settings to, each with its template.
+agent_ovn_units:
+  ovsdb-server: open-vswitch.conf.j2
+  ovs-vswitchd: open-vswitch.conf.j2
+  ovn-controller: ovn-controller.conf.j2
+# The wanted settings, as ovs-vsctl takes them.
+agent_ovn_assignments: >-
+  {{ agent_ovn_node.wanted.settings | dictsort | map('join', '="') | map('regex_replace', '^(.*)$', 'external_ids:\1"') | list }}
+# Where each replica serves OVN's database while it leads.
+agent_ovn_replicas: >-
+  {%- set found = [] -%}
+  {%- for name in groups['novacron_controlplane'] -%}
+  {%- set port = hostvars[name].controlplane_settings.ovn.nodes_port | default(6642) -%}
+  {%- set _ = found.append({'name': name, 'address': hostvars[name].novacron_address, 'port': port}) -%}
+  {%- endfor -%}
+  {{ found }}

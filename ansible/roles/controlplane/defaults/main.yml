@@ -13,6 +13,8 @@ controlplane_settings: {}
 controlplane_mail_password: ""
 # Whether nodes have power devices that this replica can switch them off with; installs the fence agents.
 controlplane_power_devices: false
+# Installs the programs of OVN's databases, for overlay networks; by default if any node has OVN.
+controlplane_ovn: "{{ groups['novacron_agents'] | map('extract', hostvars) | map(attribute='agent_ovn', default=false) | map('bool') is any }}"
 # Skips the installation of the program.
 controlplane_installed: false
 # The directory with the cell's CAs and the first administrator's token, on the first control plane machine.
@@ -23,3 +25,6 @@ controlplane_changes: false
 controlplane_needed: "{{ groups['novacron_controlplane'] }}"
 controlplane_members_lost_max: 0
 controlplane_nodes_silent_max: 0
+# Whether `health` also waits until the followers have a copy of OVN's database, and how many seconds at least.
+controlplane_awaits_ovn_copies: false
+controlplane_ovn_copy_wait_s: 60

@@ -38,6 +38,9 @@ argument_specs:
         description: Whether to install the programs that switch nodes off through their power devices.
         type: bool
         default: false
+      controlplane_ovn:
+        description: Whether to install the programs of OVN's databases; by default if any node has C(agent_ovn).
+        type: bool
       controlplane_installed:
         description: Whether to skip the installation of the program.
         type: bool
@@ -61,6 +64,20 @@ argument_specs:
         description: How many nodes may be silent.
         type: int
         default: 0
+      controlplane_awaits_ovn_copies:
+        description: Whether to wait, too, until the followers have a copy of OVN's database.
+        type: bool
+        default: false
+      controlplane_ovn_copy_wait_s:
+        description: The playbook goes on without these copies after at least so many seconds.
+        type: int
+        default: 60
+  ovn_check:
+    short_description: Refuses a machine on which other programs have the ports of OVN's databases
+  ovn:
+    short_description: Installs the programs of OVN's databases, without their units
+  ovn_remove:
+    short_description: Removes these programs, unless an overlay network needs them
   ask:
     short_description: Runs the command novacron on the machine with the first administrator's token
     description:

@@ -4,7 +4,7 @@
   ansible.builtin.shell:
     cmd: >-
       NOVACRON_TOKEN=$(cat {{ controlplane_pki_dir | quote }}/admin.token)
-      /opt/novacron/current/controlplane/bin/novacron {{ controlplane_words | map('quote') | join(' ') }}
+      {{ controlplane_command }} {{ controlplane_words | map('quote') | join(' ') }}
   environment:
     NOVACRON_ENDPOINT: "{{ controlplane_urls | join(',') }}"
     NOVACRON_CA: "{{ controlplane_pki_dir }}/ca.crt"

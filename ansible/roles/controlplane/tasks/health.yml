@@ -3,7 +3,7 @@
 # excludes machines that it has not reached yet: a new run must be able to reach the one that failed.
 - name: Wait until the cluster is healthy
   ansible.builtin.shell:
-    cmd: NOVACRON_TOKEN=$(cat {{ controlplane_pki_dir | quote }}/admin.token) /opt/novacron/current/controlplane/bin/novacron cluster status -o json
+    cmd: NOVACRON_TOKEN=$(cat {{ controlplane_pki_dir | quote }}/admin.token) {{ controlplane_command }} cluster status -o json
   environment:
     NOVACRON_ENDPOINT: "{{ controlplane_urls | join(',') }}"
     NOVACRON_CA: "{{ controlplane_pki_dir }}/ca.crt"
@@ -23,3 +23,33 @@
 - name: Store the status
   ansible.builtin.set_fact:
     controlplane_cluster: "{{ controlplane_status.stdout | from_json }}"
+
+# Any follower may lead next. One without a copy pauses overlay networks for up to 2 s, which is no reason to stop a
+# playbook: a follower with an older OVN than the leader's never gets one. Release 0.5 has no such fields.
+- name: Wait until the followers have a copy of OVN's database
+  when:
+    - controlplane_awaits_ovn_copies
+    - controlplane_cluster.ovn.state | default('') == 'serving'
+    - controlplane_cluster.replicas | rejectattr('has_ovn_copy') | list | length > 0
+  block:
+    - name: Wait for the copies
+      ansible.builtin.shell:
+        cmd: NOVACRON_TOKEN=$(cat {{ controlplane_pki_dir | quote }}/admin.token) {{ controlplane_command }} cluster status -o json
+      environment:
+        NOVACRON_ENDPOINT: "{{ controlplane_urls | join(',') }}"
+        NOVACRON_CA: "{{ controlplane_pki_dir }}/ca.crt"
+      delegate_to: "{{ groups['novacron_controlplane'] | first }}"
+      register: controlplane_copies
+      until: >-
+        controlplane_copies.rc == 0 and ((controlplane_copies.stdout | from_json).ovn.state | default('') != 'serving'
+        or (controlplane_copies.stdout | from_json).replicas | rejectattr('has_ovn_copy') | list | length == 0)
+      retries: "{{ controlplane_ovn_copy_wait_s }}"
+      delay: 1
+      changed_when: false
+      check_mode: false
+  rescue:
+    - name: Go on without them
+      ansible.builtin.debug:
+        msg: >-
+          Not every follower has a copy of OVN's database (novacron doctor names them). If one of them leads next, overlay
+          networks pause for up to 2 s.

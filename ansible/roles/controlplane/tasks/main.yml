@@ -26,6 +26,9 @@
 - name: Configure it
   when: controlplane_tls.stat.exists
   block:
+    - name: Install the programs of OVN's databases
+      ansible.builtin.include_tasks: ovn.yml
+
     - name: Copy its certificates
       ansible.builtin.include_role:
         name: novacron.cluster.pki

@@ -1,4 +1,5 @@
 ---
+controlplane_command: /opt/novacron/current/controlplane/bin/novacron
 controlplane_urls: >-
   {{ groups['novacron_controlplane'] | map('extract', hostvars, 'novacron_address') | map('novacron.cluster.in_url', 8443) }}
 # The cell's files that a replica needs, with their source and destination.
@@ -48,3 +49,10 @@ controlplane_seals: "{{ novacron_version is version('0.4', '>=') }}"
 controlplane_sealing_files: "{{ controlplane_seals | ternary([{'from': 'sealing.keys', 'to': '/etc/novacron/tls/sealing.keys', 'mode': '0400'}], []) }}"
 # The program of the version in the inventory, which may not be the current one.
 controlplane_program_of_version: /opt/novacron/{{ novacron_version }}/controlplane/environment/bin/novacron-controlplane
+# While this file exists, the package ovn-central is this role's.
+controlplane_ovn_record: /etc/novacron/ovn-central.json
+controlplane_ovn_units:
+  - ovn-central
+  - ovn-northd
+  - ovn-ovsdb-server-nb
+  - ovn-ovsdb-server-sb

@@ -1,0 +1,122 @@
+---
+# First of all, so that a run that was interrupted still knows which packages were not here before. Settings are noted
+# once they are made: other remotes than those noted or wanted are somebody else's.
+- name: Note what this role installs
+  ansible.builtin.copy:
+    content: "{{ agent_ovn_node.wanted | combine({'settings': agent_ovn_before.settings}) | to_nice_json }}\n"
+    dest: "{{ agent_ovn_record }}"
+    owner: root
+    group: root
+    mode: "0644"
+  vars:
+    agent_ovn_before: "{{ agent_ovn_node.record or agent_ovn_node.wanted }}"
+
+- name: Create directories
+  ansible.builtin.file:
+    path: "{{ item }}"
+    state: directory
+    owner: root
+    group: root
+    mode: "0755"
+  loop: >-
+    {{ ['/etc/openvswitch', agent_ovn_reconnect | dirname]
+    + agent_ovn_units | map('regex_replace', '^(.+)$', '/etc/systemd/system/\1.service.d') | list }}
+  register: agent_ovn_directories
+
+# The packages start their units at once. In check mode before the first run, the directories do not exist.
+- name: Prepare for Debian's packages
+  when: agent_ovn_directories is not changed or not ansible_check_mode
+  block:
+    # Each start of Open vSwitch reads it. The leader accepts only the name in the node's certificate.
+    - name: Give Open vSwitch the node's name
+      ansible.builtin.copy:
+        content: "{{ agent_node_name }}\n"
+        dest: /etc/openvswitch/system-id.conf
+        owner: root
+        group: root
+        mode: "0644"
+
+    # They apply from a unit's next start on: a restart of Open vSwitch would interrupt guests.
+    - name: Write the settings of their units
+      ansible.builtin.template:
+        src: "{{ item.value }}"
+        dest: /etc/systemd/system/{{ item.key }}.service.d/novacron.conf
+        owner: root
+        group: root
+        mode: "0644"
+      loop: "{{ agent_ovn_units | dict2items }}"
+      loop_control:
+        label: "{{ item.key }}"
+
+    - name: Copy the program that connects ovn-controller to a new leader
+      ansible.builtin.copy:
+        src: ovn_reconnect.py
+        dest: "{{ agent_ovn_reconnect }}"
+        owner: root
+        group: root
+        mode: "0644"
+
+    - name: Create its service
+      ansible.builtin.template:
+        src: novacron-ovn-reconnect.service.j2
+        dest: /etc/systemd/system/novacron-ovn-reconnect.service
+        owner: root
+        group: root
+        mode: "0644"
+
+- name: Install Open vSwitch and OVN
+  ansible.builtin.include_role:
+    name: novacron.cluster.release
+    tasks_from: packages
+  vars:
+    release_packages:
+      - openvswitch-switch
+      - ovn-host
+    release_recommended: false
+
+- name: Run them
+  when: agent_ovn_node.record is not none or not ansible_check_mode
+  block:
+    - name: Start Open vSwitch, now and at boot
+      ansible.builtin.systemd_service:
+        name: openvswitch-switch
+        state: started
+        enabled: true
+        daemon_reload: true
+
+    # ovn-controller follows at once, and guests go on.
+    - name: Tell it the replicas, and the address of the tunnels
+      ansible.builtin.command:
+        argv: "{{ ['ovs-vsctl', '--no-wait', '--timeout=20', 'set', 'Open_vSwitch', '.'] + agent_ovn_assignments }}"
+      changed_when: true
+      when: not agent_ovn_node.is_set
+
+    - name: Start OVN at boot
+      ansible.builtin.systemd_service:
+        name: ovn-host
+        state: started
+        enabled: true
+
+    # Only one that ran here before this role lacks the node's certificate.
+    - name: Start ovn-controller
+      ansible.builtin.systemd_service:
+        name: ovn-controller
+        state: "{{ 'restarted' if agent_ovn_node.lacks_certificate else 'started' }}"
+
+    - name: Note the settings
+      ansible.builtin.copy:
+        content: "{{ agent_ovn_node.wanted | to_nice_json }}\n"
+        dest: "{{ agent_ovn_record }}"
+        owner: root
+        group: root
+        mode: "0644"
+
+    - name: Start the service that connects it to a new leader
+      ansible.builtin.include_role:
+        name: novacron.cluster.release
+        tasks_from: service
+      vars:
+        release_unit: novacron-ovn-reconnect
+        release_files:
+          - "{{ agent_ovn_reconnect }}"
+          - /etc/systemd/system/novacron-ovn-reconnect.service

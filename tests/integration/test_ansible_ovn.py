@@ -1,0 +1,240 @@
+"""Tests the roles' parts for OVN that need no full node; `tests/lab/test_site_ovn.py` has those."""
+
+from __future__ import annotations
+
+import json
+import os
+import runpy
+import subprocess
+import sys
+import uuid
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from agent.__main__ import _load as load_agent
+from shared.version import VERSION
+from tests import previous_release
+from tests.ansible_play import COLLECTION, ON_THIS_MACHINE, run_playbook
+from tests.lab.commands import run
+from tests.lab.link import wait_until
+
+ROLES = COLLECTION / "roles"
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="builds network namespaces")
+
+
+def test_only_nodes_with_ovn_and_their_replicas_get_its_ports_and_settings(tmp_path: Path) -> None:
+    tunnels = {"agent_ovn": "yes", "agent_ovn_address": "fd00::2", "agent_ovn_tunnel": "fd00::2"}
+    machines: dict[str, dict[str, Any]] = {
+        "replica": {"controlplane_settings": {"ovn": {"nodes_port": 16642}}},
+        "with": tunnels,
+        "rolled-back": tunnels | {"novacron_version": previous_release.VERSION},
+        "without": {},
+    }
+    for number, variables in enumerate(machines.values(), 1):
+        variables["novacron_address"] = f"192.0.2.{number}"
+    groups = {"novacron_agents": machines, "novacron_controlplane": {"replica": {}}}
+    children = {name: {"hosts": hosts} for name, hosts in groups.items()}
+    shown = {
+        name: f"{{{{ lookup('ansible.builtin.template', '{ROLES}/agent/templates/{name}.j2') }}}}"
+        for name in ("agent.toml", "firewall.nft")
+    } | {"databases": "{{ controlplane_ovn }}", "remotes": "{{ agent_ovn_replicas }}"}
+    task = {"ansible.builtin.debug": {"msg": shown}}
+    # Their tasks do not run, but their variables are there.
+    options = {"tasks_from": "accepts", "rolespec_validate": False}
+    imports = [
+        {"ansible.builtin.import_role": {"name": name, **options}, "tags": "never"}
+        for name in ("novacron.cluster.agent", "novacron.cluster.controlplane")
+    ]
+    book = [{"hosts": "all", "gather_facts": False, "tasks": [*imports, task]}]
+    inventory = {"all": {"children": children, "vars": {"novacron_version": VERSION}}}
+
+    done = run_playbook(tmp_path, book, inventory)
+
+    assert done.returncode == 0, done.stdout
+    found = {name: _message(done.stdout, name) for name in machines}
+    addresses = {}
+    for name, texts in found.items():
+        (tmp_path / "agent.toml").write_text(texts["agent.toml"])
+        ovn = load_agent(tmp_path / "agent.toml").ovn
+        addresses[name] = ovn and ovn.address
+        if os.geteuid() == 0:
+            subprocess.run(
+                ("nft", "-c", "-f", "-"), input=texts["firewall.nft"].encode(), check=True
+            )
+    assert addresses == {"replica": None, "with": "fd00::2", "rolled-back": None, "without": None}
+    assert found["replica"]["databases"] is True
+    assert found["with"]["remotes"] == [{"name": "replica", "address": "192.0.2.1", "port": 16642}]
+    nodes = "ip saddr { 192.0.2.1, 192.0.2.2, 192.0.2.3, 192.0.2.4 } accept"
+    assert _ovn_rules(found["without"]) == []
+    assert _ovn_rules(found["with"]) == [
+        f"udp dport 6081 {rest}" for rest in (nodes, "ip6 saddr { fd00::2 } accept", "drop")
+    ]
+    assert _ovn_rules(found["replica"]) == [
+        *(f"tcp dport 16642 {rest}" for rest in (nodes, "ip6 saddr { fd00::2 } accept", "drop")),
+        *(f"tcp dport 6651 {rest}" for rest in ("ip saddr { 192.0.2.1 } accept", "drop")),
+    ]
+
+
+def _message(output: str, machine: str) -> Any:
+    start = output.rindex(f"ok: [{machine}] => ") + len(f"ok: [{machine}] => ")
+    return json.JSONDecoder().raw_decode(output, start)[0]["msg"]
+
+
+def _ovn_rules(texts: dict[str, str]) -> list[str]:
+    lines = (line.strip() for line in texts["firewall.nft"].splitlines())
+    return [line for line in lines if "dport" in line and "8445" not in line]
+
+
+def test_the_upgrade_waits_for_copies_only_while_they_can_come(tmp_path: Path) -> None:
+    def status(state: str | None, *copies: bool) -> dict[str, Any]:
+        replicas = [{"name": "r", "has_ovn_copy": has_copy} for has_copy in copies]
+        found = {"leader": {}, "members": [], "nodes": {"silent": 0}, "replicas": replicas}
+        return found | {"ovn": state and {"state": state}}
+
+    lacking, complete = status("serving", True, True, False), status("serving", True, True, True)
+    old = status(None) | {"replicas": [{"name": "r"}]}
+    del old["ovn"]
+    # The answers of each cluster, of which the last one is repeated.
+    clusters = {
+        "late": [lacking, lacking, complete],
+        "never": [lacking],
+        "too-new": [status("too_new", False, False)],
+        "alone": [status("serving", True)],
+        "unused": [status(None, False, False)],
+        "old": [old],
+    }
+    hosts = {}
+    for name, answers in clusters.items():
+        (tmp_path / name).write_text("".join(f"{json.dumps(each)}\n" for each in answers))
+        asked = f"{tmp_path / name}.asked"
+        script = f"echo >>{asked}; head -n $(wc -l <{asked}) {tmp_path / name} | tail -n 1"
+        hosts[name] = {"novacron_address": "192.0.2.1", "fake": f"sh -c '{script}' --"}
+    variables = {
+        "controlplane_command": "{{ fake }}",
+        "controlplane_needed": [],
+        "controlplane_awaits_ovn_copies": True,
+        "controlplane_ovn_copy_wait_s": 2,
+        "controlplane_pki_dir": str(tmp_path),
+    }
+    included = {"name": "novacron.cluster.controlplane", "tasks_from": "health"}
+    task = {"ansible.builtin.include_role": included, "vars": variables}
+    children = {"novacron_controlplane": {"hosts": hosts}}
+    inventory = {"all": {"children": children, "vars": ON_THIS_MACHINE}}
+
+    done = run_playbook(
+        tmp_path, [{"hosts": "all", "gather_facts": False, "tasks": [task]}], inventory
+    )
+
+    assert done.returncode == 0, done.stdout
+    counts = {name: len((tmp_path / f"{name}.asked").read_text()) for name in clusters}
+    assert counts.pop("never") > 2
+    assert counts == {"late": 3, "too-new": 1, "alone": 1, "unused": 1, "old": 1}
+    assert done.stdout.count("Not every follower has a copy") == 1
+    assert "Not every follower has a copy" in _message(done.stdout, "never")
+
+
+@pytest.mark.parametrize(("count", "most"), [(1, 0), (16, 15), (17, 10), (300, 18)])
+def test_nodes_test_their_tunnels_with_few_others_and_both_ways(count: int, most: int) -> None:
+    choose = runpy.run_path(str(COLLECTION / "plugins/filter/ring_neighbours.py"))[
+        "ring_neighbours"
+    ]
+    names = [f"n{number}" for number in range(count)]
+
+    pairs = {(name, other) for name in names for other in choose(names, name)}
+
+    assert pairs == {(other, name) for name, other in pairs}
+    assert most * count // 2 <= len(pairs) <= most * count
+
+
+class Machine:
+    """A network namespace in which the module `tunnel_probe` runs."""
+
+    def __init__(self, name: str, directory: Path) -> None:
+        self.name, self._directory = name, directory
+        self.process = subprocess.Popen(("unshare", "--net", "cat"), stdin=subprocess.PIPE)
+        self.inside = ("nsenter", f"--target={self.process.pid}", "--net")
+        own, its = (Path(f"/proc/{each}/ns/net") for each in ("self", self.process.pid))
+        wait_until(lambda: its.readlink() != own.readlink(), "a namespace")
+
+    def probe(self, step: str, address: str, **arguments: object) -> Any:
+        given = {"step": step, "name": self.name, "address": address, **arguments}
+        done = subprocess.run(
+            (*self.inside, sys.executable, COLLECTION / "plugins/modules/tunnel_probe.py"),
+            input=json.dumps({"ANSIBLE_MODULE_ARGS": given}),
+            env=os.environ | {"PYTHONPATH": str(self._directory)},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        return json.loads(done.stdout)
+
+
+@pytest.fixture
+def machines(tmp_path: Path) -> Iterator[tuple[Machine, Machine]]:
+    """Return two machines on one cable, on which sockets hold the port as OVN would."""
+    (tmp_path / "ansible_collections/novacron").mkdir(parents=True)
+    (tmp_path / "ansible_collections/novacron/cluster").symlink_to(COLLECTION)
+    pair = Machine("a", tmp_path), Machine("b", tmp_path)
+    hold = (
+        "import socket, sys; s = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM); "
+        "s.bind(('::', 6081)); sys.stdin.read()"
+    )
+    holders = [
+        subprocess.Popen((*each.inside, sys.executable, "-Sc", hold), stdin=subprocess.PIPE)
+        for each in pair
+    ]
+    try:
+        peer = ("peer", "name", "eth0", "netns", str(pair[1].process.pid))
+        run(*pair[0].inside, "ip", "link", "add", "eth0", "type", "veth", *peer)
+        for number, each in enumerate(pair, 1):
+            run(*each.inside, "ip", "address", "add", f"192.0.2.{number}/24", "dev", "eth0")
+            run(*each.inside, "ip", "address", "add", f"fd00::{number}/64", "dev", "eth0", "nodad")
+            run(*each.inside, "ip", "link", "set", "eth0", "up")
+        yield pair
+    finally:
+        for process in (*holders, *(each.process for each in pair)):
+            process.communicate()
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("prefix", "dropped", "fault"),
+    [
+        ("192.0.2.", "udp dport 6081", "UDP port 6081 is blocked from a (192.0.2.1) to b (192.0.2"),
+        ("fd00::", "meta length 1500", "Packets of 1500 bytes do not get from a (fd00::1) to b"),
+    ],
+)
+def test_the_probe_finds_what_a_firewall_drops_while_the_port_is_held(
+    machines: tuple[Machine, Machine], prefix: str, dropped: str, fault: str
+) -> None:
+    a, b = machines
+    chain = "chain in { type filter hook input priority 0; " + dropped + " drop; }"
+    run(*b.inside, "nft", "table inet hoster { " + chain + "; }")
+    places, listener = {a: f"{prefix}1", b: f"{prefix}2"}, uuid.uuid4().hex
+
+    ends = {each: each.probe("listen", places[each], listener=listener)["end"] for each in places}
+    peers = {a: [ends[b]], b: [ends[a]]}
+    for each, address in places.items():
+        each.probe("send", address, peers=peers[each])
+    found = [
+        each.probe("collect", places[each], listener=listener, peers=peers[each]) for each in places
+    ]
+
+    assert found[0]["faults"] == []
+    (said,) = found[1]["faults"]
+    assert said.startswith(fault)
+
+
+@needs_root
+def test_a_name_that_means_the_loopback_is_no_address_for_tunnels(
+    machines: tuple[Machine, Machine],
+) -> None:
+    run(*machines[0].inside, "ip", "link", "set", "lo", "up")
+
+    said = machines[0].probe("send", "localhost")["msg"]
+
+    assert "none of its network cards has the address localhost (127.0.0.1" in said
+    assert "set agent_ovn_address" in said
