@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from agent.cloud_init import seed_image
+from agent.hypervisor.ovn_faults import cannot_connect
 from agent.hypervisor.port import DomainDefinition, Hypervisor
 from shared.errors import HypervisorError
 from shared.images import ImageOrder
@@ -26,6 +27,20 @@ def definition_of(desired: Desired, generation: int) -> DomainDefinition:
         adopted=desired.adopted,
         cpu=desired.cpu,
     )
+
+
+def has_ovn_nics(desired: Desired) -> bool:
+    return any(port.ovn is not None for port in desired.ports)
+
+
+async def check_ovn(hypervisor: Hypervisor, desired: Desired, *, runs: bool) -> None:
+    """Raise SwitchUnavailable if this node cannot connect a VM, before libvirt waits for that.
+
+    A guest that is to start only needs the switch. One that ``runs`` would lose its connections.
+    """
+    ovn = await hypervisor.ovn() if has_ovn_nics(desired) else None
+    if ovn is not None and (ovn.switch_down or (runs and ovn.fault)):
+        raise cannot_connect(ovn.fault)
 
 
 def orders_of_cds(desired: Desired, *drives: Cdrom) -> dict[str, ImageOrder | None]:

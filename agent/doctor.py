@@ -17,13 +17,15 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import datetime
 from pathlib import Path
 
-from agent.config import AgentConfig, TlsConfig
+from agent.config import AgentConfig, OvnConfig, TlsConfig
 from agent.enrolment.identity_files import QEMU_KEYS, QEMU_TLS_FILES, IdentityFiles, Validity
 from agent.enrolment.renewal import WORRY_AT
 from agent.enrolment.tls_diagnosis import diagnose_connection
 from agent.hugepages import mounted_sizes_mib, read_hugepages
+from agent.hypervisor.ovn_faults import OvnFault
 from agent.kvm.device import CPU_FILE, KVM_CLASS, diagnose_missing_kvm
 from agent.kvm.state import known_finding, probe_file
+from agent.ovn_host import OvnHost, daemon_pid
 from agent.pci_devices import PCI_DIR, VFIO_FILE, find_faults
 from agent.relay.files import BOOT_ID_FILE
 from agent.relay.settings import QEMU_SOCKETS_DIR
@@ -43,6 +45,18 @@ JOIN = (
     "make a join token (novacron node join-token) and run novacron-agent join --token-file FILE "
     "--endpoint https://REPLICA:8443"
 )
+
+
+_RESTART_SWITCH = "systemctl restart openvswitch-switch; see journalctl -u {}"
+OVN_REMEDIES = {
+    OvnFault.NO_DATABASE: _RESTART_SWITCH.format("ovsdb-server"),
+    OvnFault.DATABASE_HANGS: _RESTART_SWITCH.format("ovsdb-server"),
+    OvnFault.NO_SWITCH: _RESTART_SWITCH.format("ovs-vswitchd"),
+    OvnFault.SWITCH_HANGS: _RESTART_SWITCH.format("ovs-vswitchd"),
+    OvnFault.NO_CONTROLLER: "systemctl restart ovn-controller; see journalctl -u ovn-controller",
+    OvnFault.NO_BRIDGE: "ovn-controller makes it: systemctl restart ovn-controller",
+    OvnFault.NO_ADDRESS: "bring up the device with {address}, or correct [ovn] address",
+}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -85,6 +99,8 @@ def examine(config: AgentConfig, now: datetime) -> Iterator[Finding]:
     yield from devices({name: each.addresses for name, each in config.devices.items()})
     yield from hugepages(read_hugepages(), mounted_sizes_mib())
     yield libvirt(config.relay.libvirt_socket)
+    if config.ovn is not None:
+        yield from ovn(config.ovn, OvnHost(config.ovn))
     yield qemu_group(config.state_dir)
     yield vault_sockets()
     for address in config.controlplane:
@@ -213,6 +229,27 @@ def libvirt(path: Path) -> Finding:
         )
         return failed("libvirt", f"{path}: {error.strerror or error}", remedy)
     return well("libvirt", f"{path} accepts connections")
+
+
+def ovn(config: OvnConfig, host: OvnHost) -> Iterator[Finding]:
+    """Check that the node can connect guests to overlay networks; takes up to 7 s."""
+    subject, faults = "overlay networks", host.settled_faults()
+    findings = [
+        failed(subject, fault.value, remedy.format(address=host.address))
+        for fault, remedy in OVN_REMEDIES.items()
+        if fault in faults
+    ]
+    for file in host.pid_files().values():
+        try:
+            daemon_pid(file)
+        except OSError as error:
+            remedy = "let every user read it: the agent cannot tell whether its daemon runs"
+            findings.append(unchecked(subject, f"{file}: {error.strerror}", remedy))
+    if not (release := host.release()):
+        detail = f"{config.controller_program} does not tell its release"
+        findings.append(warning(subject, detail, "apt install ovn-host"))
+    detail = f"OVN {release} runs, and its tunnels at {host.address} carry {host.mtu} bytes"
+    yield from findings or [well(subject, detail)]
 
 
 def vault_sockets(

@@ -10,8 +10,9 @@ import asyncio
 import logging
 
 from agent.hypervisor.port import Hypervisor
-from shared.errors import HypervisorError
+from shared.errors import HypervisorError, SwitchUnavailable
 from shared.node_faults import NodeFaultKind, ReportedFault
+from shared.ovn import OvnFacts
 
 log = logging.getLogger(__name__)
 
@@ -26,7 +27,10 @@ TEST_PERIOD_S = 30.0
 
 
 class NodeHealth:
-    """``faults`` keep this node from running guests; ``changed`` is set whenever they change."""
+    """``faults`` keep this node from running guests.
+
+    ``changed`` is set whenever they change, or the state of OVN, which concerns only some guests.
+    """
 
     def __init__(self, hypervisor: Hypervisor) -> None:
         self._hypervisor = hypervisor
@@ -34,11 +38,13 @@ class NodeHealth:
         self.changed = asyncio.Event()
         self._is_silent = False
         self._refusal = ""
+        self._ovn: OvnFacts | None = None
         self._in_doubt = asyncio.Event()
 
-    def note_refused_start(self) -> None:
+    def note_refused_start(self, error: HypervisorError) -> None:
         """Have the test guest tell whether the node is at fault."""
-        self._in_doubt.set()
+        if not isinstance(error, SwitchUnavailable):
+            self._in_doubt.set()
 
     def note_start(self) -> None:
         """Take a VM that has started as proof that the node starts guests."""
@@ -51,6 +57,24 @@ class NodeHealth:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._listen())
             tasks.create_task(self._test())
+            tasks.create_task(self._watch_ovn())
+
+    async def read_ovn(self) -> OvnFacts | None:
+        """Return the present state of OVN; ``changed`` is set as soon as it is another."""
+        ovn = await self._hypervisor.ovn()
+        known, self._ovn = self._ovn, ovn
+        if ovn is None or ovn == known:
+            return ovn
+        self.changed.set()
+        if ovn.fault:
+            log.error("this node cannot connect guests to overlay networks: %s", ovn.fault)
+        elif known is not None and known.fault:
+            log.info("this node can connect guests to overlay networks again")
+        return ovn
+
+    async def _watch_ovn(self) -> None:
+        while await self.read_ovn() is not None:  # noqa: ASYNC110 - nothing announces a change
+            await asyncio.sleep(LOOK_PERIOD_S)
 
     async def _listen(self) -> None:
         loop = asyncio.get_running_loop()

@@ -14,11 +14,12 @@ import re
 import socket
 import struct
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 from agent.config import OvnConfig
-from agent.hypervisor.ovn_faults import OvnFault
+from agent.hypervisor.ovn_faults import OvnFault, is_switch_down
 from shared.ovn import INTEGRATION_BRIDGE
 
 log = logging.getLogger(__name__)
@@ -26,6 +27,12 @@ log = logging.getLogger(__name__)
 # The outer IP and UDP headers, Geneve's with OVN's option, and the guest's Ethernet header.
 _TUNNEL_BYTES = {4: 58, 6: 78}
 _VERSION_LIMIT_S = 5.0
+# Without any work, ovsdb-server wakes up every 2.5 s, and ovs-vswitchd at least every 5 s.
+HANGS_AFTER_S = 6.0
+_GAP_MAX_S = 2.0
+_WATCH_PERIOD_S = 0.2
+# ovn-controller may sleep for long. The leader sees whether it follows the databases.
+_HANGS = {OvnFault.NO_DATABASE: OvnFault.DATABASE_HANGS, OvnFault.NO_SWITCH: OvnFault.SWITCH_HANGS}
 
 # Linux's struct flock, and the parts of rtnetlink(7) that list addresses.
 _FLOCK = struct.Struct("hhqqi4x")
@@ -46,6 +53,7 @@ class OvnHost:
         self._network_dir = network_dir
         self._address = ipaddress.ip_address(config.address)
         self._release: tuple[tuple[int, int] | None, str] = (None, "")
+        self._progress = {fault: _Progress() for fault in _HANGS}
         self.address = str(self._address)
         self.mtu = 0
 
@@ -59,11 +67,23 @@ class OvnHost:
         }
 
     def faults(self) -> frozenset[OvnFault]:
-        """Return the present faults, and update ``mtu``. A daemon that hangs counts as running."""
-        found = {fault for fault, file in self.pid_files().items() if daemon_runs(file) is False}
-        bridge = self._network_dir / INTEGRATION_BRIDGE
+        """Return the present faults, and update ``mtu``.
+
+        A daemon is found to hang only if this is called about every second.
+        """
+        found = set()
+        for fault, file in self.pid_files().items():
+            try:
+                pid = daemon_pid(file)
+            except OSError as error:
+                log.debug("%s cannot be looked at: %s", file, error)
+                pid = 0
+            if pid is None:
+                found.add(fault)
+            if fault in _HANGS and self._progress[fault].has_stopped(pid or 0):
+                found.add(_HANGS[fault])
         # The bridge of a switch that was stopped may be gone with it.
-        if not found & {OvnFault.NO_DATABASE, OvnFault.NO_SWITCH} and _is_missing(bridge):
+        if not is_switch_down(found) and _is_missing(self._network_dir / INTEGRATION_BRIDGE):
             found.add(OvnFault.NO_BRIDGE)
         try:
             device = _device_with(self._address)
@@ -75,6 +95,15 @@ class OvnHost:
         except OSError as error:
             log.debug("the device of the tunnels cannot be looked at: %s", error)
         return frozenset(found)
+
+    def settled_faults(self) -> frozenset[OvnFault]:
+        """Return the faults once it is known whether a daemon hangs, after up to HANGS_AFTER_S."""
+        in_doubt = set(self._progress.values())
+        faults = self.faults()
+        while in_doubt := {each for each in in_doubt if each.is_in_doubt}:
+            time.sleep(_WATCH_PERIOD_S)
+            faults = self.faults()
+        return faults
 
     def release(self) -> str:
         """Return the release of ovn-controller, or the last one known while it is being replaced.
@@ -92,24 +121,52 @@ class OvnHost:
         return self._release[1]
 
 
-def daemon_runs(pid_file: Path) -> bool | None:
-    """Return whether a daemon holds the lock on its pid file; None if the file cannot be read.
+class _Progress:
+    """Finds that a process has stopped using the CPU, as one does that is frozen or blocked."""
+
+    def __init__(self) -> None:
+        self._used: tuple[int, int] | None = None
+        self._looked_s = 0.0
+        self._idle_s = 0.0
+        # It has not been seen to run at the last look, nor to hang.
+        self.is_in_doubt = False
+
+    def has_stopped(self, pid: int) -> bool:
+        now_s, used = time.monotonic(), _cpu_time(pid)
+        is_idle = used is not None and used == self._used
+        # A longer gap between two looks counts no more: the whole machine may have been frozen.
+        self._idle_s = self._idle_s + min(now_s - self._looked_s, _GAP_MAX_S) if is_idle else 0.0
+        hangs, is_first = self._idle_s >= HANGS_AFTER_S, used is not None and self._used is None
+        self.is_in_doubt = (is_idle or is_first) and not hangs
+        self._used, self._looked_s = used, now_s
+        return hangs
+
+
+def _cpu_time(pid: int) -> tuple[int, int] | None:
+    """Return a pid with the nanoseconds that its process has run; None if they are unknown."""
+    try:
+        # The clock that clock_getcpuclockid(3) returns, which every user may read.
+        return (pid, time.clock_gettime_ns(~pid << 3 | 2)) if pid > 0 else None
+    except OSError:
+        return None
+
+
+def daemon_pid(pid_file: Path) -> int | None:
+    """Return the process that holds the lock on a pid file: 0 if it is in another namespace, None
+    if none does. Raises OSError.
 
     The agent's unit hides other users' processes, and a daemon that was killed leaves its file.
     """
     try:
         descriptor = os.open(pid_file, os.O_RDONLY | os.O_NONBLOCK)
     except FileNotFoundError:
-        return False
-    except OSError:
         return None
     try:
         lock = fcntl.fcntl(descriptor, fcntl.F_GETLK, _FLOCK.pack(fcntl.F_RDLCK, 0, 0, 0, 0))
-    except OSError:
-        return None
     finally:
         os.close(descriptor)
-    return bool(_FLOCK.unpack(lock)[0] != fcntl.F_UNLCK)
+    kind, *_, pid = _FLOCK.unpack(lock)
+    return None if kind == fcntl.F_UNLCK else int(pid)
 
 
 def _is_missing(device: Path) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterator, Set
+from collections.abc import Callable, Iterator, Set
 from contextlib import contextmanager
 
 
@@ -22,6 +22,13 @@ class WorkQueue:
         self._available = asyncio.Event()
         self._observed: list[set[str]] = []
         self._awaited: list[tuple[set[str], asyncio.Event]] = []
+        self._is_slow: Callable[[str], bool] = lambda _: False
+        self._slow_max = 1
+        self._slow: set[str] = set()
+
+    def limit(self, is_slow: Callable[[str], bool], at_once_max: int) -> None:
+        """Let only so many workers have keys that may be slow; other keys overtake the rest."""
+        self._is_slow, self._slow_max = is_slow, at_once_max
 
     def add(self, key: str) -> None:
         if key in self._working:
@@ -43,10 +50,12 @@ class WorkQueue:
 
     async def take(self) -> str:
         """Return the next key; no other worker gets it until ``done``."""
-        while not self._waiting:
+        while (key := self._next()) is None:
             self._available.clear()
             await self._available.wait()
-        key = self._waiting.popleft()
+        self._waiting.remove(key)
+        if self._is_slow(key):
+            self._slow.add(key)
         self._queued.discard(key)
         self._working.add(key)
         for touched in self._observed:
@@ -55,6 +64,9 @@ class WorkQueue:
 
     def done(self, key: str) -> None:
         self._working.discard(key)
+        if key in self._slow:
+            self._slow.discard(key)
+            self._available.set()
         for left, ended in self._awaited:
             left.discard(key)
             if not left:
@@ -93,6 +105,10 @@ class WorkQueue:
         for timer in self._timers.values():
             timer.cancel()
         self._timers.clear()
+
+    def _next(self) -> str | None:
+        has_room = len(self._slow) < self._slow_max
+        return next((key for key in self._waiting if has_room or not self._is_slow(key)), None)
 
     def _due(self, key: str) -> None:
         self._timers.pop(key, None)

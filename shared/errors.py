@@ -62,6 +62,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     │   ├── ImageMissing               a disk's image cannot be fetched or used
     │   ├── GuestSilent           409  no qemu-guest-agent answers
     │   ├── DiskMissing                a disk of a VM that has run: never recreated
+    │   ├── SwitchUnavailable          a node cannot connect overlay NICs now: try again
     │   └── DiskElsewhere         409  the guest's latest data is in a file that others made
     ├── Disconnected              503  the peer of a stream has gone
     ├── RecordUnreadable          500  stored or received bytes do not decode
@@ -408,6 +409,13 @@ class DiskLocked(HypervisorError):
     """Lasts until another node, or a file server that remembers it, gives up its lock."""
 
     code = "disk_locked"
+    retryable = True
+
+
+class SwitchUnavailable(HypervisorError):
+    """Concerns only VMs in overlay networks, and is neither their fault nor that of libvirt."""
+
+    code = "switch_unavailable"
     retryable = True
 
 

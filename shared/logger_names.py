@@ -32,6 +32,7 @@ EARLIER_LOGGERS: dict[str, tuple[str, ...]] = {
     "agent.telemetry.uploader": ("agent.telemetry",),
     "agent.vm.adoption": ("agent.adoptions",),
     "agent.vm.reconciler": ("agent.reconciler",),
+    "agent.vm.workers": ("agent.reconciler", "agent.vm.reconciler"),
     "controlplane.power.device_groups": ("controlplane.power.fence_agents",),
     "controlplane.reconcilers.identity.resealing": (
         "controlplane.reconcilers.resealing",

@@ -42,13 +42,14 @@ class OvnFacts(Struct, frozen=True, kw_only=True, gc=False):
     """OVN on a node: its ``release``, such as 23.03.1, and the ``address`` of its tunnels.
 
     ``mtu`` is the largest that fits through them. ``fault`` says why the node cannot connect a
-    guest now, without the node's name.
+    guest now, without the node's name. ``switch_down``: with this fault such a guest cannot start.
     """
 
     release: str
     address: str
     mtu: int
     fault: str = ""
+    switch_down: bool = False
 
 
 class OvnState(OpenEnum):

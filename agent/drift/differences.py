@@ -179,6 +179,13 @@ def _replugged(
                     f"the VM's next start connects it to {_place(source, port.vlan)} again"
                 )
                 yield FieldError(mac, "nic_moved", message)
+            elif nic.mac == mac and port.ovn is not None and nic.ovn_port != port.ovn.port:
+                has = f"the OVN port {nic.ovn_port}" if nic.ovn_port else "no OVN port"
+                message = (
+                    f"another tool has given its NIC {mac} {has}: the VM's next start connects it "
+                    f"to network {port.network!r} again"
+                )
+                yield FieldError(mac, "nic_moved", message)
 
 
 def _place(source: str, vlan: int | None) -> str:

@@ -3,27 +3,40 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection
+from collections.abc import Set
 
-from shared.ovn import INTEGRATION_BRIDGE
+from msgspec.structs import replace
+
+from shared.errors import SwitchUnavailable
+from shared.ovn import INTEGRATION_BRIDGE, OvnFacts
 
 
 class OvnFault(enum.Enum):
     NO_DATABASE = "ovsdb-server does not run"
     NO_SWITCH = "ovs-vswitchd does not run"
-    SWITCH_HANGS = "Open vSwitch does not answer libvirt"
+    DATABASE_HANGS = "ovsdb-server hangs"
+    SWITCH_HANGS = "ovs-vswitchd hangs"
+    PORT_REFUSED = "Open vSwitch has not taken a guest's port from libvirt"
     NO_CONTROLLER = "ovn-controller does not run"
     NO_BRIDGE = f"Open vSwitch has no bridge {INTEGRATION_BRIDGE}"
     NO_ADDRESS = "no network device has the address of the tunnels"
 
 
-# With one of these, libvirt cannot add a guest's tap to the switch. With the others it can, and the
+# With any other fault, libvirt cannot add a guest's tap to the switch. With these it can, and the
 # NIC connects later.
-OF_SWITCH = frozenset(
-    {OvnFault.NO_DATABASE, OvnFault.NO_SWITCH, OvnFault.SWITCH_HANGS, OvnFault.NO_BRIDGE}
-)
+_BESIDE_SWITCH = frozenset({OvnFault.NO_CONTROLLER, OvnFault.NO_ADDRESS})
 
 
-def describe_faults(faults: Collection[OvnFault]) -> str:
-    """Return faults as one text, in a fixed order; empty without any."""
-    return ", ".join(fault.value for fault in OvnFault if fault in faults)
+def is_switch_down(faults: Set[OvnFault]) -> bool:
+    return not faults <= _BESIDE_SWITCH
+
+
+def with_faults(facts: OvnFacts, faults: Set[OvnFault]) -> OvnFacts:
+    """Return facts that name the faults, in a fixed order."""
+    text = ", ".join(fault.value for fault in OvnFault if fault in faults)
+    return replace(facts, fault=text, switch_down=is_switch_down(faults))
+
+
+def cannot_connect(fault: str) -> SwitchUnavailable:
+    """Return the error for a guest that cannot start or arrive because of a fault."""
+    return SwitchUnavailable(f"the node cannot connect guests to overlay networks: {fault}")

@@ -193,6 +193,12 @@ class Hypervisor(Protocol):
 
     async def facts(self) -> HypervisorFacts: ...
 
+    async def ovn(self) -> OvnFacts | None:
+        """Return the present state of OVN; None on a node without it. Needs no libvirt, and raises
+        nothing. Call it every second: a daemon is found to hang by comparing calls.
+        """
+        ...
+
     async def domains(self) -> tuple[DomainInfo, ...]:
         """Return all domains of the node, foreign ones too, sorted by name."""
         ...
@@ -208,7 +214,10 @@ class Hypervisor(Protocol):
         ...
 
     async def start(self, name: str, generation: int) -> None:
-        """Start a defined domain. Raises DomainNotFound, GenerationMismatch, HypervisorError."""
+        """Start a defined domain. Raises DomainNotFound, GenerationMismatch, HypervisorError.
+
+        Raises SwitchUnavailable if Open vSwitch does not take a NIC, which may take 10 s.
+        """
         ...
 
     async def shutdown(self, name: str, generation: int, *, insist: bool = False) -> None:

@@ -71,6 +71,7 @@ from shared.errors import (
 from shared.foreign_domains import ForeignDomain
 from shared.migration import MigrationFigures
 from shared.model import ObservedPower
+from shared.ovn import OvnFacts
 from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
 from shared.samples import Sample
 from shared.tasks import until_one_ends
@@ -172,7 +173,10 @@ class LibvirtDriver:
             devices=self._devices,
         )
         facts = await self._link.read(read)
-        return replace(facts, pool_faults=dict(self._pools.faults), ovn=await self._switch.facts())
+        return replace(facts, pool_faults=dict(self._pools.faults), ovn=await self.ovn())
+
+    async def ovn(self) -> OvnFacts | None:
+        return await self._switch.facts()
 
     async def kvm(self) -> KvmFinding:
         return await self._own_guests.kvm()
@@ -228,7 +232,8 @@ class LibvirtDriver:
         try:
             await self.disks.end_copies_of(name)
             async with self.backups.starts(name):
-                await self._act(name, generation, start)
+                with self._switch.plugging():
+                    await self._act(name, generation, start)
         finally:
             self._devices.started(name)
 

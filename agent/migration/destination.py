@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import logging
 
-from agent.definition import definition_of, delete_seed, put_seed
+from agent.definition import check_ovn, definition_of, delete_seed, put_seed
 from agent.fence import Fence
 from agent.hypervisor.port import Hypervisor
 from agent.inventory import NodeFacts
@@ -71,6 +71,7 @@ class MigrationDestination:
             raise StateConflict("this node has rebooted since it was chosen")
         if self.target(desired, order) is not None:
             return True  # Only once: the source may be writing to these volumes already.
+        await check_ovn(self._hypervisor, desired, runs=True)
         begun = self._has_begun(desired, order)
         if not begun:
             await self._check_volumes(desired, order)

@@ -276,7 +276,8 @@ class Session:
         except HypervisorUnavailable:
             if self._known is None:
                 raise
-            return replace(self._known, faults=self._health.faults), ()
+            inventory = replace(self._known.inventory, ovn=await self._health.read_ovn())
+            return replace(self._known, inventory=inventory, faults=self._health.faults), ()
 
     async def _read_inventory(self) -> tuple[InventoryReport, tuple[VmReport, ...]]:
         """Return the node's inventory, with the loads of foreign domains, and reports on managed
@@ -286,7 +287,7 @@ class Session:
         domains, foreign = await self._reconciler.list_domains()
         loads = tuple(domain.load for domain in foreign if domain.load is not None)
         report = InventoryReport(
-            inventory=replace(inventory, foreign_loads=loads),
+            inventory=replace(inventory, foreign_loads=loads, ovn=await self._health.read_ovn()),
             foreign_domains=tuple(domain.name for domain in foreign),
             faults=self._health.faults,
         )
@@ -356,6 +357,10 @@ class Session:
     async def _send_inventory(self, channel: LeaderChannel, sent: InventoryReport) -> None:
         while True:
             await self._until_inventory_is_due()
+            # A switch that hangs holds up libvirt's list of domains, so its state goes first.
+            if (ovn := await self._health.read_ovn()) != sent.inventory.ovn:
+                sent = replace(sent, inventory=replace(sent.inventory, ovn=ovn))
+                await channel.send(sent)
             try:
                 report, _ = await self._read_inventory()
             except NovacronError as error:
@@ -367,7 +372,7 @@ class Session:
 
     async def _until_inventory_is_due(self) -> None:
         """Wait for a period, until shortly after a domain of others has changed, or until this node
-        becomes able or unable to run guests.
+        becomes able or unable to run guests, or to connect them.
         """
         foreign, health = self._reconciler.foreign_changed, self._health.changed
 

@@ -45,6 +45,7 @@ from shared.errors import (
 from shared.foreign_domains import ForeignDomain
 from shared.migration import MigrationFigures
 from shared.model import ObservedPower
+from shared.ovn import OvnFacts
 from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
 from shared.samples import Sample
 from shared.spec_parts import Firmware
@@ -122,6 +123,9 @@ class SimulatedDriver:
 
     async def facts(self) -> HypervisorFacts:
         return await self._call("facts", "", self._facts)
+
+    async def ovn(self) -> OvnFacts | None:
+        return self._state.ovn_facts()
 
     async def domains(self) -> tuple[DomainInfo, ...]:
         return await self._call("domains", "", self._domains)
@@ -496,6 +500,12 @@ class SimulatedDriver:
             if image is not None and image not in self._state.storage.copies:
                 domain.end(ObservedPower.CRASHED)
                 raise HypervisorError(f"this node has no copy of {image}")
+        if any(nic.ovn_port for nic in domain.nics):
+            try:
+                self._state.check_switch()
+            except HypervisorError:
+                domain.end(ObservedPower.CRASHED)
+                raise
         domain.start()
         if domain.spec.boot.firmware is Firmware.UEFI:
             variables = self._state.uefi_variables

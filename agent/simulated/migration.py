@@ -125,7 +125,11 @@ class SimulatedMigration:
         if missing:
             self._fail(f"the destination has no volume {missing[0]!r}")
             return
-        self._arrival = self._destination.receive(self._outgoing.definition)
+        try:
+            self._arrival = self._destination.receive(self._outgoing.definition)
+        except HypervisorError as error:
+            self._fail(str(error))
+            return
         self._arrival.migration = self
         self._arrival.virtualization = self._domain.virtualization
         self._after(self._fabric.times.transfer_s, self._switch)

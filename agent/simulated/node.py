@@ -9,12 +9,11 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from agent.hypervisor.definitions import DefinedNic
 from agent.hypervisor.disk_names import disk_target
 from agent.hypervisor.network_names import recorded_bridge
-from agent.hypervisor.ovn_faults import OvnFault, describe_faults
+from agent.hypervisor.ovn_faults import OvnFault, cannot_connect, with_faults
 from agent.hypervisor.port import DomainDefinition, HypervisorFacts
 from agent.simulated.fabric import OpenDisk, SimulatedFabric
 from agent.simulated.guest import ConsoleLog, SimulatedDomain
@@ -129,7 +128,13 @@ class SimulatedNodeState:
         ovn = self.facts.ovn
         if ovn is None or not self.ovn_faults:
             return ovn
-        return replace(ovn, fault=describe_faults(self.ovn_faults))
+        return with_faults(ovn, self.ovn_faults)
+
+    def check_switch(self) -> None:
+        """Raise SwitchUnavailable if libvirt cannot add a tap to Open vSwitch."""
+        ovn = self.ovn_facts()
+        if ovn is not None and ovn.switch_down:
+            raise cannot_connect(ovn.fault)
 
     def ovn_taps(self) -> dict[str, bool]:
         """Return the OVN ports that have a tap here, each with whether its guest runs.
@@ -188,7 +193,9 @@ class SimulatedNodeState:
                 raise HypervisorError(f"this node has too few free devices {device.name!r}")
 
     def receive(self, definition: DomainDefinition) -> SimulatedDomain:
-        """Create the target domain of a migration."""
+        """Create the target domain of a migration. Raises SwitchUnavailable."""
+        if any(port.ovn is not None for port in definition.ports):
+            self.check_switch()
         domain = self.make(definition)
         domain.incoming = domain.never_ran = True
         domain.power = ObservedPower.PAUSED

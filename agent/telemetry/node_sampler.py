@@ -16,12 +16,14 @@ from msgspec import Struct
 
 from shared.clock import Clock
 from shared.executor import Offload
+from shared.ovn import INTEGRATION_BRIDGE
 from shared.samples import Sample
 from shared.units import KIB
 
 T = TypeVar("T")
 
 _PROC = Path("/proc")
+_OF_OPEN_VSWITCH = (INTEGRATION_BRIDGE, "ovs-system", "genev_sys_")
 _NETWORK_DIR = Path("/sys/class/net")
 _BLOCK_DIR = Path("/sys/block")
 _PRESSURE_DIR = Path("/proc/pressure")
@@ -129,7 +131,7 @@ def uplinks(counters: Mapping[str, T], network_dir: Path) -> dict[str, T]:
     """Return the counters of the NICs that connect the node to others.
 
     These are the physical ones; a node without any (a network namespace) has virtual uplinks: all
-    NICs except loopback, bridges and guests' taps.
+    NICs except loopback, bridges, tunnels and guests' taps.
     """
     hardware = {n: c for n, c in sorted(counters.items()) if (network_dir / n / "device").exists()}
     if hardware:
@@ -140,6 +142,7 @@ def uplinks(counters: Mapping[str, T], network_dir: Path) -> dict[str, T]:
 def _is_internal(directory: Path) -> bool:
     return (
         directory.name == "lo"
+        or directory.name.startswith(_OF_OPEN_VSWITCH)
         or (directory / "bridge").exists()
         or (directory / "tun_flags").exists()
     )

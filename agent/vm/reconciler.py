@@ -10,12 +10,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from agent.definition import definition_of, put_seed
+from agent.definition import check_ovn, definition_of, put_seed
 from agent.fence import Fence
 from agent.guest.uefi_variables import put_uefi_variables
 from agent.hypervisor.port import DomainInfo, Hypervisor
@@ -31,6 +31,7 @@ from agent.vm.next_action import Action, next_action
 from agent.vm.power_requests import PowerRequests
 from agent.vm.unused_networks import UnusedNetworks
 from agent.vm.vm_reports import VmReports
+from agent.vm.workers import WORKERS, VmWorkers
 from agent.workqueue import WorkQueue
 from shared.attachments import PoolFile
 from shared.errors import (
@@ -39,27 +40,18 @@ from shared.errors import (
     GenerationMismatch,
     HypervisorError,
     HypervisorUnavailable,
-    NovacronError,
     PoolSilent,
-    StaleRevision,
-    StaleTerm,
 )
 from shared.ids import looks_like_id
 from shared.model import ObservedPower, Problem
 from shared.problems import problem_of
 from shared.protocol import Desired, Intent, MigrationReport, Survey, VmReport
-from shared.retry import Backoff
 from shared.states import RUNNING_POWERS
-from shared.tracing import bound
 
 log = logging.getLogger(__name__)
 
-# libvirt takes this many requests at once on one connection.
-WORKERS = 5
 # From absent to running takes one action, from running to removed four; more means a loop.
 STEPS_MAX = 8
-# While libvirtd is away it is retried soon: guests may have ended meanwhile.
-LOOK_AGAIN_BACKOFF = Backoff(first_s=0.5, cap_s=5.0)
 # A guest that pauses again right after each resume (its pool is full) is not resumed more often.
 RESUME_PERIOD_S = 10.0
 # Events can be lost, so every VM is looked at this often anyway.
@@ -103,7 +95,6 @@ class VmReconciler:
         self._power_requests = PowerRequests(hypervisor, queue)
         self._disks = disks
         self._reports = VmReports(fence, disks, self._power_requests)
-        self._rng = rng
         self._queue = queue
         self._desired: dict[str, Desired] = {}
         self._vm_of_domain: dict[str, str] = {}
@@ -112,7 +103,7 @@ class VmReconciler:
         self._resumed_s: dict[str, float] = {}
         # Log fields of the operation that works on a VM, until its desired state is reached.
         self._operations: dict[str, dict[str, str]] = {}
-        self._retries: dict[str, Iterator[float]] = {}
+        self._workers = VmWorkers(queue, self._desired, self._operations, self._reconcile, rng)
         self._refused_releases: dict[str, VmReport] = {}
         self._networks = UnusedNetworks(hypervisor, self._desired.values)
         # Set when a domain of others, watched or not, was started or stopped, or was adopted or
@@ -125,7 +116,7 @@ class VmReconciler:
         try:
             async with asyncio.TaskGroup() as tasks:
                 for _ in range(WORKERS):
-                    tasks.create_task(self._work())
+                    tasks.create_task(self._workers.work())
                 tasks.create_task(self._resync())
                 tasks.create_task(self._networks.run())
         finally:
@@ -261,32 +252,6 @@ class VmReconciler:
             return
         for vm_id in sorted(self._desired):
             self._queue.add(vm_id)
-
-    async def _work(self) -> None:
-        while True:
-            vm_id = await self._queue.take()
-            with bound(vm=vm_id, **self._operations.get(vm_id, {})):
-                await self._work_on(vm_id)
-
-    async def _work_on(self, vm_id: str) -> None:
-        try:
-            desired = self._desired.get(vm_id)
-            if desired is not None:
-                await self._reconcile(desired)
-            self._retries.pop(vm_id, None)
-        except (StaleTerm, StaleRevision) as stale:
-            log.warning("%s: refused: %s", vm_id, stale)
-        except NovacronError as error:
-            self._try_again(vm_id, error)
-        finally:
-            self._queue.done(vm_id)
-
-    def _try_again(self, vm_id: str, error: NovacronError) -> None:
-        delays = self._retries.get(vm_id)
-        if delays is None:
-            delays = self._retries.setdefault(vm_id, LOOK_AGAIN_BACKOFF.delays(self._rng))
-        log.warning("%s: will be tried again: %s", vm_id, error)
-        self._queue.add_after(vm_id, next(delays))
 
     async def _reconcile(self, desired: Desired) -> None:
         await self._fence.accept_revision(desired.term, desired.vm_id, desired.revision)
@@ -491,6 +456,7 @@ class VmReconciler:
         """
         self._faults.pop(desired.vm_id, None)
         try:
+            await check_ovn(self._hypervisor, desired, runs=False)
             if not await self._disks.make(desired):
                 if self._disks.changes.is_refused(desired):
                     await self._report_wait(desired, None)
@@ -510,7 +476,7 @@ class VmReconciler:
         except HypervisorError as error:
             await self._fence.use_generation(desired.vm_id, desired.generation)
             self._faults[desired.vm_id] = problem_of(error)
-            self._health.note_refused_start()
+            self._health.note_refused_start(error)
             log.warning("%s: the start failed: %s", desired.name, error)
         return True
 

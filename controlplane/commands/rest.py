@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
-from shared.errors import DiskLocked
+from shared.errors import DiskLocked, SwitchUnavailable
 from shared.failed_starts import FailedStarts
 from shared.model import Attempt, AttemptState, Node, ObservedPower, Vm, VmStatus
 from shared.protocol import VmReport
@@ -73,12 +73,15 @@ def at_end(
 
 
 def with_failed_start(transaction: Transaction, status: VmStatus, report: VmReport) -> VmStatus:
-    """Count a start that libvirt has refused, for its node. A locked disk is no fault of a node."""
+    """Count a start that libvirt has refused, for its node.
+
+    A locked disk is no fault of a node, and its inventory says for how long its switch is down.
+    """
     attempt, fault = status.attempt, report.fault
     refused = report.power is ObservedPower.FAILED and fault is not None
-    if attempt is None or fault is None or not refused or fault.code == DiskLocked.code:
+    if attempt is None or fault is None or not refused:
         return status
-    if not has_level(transaction, HARDWARE_LEVEL):
+    if fault.code in (DiskLocked.code, SwitchUnavailable.code) or not has_level(transaction, HARDWARE_LEVEL):
         return status
     earlier = next((each for each in status.failed_on if each.node == attempt.node), None)
     failed = FailedStarts(

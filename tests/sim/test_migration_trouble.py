@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from agent.simulated.driver import SimulatedDriver
 from agent.simulated.guest import PauseReason, SimulatedDomain
 from agent.simulated.migration import SimulatedMigration
-from agent.vm.reconciler import WORKERS
+from agent.vm.workers import WORKERS
 from controlplane.sagas.engine import LOG_WAIT_AFTER_S
 from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder, MigrateOrder, NewVm

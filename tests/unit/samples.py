@@ -130,7 +130,9 @@ INVENTORY = inventory.Inventory(
     spare_memory_mib=8192,
     devices=(inventory.DeviceFacts(name="gpu", count=2, faults=("0000:3b:00.0: gone",)),),
     hugepages=(inventory.HugePageFacts(size_mib=2, total=512, free=128),),
-    ovn=ovn.OvnFacts(release="23.03.1", address="10.0.0.11", mtu=1442, fault="it hangs"),
+    ovn=ovn.OvnFacts(
+        release="23.03.1", address="10.0.0.11", mtu=1442, fault="it hangs", switch_down=True
+    ),
 )
 TARGET = protocol.MigrationTarget(
     node_name="kvm2",

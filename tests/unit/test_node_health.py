@@ -17,6 +17,8 @@ from tests.unit.agent_world import StillClock
 
 pytestmark = pytest.mark.virtual_clock
 
+REFUSAL = HypervisorError("QEMU has ended")
+
 
 class TestGuests:
     """Counts the starts of test guests, and makes them fail."""
@@ -58,7 +60,7 @@ async def test_a_vm_that_does_not_start_beside_a_test_guest_that_does_is_its_own
         await asyncio.sleep(600)
         assert guests.starts == 0, "without a refused start there is no doubt"
         for _ in range(100):
-            health.note_refused_start()
+            health.note_refused_start(REFUSAL)
             await asyncio.sleep(1)
         assert health.faults == ()
         assert 2 <= guests.starts <= 1 + 100 / TEST_PERIOD_S, "a VM that fails on costs little"
@@ -67,7 +69,7 @@ async def test_a_vm_that_does_not_start_beside_a_test_guest_that_does_is_its_own
 async def test_a_node_that_starts_not_even_the_test_guest_is_at_fault_until_it_does() -> None:
     async with watched() as (health, guests, _):
         guests.refusal = HypervisorError("cannot access /dev/kvm")
-        health.note_refused_start()
+        health.note_refused_start(REFUSAL)
         await asyncio.sleep(1)
         (fault,) = health.faults
         assert fault.kind is NodeFaultKind.STARTS_NO_GUESTS
@@ -84,7 +86,7 @@ async def test_a_node_that_starts_not_even_the_test_guest_is_at_fault_until_it_d
 async def test_a_vm_that_starts_proves_that_the_node_does() -> None:
     async with watched() as (health, guests, _):
         guests.refusal = HypervisorError("internal error")
-        health.note_refused_start()
+        health.note_refused_start(REFUSAL)
         await asyncio.sleep(1)
         assert health.faults
         health.note_start()
@@ -96,7 +98,7 @@ async def test_a_vm_that_starts_proves_that_the_node_does() -> None:
 async def test_a_test_that_cannot_be_made_says_nothing() -> None:
     async with watched() as (health, guests, state):
         state.libvirtd_dies()
-        health.note_refused_start()
+        health.note_refused_start(REFUSAL)
         await asyncio.sleep(1)
         assert (health.faults, guests.starts) == ((), 0)
         await asyncio.sleep(60)

@@ -90,6 +90,7 @@ class OvnFacts(Struct, frozen=True):
     address: str = ""
     mtu: int = 0
     fault: str = ""
+    switch_down: bool = False
 
 
 class Inventory(Struct, frozen=True):

@@ -36,7 +36,7 @@ from controlplane.commands.vm.outside_changes import (
     with_reported_files,
 )
 from shared.attachments import bare_address
-from shared.errors import Conflict, DiskLocked, StateConflict
+from shared.errors import Conflict, DiskLocked, StateConflict, SwitchUnavailable
 from shared.guests import outer_addresses
 from shared.model import (
     Attempt,
@@ -81,6 +81,8 @@ RESTART_CAP = timedelta(minutes=5)
 LOCKED_AGAIN = timedelta(seconds=5)
 LOCKED_LONG = timedelta(minutes=3)
 LOCKED_LONG_AGAIN = timedelta(minutes=1)
+# By then the node's inventory says that its switch is down, which holds further starts back.
+SWITCH_AGAIN = timedelta(seconds=3)
 
 # Reports that are taken together leave room in their group, which holds twice as many writes.
 TOGETHER_WRITES_MAX = 60
@@ -470,6 +472,9 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
 def _crashed(transaction: Transaction, vm: Vm, fault: Problem | None) -> Vm:
     """Count a crash and hold the next attempt back, or stop where the user wants no restart."""
     assert vm.status.attempt is not None, "what crashed was an attempt"
+    if fault is not None and fault.code == SwitchUnavailable.code:
+        again = transaction.now + SWITCH_AGAIN
+        return replace(vm, status=replace(vm.status, not_before=again, fault=fault))
     if fault is not None and fault.code == DiskLocked.code:
         # The guest has not run. Another node, which is off, may have held the disk until now.
         since = vm.status.locked_since

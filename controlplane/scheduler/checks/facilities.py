@@ -46,7 +46,7 @@ def subnets(request: PlacementRequest, node: NodeView, context: PlacementContext
 def overlay_networks(
     request: PlacementRequest, node: NodeView, context: PlacementContext
 ) -> Reason | None:
-    """Require OVN on the node. Its trouble keeps only VMs away that are not there yet."""
+    """Require OVN on the node. A VM that is there already only waits for a switch that is down."""
     if not node.known:
         return None
     if node.ovn is None:
@@ -56,7 +56,7 @@ def overlay_networks(
             f"the node's tunnels carry {node.ovn.mtu} bytes, but the VM's overlay network has an "
             f"MTU of {request.ovn_mtu}"
         )
-    elif request.bound_to is not None:
+    elif request.bound_to is not None and not node.ovn.switch_down:
         return None
     elif node.ovn.fault:
         message = f"the node cannot connect guests to overlay networks: {node.ovn.fault}"

@@ -2737,13 +2737,14 @@ export interface OperationView {
 /**
  * OVN on a node: its `release`, such as 23.03.1, and the `address` of its tunnels. `mtu` is the
  * largest that fits through them. `fault` says why the node cannot connect a guest now, without
- * the node's name.
+ * the node's name. `switch_down`: with this fault such a guest cannot start.
  */
 export interface OvnFacts {
   release: string;
   address: string;
   mtu: number;
   fault: string;
+  switch_down: boolean;
 }
 
 /**

@@ -19,6 +19,7 @@ const REMEDIES = {
   disk_locked: "Nothing: the start is tried again every few seconds.",
   disks_refused: "Look at the agent's log on the node, and ask again.",
   pool_silent: "Bring the storage back: the VM goes on by itself.",
+  switch_unavailable: "Bring Open vSwitch on the node back: the VM then starts by itself.",
   source_failed: "Correct what the text says of the source, or try later.",
   source_unreachable: "See whether the source is on, and its vault reaches it by ssh.",
   source_answers: "Start it again, without saying that the old guest is off.",

@@ -1,0 +1,76 @@
+"""Runs the work on VMs: a worker takes a VM's key from the queue, and repeats work that failed."""
+
+from __future__ import annotations
+
+import logging
+import random
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+
+from agent.definition import has_ovn_nics
+from agent.workqueue import WorkQueue
+from shared.errors import NovacronError, StaleRevision, StaleTerm
+from shared.protocol import Desired
+from shared.retry import Backoff
+from shared.tracing import bound
+
+log = logging.getLogger(__name__)
+
+# libvirt takes this many requests at once on one connection.
+WORKERS = 5
+# While Open vSwitch is dead or hangs, libvirt holds a domain for 5 s for each overlay NIC that it
+# removes, also when the guest ends by itself. The remaining workers are left to the other VMs.
+OVN_WORKERS_MAX = 3
+# While libvirtd is away it is retried soon: guests may have ended meanwhile.
+LOOK_AGAIN_BACKOFF = Backoff(first_s=0.5, cap_s=5.0)
+
+
+class VmWorkers:
+    """``desired`` and ``log_fields`` are the reconciler's own, by the ids of VMs."""
+
+    def __init__(
+        self,
+        queue: WorkQueue,
+        desired: Mapping[str, Desired],
+        log_fields: Mapping[str, dict[str, str]],
+        reconcile: Callable[[Desired], Awaitable[None]],
+        rng: random.Random,
+    ) -> None:
+        self._queue = queue
+        self._desired = desired
+        self._log_fields = log_fields
+        self._reconcile = reconcile
+        self._rng = rng
+        self._retries: dict[str, Iterator[float]] = {}
+        queue.limit(self._may_wait_for_switch, OVN_WORKERS_MAX)
+
+    async def work(self) -> None:
+        """Be one worker until cancelled."""
+        while True:
+            vm_id = await self._queue.take()
+            with bound(vm=vm_id, **self._log_fields.get(vm_id, {})):
+                await self._work_on(vm_id)
+
+    def _may_wait_for_switch(self, vm_id: str) -> bool:
+        """Migrations are few, and a guest may be paused until their next step: they never wait."""
+        desired = self._desired.get(vm_id)
+        return desired is not None and desired.migration is None and has_ovn_nics(desired)
+
+    async def _work_on(self, vm_id: str) -> None:
+        try:
+            desired = self._desired.get(vm_id)
+            if desired is not None:
+                await self._reconcile(desired)
+            self._retries.pop(vm_id, None)
+        except (StaleTerm, StaleRevision) as stale:
+            log.warning("%s: refused: %s", vm_id, stale)
+        except NovacronError as error:
+            self._try_again(vm_id, error)
+        finally:
+            self._queue.done(vm_id)
+
+    def _try_again(self, vm_id: str, error: NovacronError) -> None:
+        delays = self._retries.get(vm_id)
+        if delays is None:
+            delays = self._retries.setdefault(vm_id, LOOK_AGAIN_BACKOFF.delays(self._rng))
+        log.warning("%s: will be tried again: %s", vm_id, error)
+        self._queue.add_after(vm_id, next(delays))
