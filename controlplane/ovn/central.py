@@ -71,6 +71,7 @@ class RunningCentral:
             await self._south.follow()
             self._number = max(least_number, await self._south.highest_number() + 1)
             await self._south.add_nodes(tunnels)
+            await self._south.correct_hostnames()
             # With an empty north database, ovn-northd would empty the copy.
             await self._north.fill(wiring, self._number)
             databases = (f"--ovnnb-db=unix:{NORTH_SOCKET}", f"--ovnsb-db=unix:{SOUTH_SOCKET}")
@@ -88,6 +89,7 @@ class RunningCentral:
     async def write(self, change: Rewiring) -> int:
         async with self._ending_on_failure():
             async with self._one_at_a_time:
+                await self._south.correct_hostnames()
                 number = self._number = self._number + 1
                 await self._north.write(change, number)
             await self._await_northd(number)

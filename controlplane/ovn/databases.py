@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import logging
+import math
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from pathlib import Path
 
@@ -18,6 +20,7 @@ from controlplane.ovn.central import (
     RunningCentral,
 )
 from controlplane.ovn.ovsdb import Connection
+from controlplane.ovn.parent import REPLICA_HUNG
 from controlplane.ovn.port import NOT_INSTALLED, Central
 from controlplane.ovn.processes import Processes
 from controlplane.ovn.programs import NORTH_SCHEMA, SOUTH_SCHEMA, Programs
@@ -35,7 +38,11 @@ log = logging.getLogger(__name__)
 TRUSTED_FILE = "trusted.crt"
 # How often a follower compares its copy with the leader's database, or tries to reach that.
 COMPARE_S = 0.5
-LEADER_LIMIT_S = 10.0
+CONNECT_LIMIT_S = 5.0
+# A copy counts as current for so long after it was last found to be.
+CURRENT_S = 3.0
+# After an error, such as a full disk, ovsdb-server copies nothing until it connects again.
+BEHIND_LIMIT_S = 60.0
 
 _SOUTH = "OVN's south database"
 
@@ -58,7 +65,7 @@ class OvnDatabases:
         programs: Programs | None = None,
     ) -> None:
         self.copy_port = settings.copy_port
-        self.is_copy_current = False
+        self._current_until_s = -math.inf
         self._folder = folder.absolute()
         self._address = address
         self._settings = settings
@@ -67,6 +74,10 @@ class OvnDatabases:
         self._clock = clock
         self._programs = programs or Programs()
         self._files_in_use = asyncio.Lock()
+
+    @property
+    def is_copy_current(self) -> bool:
+        return self._clock.boottime_s() < self._current_until_s
 
     async def release(self) -> str:
         with _as_unavailable():
@@ -91,7 +102,7 @@ class OvnDatabases:
                 try:
                     central = await self._begin(stack, wiring, tunnels, progress)
                 except Unavailable as error:
-                    if not has_copy:
+                    if not has_copy or str(error) == REPLICA_HUNG:
                         raise
                     await stack.aclose()
                     await self._discard_copy(error)
@@ -144,7 +155,7 @@ class OvnDatabases:
         """
         context = client_context(self._tls)
         try:
-            async with asyncio.timeout(LEADER_LIMIT_S):
+            async with asyncio.timeout(CONNECT_LIMIT_S):
                 reader, writer = await asyncio.open_connection(*host_and_port(leader), ssl=context)
         except OSError as error:
             log.debug("cannot reach OVN's database", extra={"leader": leader, "why": repr(error)})
@@ -159,22 +170,26 @@ class OvnDatabases:
                 control = await self._start_south(group, self._tls.ca, source)
                 await self._compare(group, control, original)
         finally:
-            self.is_copy_current = False
             await original.close()
 
     async def _compare(self, group: Processes, control: Connection, original: Connection) -> None:
-        """Keep ``is_copy_current`` true to the facts, until the leader does not answer."""
+        """Note whether the copy is current, until the leader is away or the copy stays behind."""
+        current_s = self._clock.boottime_s()
         try:
             own = await group.connect(SOUTH_SOCKET, _SOUTH)
             while (number := await _number_or_none(original)) is not None:
                 await asyncio.sleep(COMPARE_S)
                 status = await control.call("ovsdb-server/sync-status")
-                has_all = await south.number_in(own) >= number
-                self.is_copy_current = has_all and "replicating" in status
+                if "replicating" in status and await south.number_in(own) >= number:
+                    current_s = self._clock.boottime_s()
+                    self._current_until_s = current_s + CURRENT_S
+                elif self._clock.boottime_s() - current_s > BEHIND_LIMIT_S:
+                    log.warning("the copy of OVN's database stays behind", extra={"why": status})
+                    return
         except Unavailable as error:
             raise await group.fail(error) from error
         finally:
-            self.is_copy_current = False
+            self._current_until_s = -math.inf
 
     async def _start_south(self, group: Processes, ca: str, *arguments: str) -> Connection:
         """Start the south database without a TCP port, whichever its rows name."""
@@ -212,7 +227,7 @@ class OvnDatabases:
         await self._programs.create(self._folder / SOUTH_FILE, SOUTH_SCHEMA)
 
     async def _free_address(self) -> str:
-        """Return the IP address to listen at. ovsdb-server would go on without a port in use."""
+        """Return the IP address to listen at. ovsdb-server only logs that a port is in use."""
         loop, address = asyncio.get_running_loop(), self._address
         for port in (self._settings.nodes_port, self._settings.copy_port):
             try:
@@ -220,9 +235,11 @@ class OvnDatabases:
                     asyncio.Protocol, address, port, start_serving=False
                 )
             except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
                 raise Unavailable(
-                    f"OVN's database cannot listen at {in_url(address)}:{port} ({error.strerror}): "
-                    "end the program that has the port, such as Debian's unit ovn-central"
+                    f"another program listens at {in_url(address)}:{port}: end it. If it is an "
+                    "ovsdb-server of Debian's units, stop and mask ovn-central"
                 ) from error
             address = bound.sockets[0].getsockname()[0]
             bound.close()
@@ -231,7 +248,7 @@ class OvnDatabases:
 
 async def _number_or_none(original: Connection) -> int | None:
     try:
-        return await south.number_in(original, LEADER_LIMIT_S)
+        return await south.number_in(original)
     except Unavailable as error:
         log.info("OVN's database cannot be copied now", extra={"why": str(error)})
         return None

@@ -22,7 +22,8 @@ CALL_LIMIT_S = 30.0
 NOTHING = ("set", ())
 
 _READ_BYTES = 1 << 18
-_UP_TO_BRACE = re.compile(rb'(?:[^"{}]++|"(?:[^"\\]++|\\.)*+")*+')
+# It also ends before a string that is not complete yet. Python 3.11.2 gets ``*+`` wrong here.
+_UP_TO_BRACE = re.compile(rb'[^"{}]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^"{}]*)*')
 _OPEN, _QUOTE = b'{"'
 
 
@@ -78,17 +79,17 @@ class Connection:
         self._fault = "has closed its connection"
         self._reading = asyncio.create_task(self._read(reader))
 
-    async def call(self, method: str, *params: object, limit_s: float = CALL_LIMIT_S) -> Any:
+    async def call(self, method: str, *params: object) -> Any:
         if self._reading.done():
             raise Unavailable(f"{self._name} {self._fault}")
         number = self._last_id = self._last_id + 1
         waiting = self._waiting[number] = asyncio.get_running_loop().create_future()
         self._writer.write(msgspec.json.encode({"id": number, "method": method, "params": params}))
         try:
-            async with asyncio.timeout(limit_s):
+            async with asyncio.timeout(CALL_LIMIT_S):
                 answer = await waiting
         except TimeoutError:
-            raise Unavailable(f"{self._name} did not answer within {limit_s:g} s") from None
+            raise Unavailable(f"{self._name} did not answer within {CALL_LIMIT_S:g} s") from None
         finally:
             del self._waiting[number]
         if answer is None:
@@ -97,11 +98,9 @@ class Connection:
             raise Unavailable(f"{self._name} refused {method}: {answer.error}")
         return answer.result
 
-    async def transact(
-        self, database: str, operations: Sequence[Operation], limit_s: float = CALL_LIMIT_S
-    ) -> list[Row]:
+    async def transact(self, database: str, operations: Sequence[Operation]) -> list[Row]:
         """Do all operations or none, and return the result of each."""
-        results: list[Row] = await self.call("transact", database, *operations, limit_s=limit_s)
+        results: list[Row] = await self.call("transact", database, *operations)
         for result in results:
             if "error" in result:
                 why = f"{result['error']}: {result.get('details', '')}"

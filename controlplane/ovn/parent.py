@@ -23,6 +23,7 @@ import time
 from pathlib import Path
 
 SILENCE_LIMIT_S = 3.0
+REPLICA_HUNG = f"the replica did not respond for {SILENCE_LIMIT_S:g} s"
 # Short of memory, the kernel ends these processes before the replica, etcd or a guest.
 OOM_SCORE_ADJ = 500
 
@@ -63,7 +64,7 @@ def _supervise(children: Children) -> str:
         if fault := next(filter(None, map(_fault_of, children)), ""):
             return fault
         if not ready:
-            return f"the replica did not respond for {SILENCE_LIMIT_S:g} s"
+            return REPLICA_HUNG
         if _STDIN not in ready:
             continue
         if not (received := os.read(_STDIN, 65536)):

@@ -49,6 +49,7 @@ class Processes:
         self._pipe = process.stdin
         self._on_fault = on_fault
         self._unanswered_beats = 0
+        self._was_killed = False
         self._last_error = ""
         self._connections: list[Connection] = []
         self._watching = [asyncio.create_task(self._beat())]
@@ -107,11 +108,12 @@ class Processes:
         try:
             await asyncio.wait({self._ended}, timeout=END_LIMIT_S)
         finally:
-            if is_killed := self._process.returncode is None:
+            if self._process.returncode is None:
+                self._was_killed = True
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(self._process.pid, signal.SIGKILL)
         await asyncio.wait({self._ended}, timeout=END_LIMIT_S)
-        return self._ended.result() if self._ended.done() and not is_killed else ""
+        return self._ended.result() if self._ended.done() else ""
 
     def _set_fault(self, why: str) -> None:
         if not self.fault:
@@ -140,7 +142,7 @@ class Processes:
     async def _follow_parent(self) -> str:
         """Wait until every process has ended, and return why; empty if the replica asked for it."""
         why, _ = await asyncio.gather(self._read_answers(), self._pass_on_logs())
-        if status := await self._process.wait():
+        if (status := await self._process.wait()) and not self._was_killed:
             why = f"the parent process of OVN's programs ended with status {status}"
         if why and self._last_error and "with status" in why:
             why = f"{why}: {self._last_error}"

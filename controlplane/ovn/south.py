@@ -7,12 +7,15 @@ would lose their connections until the last one has come back.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping
 
 from controlplane.ovn import ovsdb
-from controlplane.ovn.ovsdb import CALL_LIMIT_S, NOTHING, Connection, Operation, Row, Updates
+from controlplane.ovn.ovsdb import NOTHING, Connection, Operation, Row, Updates
 from controlplane.ovn.port import Binding
 from controlplane.ovn.wiring import Wiring
+
+log = logging.getLogger(__name__)
 
 DATABASE = "OVN_Southbound"
 # The rows in which the database finds its TCP ports, once it is told to look there.
@@ -24,7 +27,7 @@ NUMBER_MAX = 2**60
 
 _FOLLOWED = {
     "SB_Global": ("nb_cfg",),
-    "Chassis": ("name",),
+    "Chassis": ("name", "hostname"),
     "Chassis_Private": ("name", "nb_cfg"),
     "Port_Binding": ("logical_port", "chassis", "up", "requested_additional_chassis"),
 }
@@ -44,6 +47,7 @@ class South:
         self._connection = connection
         self._changed = changed
         self._names: dict[str, str] = {}  # of chassis, by UUID
+        self._misnamed: set[str] = set()  # the UUIDs of those with another hostname
         self._reported: dict[str, int] = {}
 
     async def follow(self) -> None:
@@ -71,6 +75,25 @@ class South:
             if node not in kept or (node, address) not in present:
                 operations += _chassis_of(node, address, f"encap{index}", is_new=node not in kept)
         await self._transact(operations)
+
+    async def correct_hostnames(self) -> None:
+        """Give each chassis its name as ``hostname``.
+
+        OVN also lets a node take the ports that are requested for its hostname, which may be
+        another node's name. A node cannot change that column: one that wants another value can
+        write nothing from then on, and is seen not to follow.
+        """
+        names = {uuid: self._names[uuid] for uuid in self._misnamed}
+        for name in names.values():
+            log.warning(
+                "Open vSwitch on %s has another external-ids:hostname than the node's name, so the "
+                "node cannot connect guests: run the playbook site for it",
+                name,
+            )
+        if names:
+            await self._transact(
+                [ovsdb.update("Chassis", uuid, {"hostname": name}) for uuid, name in names.items()]
+            )
 
     async def bind_ports(self, wiring: Wiring) -> None:
         """Put each port on the first of its nodes. Only that node can say that it is up."""
@@ -128,10 +151,13 @@ class South:
         for change in updates.get("SB_Global", {}).values():
             self.number = change.get("new", {}).get("nb_cfg", 0)
         for uuid, change in updates.get("Chassis", {}).items():
-            if "new" in change:
-                self._names[uuid] = change["new"]["name"]
-            else:
+            self._misnamed.discard(uuid)
+            if (row := change.get("new")) is None:
                 del self._names[uuid]
+                continue
+            self._names[uuid] = row["name"]
+            if row["hostname"] != row["name"]:
+                self._misnamed.add(uuid)
         gone, rows = _gone_and_present(updates, "Chassis_Private", "name")
         for name in gone:
             self._reported.pop(name, None)
@@ -154,9 +180,9 @@ class South:
         return next((self._names[uuid] for uuid in ovsdb.uuids(references)), "")
 
 
-async def number_in(connection: Connection, limit_s: float = CALL_LIMIT_S) -> int:
+async def number_in(connection: Connection) -> int:
     """Return the number of the last write that a south database has; 0 if it is empty."""
-    (result,) = await connection.transact(DATABASE, [ovsdb.select("SB_Global", "nb_cfg")], limit_s)
+    (result,) = await connection.transact(DATABASE, [ovsdb.select("SB_Global", "nb_cfg")])
     return max((int(row["nb_cfg"]) for row in result["rows"]), default=0)
 
 
@@ -170,8 +196,7 @@ def _gone_and_present(updates: Updates, table: str, key: str) -> tuple[list[str]
 def _chassis_of(node: str, address: str, label: str, *, is_new: bool) -> list[Operation]:
     """Return the operations that give a node its tunnels' address.
 
-    A node may change only an Encap with its ``chassis_name``, and never its ``hostname``: nodes
-    set ``external-ids:hostname`` to their names.
+    A node may change only an Encap that has its name as ``chassis_name``.
     """
     options = ("map", (("csum", "true"),))
     encap = {"type": "geneve", "ip": address, "chassis_name": node, "options": options}

@@ -15,6 +15,7 @@ from typing import Protocol
 from controlplane import pki
 from controlplane.ovn.central import SOUTH_FILE
 from controlplane.ovn.databases import OvnDatabases
+from controlplane.ovn.ovsdb import Connection
 from controlplane.ovn.port import Databases
 from controlplane.ovn.programs import Programs
 from controlplane.ovn.settings import OvnSettings
@@ -152,6 +153,18 @@ class RealWorld:
     def files(self, replica: str) -> Path:
         """Return a replica's folder: too long for a socket's path, with OVSDB's separators."""
         return self.folder / replica / ("long, and: " * 10) / "ovn"
+
+    @contextlib.asynccontextmanager
+    async def client(self, replica: str, socket: str) -> AsyncIterator[Connection]:
+        """Connect to a socket in a replica's folder, as an administrator's ovn-nbctl does."""
+        link = self.folder / "link"
+        link.unlink(missing_ok=True)
+        link.symlink_to(self.files(replica))
+        connection = Connection(socket, *await asyncio.open_unix_connection(link / socket))
+        try:
+            yield connection
+        finally:
+            await connection.close()
 
     def certify(self, role: ProcessRole, name: str) -> TlsFiles:
         authority, key = self._ca if role is ProcessRole.REPLICA else self._agents_ca, pki.new_key()
