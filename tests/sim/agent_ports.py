@@ -29,6 +29,7 @@ from shared.attachments import PoolFile
 from shared.errors import FieldError, HypervisorError, HypervisorUnavailable
 from shared.foreign_domains import ForeignDomain
 from shared.migration import MigrationFigures
+from shared.ovn import OvnFacts
 from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
 from shared.samples import Sample
 from shared.vault import VaultPlace
@@ -116,6 +117,9 @@ class ProcessHypervisor:
 
     async def facts(self) -> HypervisorFacts:
         return await self._calls.quick(lambda driver: driver.facts())
+
+    async def ovn(self) -> OvnFacts | None:
+        return self._libvirtd._state.ovn_facts()
 
     async def domains(self) -> tuple[DomainInfo, ...]:
         return await self._calls.quick(lambda driver: driver.domains())

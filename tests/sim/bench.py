@@ -26,11 +26,11 @@ from tests.sim.virtual_loop import run_virtual
 class Bench:
     """A small cluster with one VM that runs, and a judge of all that happens in it."""
 
-    def __init__(self, nodes: int = 2, schema_level: int = SCHEMA_LEVEL) -> None:
+    def __init__(self, nodes: int = 2, schema_level: int = SCHEMA_LEVEL, **settings: Any) -> None:
         self.judge = Judge()
-        settings = ClusterSettings(nodes=nodes, held_up_share=0.0)
+        shape = ClusterSettings(nodes=nodes, held_up_share=0.0, **settings)
         self.cluster = SimCluster(
-            settings, random.Random(1), observe=self.observe, schema_level=schema_level
+            shape, random.Random(1), observe=self.observe, schema_level=schema_level
         )
 
     def observe(self, event: SimEvent) -> None:

@@ -21,6 +21,7 @@ from controlplane.alerts.port import NoReceivers, Receivers
 from controlplane.app import ControlPlane
 from controlplane.election import ElectionSettings
 from controlplane.leader import Bootstrap
+from controlplane.ovn.simulated import OvnTimes, SimulatedOvn
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.sessions import follower_sync
 from controlplane.sessions.agent_sessions import AgentSessionSettings
@@ -56,6 +57,8 @@ from tests.sim.web import Web
 log = logging.getLogger(__name__)
 
 AGENT_PORT = 8444
+# Real nodes need 3 to 8 s to find the next replica that serves OVN.
+OVN_TIMES = OvnTimes(reconnect_s=3.0)
 ADMIN_KEY = "key-admin"
 # As the API knows the sender of a request with the key of ``novacron init``.
 ADMIN = Principal("admin", frozenset(Permission), Scope(), credential=ADMIN_KEY)
@@ -85,7 +88,7 @@ class _MachineClock:
 
 class ClusterSettings(Struct, frozen=True, kw_only=True):
     """The cluster's size, and the product's timings. ``telemetry``: agents also send samples.
-    ``backups``: they can back VMs up.
+    ``backups``: they can back VMs up. ``ovn``: nodes have OVN; replicas always have.
 
     ``held_up_share`` of the calls to libvirt take seconds.
     """
@@ -98,6 +101,7 @@ class ClusterSettings(Struct, frozen=True, kw_only=True):
     telemetry: bool = False
     held_up_share: float = 0.05
     backups: bool = False
+    ovn: bool = False
     network: NetworkSettings = NetworkSettings()
     election: ElectionSettings = ElectionSettings()
     sessions: AgentSessionSettings = AgentSessionSettings()
@@ -136,6 +140,7 @@ class SimCluster:
         self.power = PowerDevices(self, random.Random("power devices"))
         self.fabric = SimulatedFabric(linked=self._linked)
         self.vaults = self.fabric.vaults = SimulatedVaults(self.clock)
+        self.ovn = SimulatedOvn(self.network.linked, OVN_TIMES)
         self.etcd = EtcdHosts(settings.members, self.part(), self._committed)
         names = [f"replica-{number + 1}" for number in range(settings.replicas)]
         self._addresses = tuple(f"{name}:{AGENT_PORT}" for name in names)

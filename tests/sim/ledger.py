@@ -33,6 +33,7 @@ from shared.standbys import StandbySeries
 from shared.vm_properties import attempt_generation, files_of, is_deleted
 from shared.volumes import Volume
 from tests.sim.import_events import ImportEvent
+from tests.sim.overlay_events import OverlayEvent
 from tests.sim.team_ledger import TeamLedger
 
 
@@ -288,6 +289,7 @@ SimEvent = (
     | WrongCopy
     | WrongArrival
     | ImportEvent
+    | OverlayEvent
     | Died
 )
 Attempts = tuple[str, int]

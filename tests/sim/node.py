@@ -42,6 +42,7 @@ from tests.sim.image_ports import NotesOfProcess, ProcessImages
 from tests.sim.invariants import Found
 from tests.sim.ledger import Died
 from tests.sim.libvirtd import Libvirtd
+from tests.sim.node_ovn import NodeOvn
 from tests.sim.previous_processes import make_agent
 from tests.sim.process import Process
 from tests.sim.standby_ports import ProcessStandbys
@@ -69,6 +70,9 @@ class SimNode:
         self._started = 0
         self.name = name
         self.state = SimulatedNodeState(cluster.facts(), cluster.fabric, name)
+        self.ovn = NodeOvn(cluster.ovn, self.state)
+        if cluster.settings.ovn:
+            self.ovn.install()
         self.log = MemoryLog()
         self.notes = MemoryDownloadStates()
         self.slow_log_s: tuple[float, float] | None = None
@@ -115,6 +119,7 @@ class SimNode:
             if relay.destination == self.name or (relay.used and relay.source_node == self.name):
                 relay.end()
         self.state.reboot()
+        self.ovn.lose_power()
         # Nothing answers before the next boot, no migration's peer either.
         self.state.libvirtd_dies()
         self.libvirtd.end_boot()
@@ -125,6 +130,7 @@ class SimNode:
             return
         self.powered = True
         self.state.reboot()
+        self.ovn.boot()
         self.libvirtd = self._boot()
         self.start_agent()
 

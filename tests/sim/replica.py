@@ -71,6 +71,7 @@ class SimReplica:
         self.control_plane: ControlPlane | None = None
         self.authenticator: Authenticator | None = None
         self.is_previous = False
+        self.ovn = cluster.ovn.add_replica(name, runs=self._runs)
 
     @property
     def address(self) -> str:
@@ -102,6 +103,9 @@ class SimReplica:
             await asyncio.wait({self._main})
             self.crash()
         await self._disk.close()
+
+    def _runs(self) -> bool:
+        return self.process is not None and self.process.stopped is None
 
     async def _run(self, process: Process) -> None:
         rng = random.Random(self._rng.getrandbits(64))
@@ -148,7 +152,9 @@ class SimReplica:
             power=PowerOfProcess(cluster, process),
             receivers=cluster.receivers,
             vaults=VaultsOfProcess(cluster.network, process, cluster.vaults),
+            ovn=self.ovn,
         )
+        process.at_death(self.ovn.kill)
         settings = ReplicaSettings(
             name=self.name,
             incarnation=process.incarnation,

@@ -15,6 +15,7 @@ from controlplane.services.history.operations import find_operation
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.store.etcd_members import Limits
 from shared.model import SCHEMA_LEVEL, Operation
+from shared.tasks import until_one_ends
 from tests import previous_release
 from tests.sim.aim import Aim
 from tests.sim.backups import Backups
@@ -37,6 +38,7 @@ from tests.sim.invariants import (
 from tests.sim.invariants.settled import acknowledged_is_kept
 from tests.sim.ledger import Died, SimEvent
 from tests.sim.losses import Losses, LossSettings
+from tests.sim.overlays import Overlays
 from tests.sim.process import adopt_by_context
 from tests.sim.restarts import Restarts
 from tests.sim.sizes import sizes
@@ -77,6 +79,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     ``clones``, ``disk_moves`` and ``stopped_moves`` come only beside ``backups``, for which guests
     write. So do ``standbys``, and only in the seeds with one of these remainders of 3: they make a
     seed half as long again. So do imports, in one of ``imports_every`` seeds; with 0 in none.
+    ``overlays_every`` says the same of overlay networks.
     """
 
     operations: int = 60
@@ -88,6 +91,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     disk_moves: bool = True
     standbys: tuple[int, ...] = (1,)
     imports_every: int = 6
+    overlays_every: int = 5
     stopped_moves: bool = True
     restarts: int = 3
     moves: bool = False
@@ -147,14 +151,16 @@ class _Run:
         self._stopped_moves: StoppedMoves | None = None
         self._restarts: Restarts | None = None
         self._imports: Imports | None = None
+        self._overlays: Overlays | None = None
 
     async def main(self) -> Outcome:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._callback_failed)
         rng = random.Random(self._seed)
         upgrades = self._seed % EVERY == EVERY - 1
+        backups, every = self._settings.backups and not upgrades, self._settings.overlays_every
         cluster = SimCluster(
-            _shape(rng, backups=self._settings.backups and not upgrades),
+            _shape(rng, backups=backups, ovn=backups and every > 0 and self._seed % every == 0),
             rng,
             trace=self._trace,
             observe=self._observe,
@@ -184,6 +190,10 @@ class _Run:
         )
         upgrade = Upgrade(cluster, workload.client, cluster.part()) if upgrades else None
         story = self._story(cluster, workload, (faults, self._losses), upgrade)
+        if cluster.settings.ovn:
+            self._overlays = Overlays(cluster, ledger, self._seed)
+            self._overlays.outcomes = workload.client.outcomes
+            story = until_one_ends(story, self._overlays.witness.watch())
         await self._unless_stopped(story)
         virtual_s = loop.time()
         digest, lines = self._trace.digest(), self._trace.lines
@@ -253,6 +263,8 @@ class _Run:
                 self._imports = Imports(cluster, self._judge.ledger, self._seed)
                 self._imports.client.outcomes = workload.client.outcomes
                 tasks.create_task(self._imports.run(self._settings.duration_s))
+            if self._overlays is not None:
+                tasks.create_task(self._overlays.run(self._settings.duration_s, faults.note))
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
             elif self._settings.teams.tenants:  # until an upgrade's end there is one tenant
@@ -283,6 +295,8 @@ class _Run:
             await workload.delete_what_does_not_fit()
             if self._imports is not None:
                 self._imports.end_watches()
+            if self._overlays is not None:
+                await self._overlays.delete_what_does_not_fit()
             await asyncio.sleep(SETTLE_LOOK_S)
 
     async def _complaints(self, cluster: SimCluster) -> list[str]:
@@ -299,6 +313,7 @@ class _Run:
                 *replicas_agree(self._judge.ledger, states),
                 *await self._forgotten(cluster),
                 *(() if self._imports is None else self._imports.witness.complaints()),
+                *(() if self._overlays is None else self._overlays.witness.complaints()),
             ]
             if complaints:
                 return complaints
@@ -348,6 +363,8 @@ class _Run:
                 self._observe(arrival)
         if self._imports is not None and self._violation is None:
             self._imports.take(event)
+        if self._overlays is not None and self._violation is None:
+            self._overlays.witness.take(event)
         if self._aim is not None:
             self._aim.take(event)
         if self._faults is not None:
@@ -373,7 +390,7 @@ def _has_imports(seed: int, every: int) -> bool:
     return every > 0 and (seed - 2) % every == 0
 
 
-def _shape(rng: random.Random, *, backups: bool) -> ClusterSettings:
+def _shape(rng: random.Random, *, backups: bool, ovn: bool) -> ClusterSettings:
     return ClusterSettings(
         replicas=3,
         members=3,
@@ -386,4 +403,5 @@ def _shape(rng: random.Random, *, backups: bool) -> ClusterSettings:
         exchange_period_s=5.0,
         comparison_period_s=COMPARISON_PERIOD_S,
         backups=backups,
+        ovn=ovn,
     )

@@ -10,12 +10,13 @@ from msgspec import Struct
 
 from shared.identity import WHOLE_CLUSTER, Role, Tenant, User
 from shared.model import ApiKey, Record, Vm
+from shared.networks import Network
 from shared.quotas import Quota
 from shared.standbys import StandbySeries
 from shared.vm_properties import is_deleted
 from shared.volumes import Volume
 
-COUNTED = (Vm, Volume, ApiKey, StandbySeries)
+COUNTED = (Vm, Volume, ApiKey, StandbySeries, Network)
 # The roles with which an account changes its tenant's objects; all others only show them.
 _CHANGING = frozenset({Role.OPERATOR, Role.TENANT_ADMIN, Role.CLUSTER_ADMIN})
 NO_LIMITS = Quota()
@@ -108,7 +109,7 @@ def amounts_of(record: Record) -> Iterator[tuple[str, int]]:
         yield "disk_gib", max(sizes)
         kept = ([each for each in state.snapshots if not each.temporary] for _, state in states)
         yield "snapshots", max(map(len, kept))
-        yield "addresses", len([port for port in record.ports if port.address is not None])
+        yield "addresses", len([port for port in record.ports if port.address and not port.ovn])
     elif isinstance(record, StandbySeries) and not (record.superseded or record.deleting):
         yield "disk_gib", sum(disk.size_gib for disk in record.disks)
     elif isinstance(record, Volume):
@@ -116,6 +117,8 @@ def amounts_of(record: Record) -> Iterator[tuple[str, int]]:
         yield "disk_gib", record.size_gib
     elif isinstance(record, ApiKey) and record.tenant:
         yield "api_keys", 1
+    elif isinstance(record, Network) and record.ovn is not None:
+        yield "networks", 1
 
 
 def owner_of(record: Record) -> str:

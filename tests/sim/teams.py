@@ -159,10 +159,6 @@ class Member(Client):
 class Administrator(Client):
     """Makes tenants and users, and changes them."""
 
-    def __init__(self, cluster: SimCluster, ledger: Ledger, rng: random.Random) -> None:
-        super().__init__(cluster, ledger, rng)
-        self._prefix = "administrator-"
-
     async def order(self, use_case: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
         """Return the answer of a use case that changes something; None if it was refused."""
         work = write(self._new_key(), use(use_case, *arguments))
@@ -198,7 +194,7 @@ class Teams:
         self._settings = settings
         self.outcomes: Counter[str] = Counter()
         self._rng = random.Random(f"teams of {seed}")
-        self._administrator = Administrator(cluster, ledger, self._part())
+        self._administrator = Administrator(cluster, ledger, self._part(), "administrator-")
         self._tenants: list[str] = []
         self._members: list[Member] = []
         self._made = 0

@@ -99,10 +99,13 @@ class Workload:
 
     async def delete_what_does_not_fit(self) -> None:
         """As a user would in the end: VMs that wait for room are given up."""
-        for vm in list(self._ledger.vms.values()):
+        for vm in self._own_vms():
             waits = any(c.type == "Placed" and not c.status for c in vm.status.conditions)
             if waits and not vm.deleting and not self._waits_for_its_node(vm):
                 await self.client.delete(vm.id)
+
+    def _own_vms(self) -> list[Vm]:
+        return [vm for vm in self._ledger.vms.values() if vm.tenant == DEFAULT_TENANT]
 
     def _waits_for_its_node(self, vm: Vm) -> bool:
         node = self._ledger.nodes.get(vm.status.node or "")
@@ -116,11 +119,7 @@ class Workload:
             await self._one()
 
     async def _one(self) -> None:
-        vms = sorted(
-            vm.id
-            for vm in self._ledger.vms.values()
-            if vm.tenant == DEFAULT_TENANT and not is_deleted(vm)
-        )
+        vms = sorted(vm.id for vm in self._own_vms() if not is_deleted(vm))
         draw = self._rng.random()
         if not vms or (draw < 0.4 and len(vms) < VMS_MAX):
             self._made += 1
@@ -151,7 +150,7 @@ class Workload:
 
     async def migrate_one(self) -> None:
         """Move a VM that runs, if there is one."""
-        running = [vm.id for vm in self._ledger.vms.values() if vm_phase(vm) in MOVABLE_PHASES]
+        running = [vm.id for vm in self._own_vms() if vm_phase(vm) in MOVABLE_PHASES]
         if running:
             await self.client.migrate(self._rng.choice(sorted(running)))
 

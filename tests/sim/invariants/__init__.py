@@ -38,6 +38,8 @@ I27 moves of disks        moved_disk_keeps_its_data; at rest: nothing_is_left_ov
 I28 standbys              copy_is_the_disk, standby_start_is_proven, missing_minutes_are_kept
 I29 imports               never_both_guests, old_guest_is_proven_off, new_guest_has_the_old_data,
                           source_is_left_alone; at rest: ImportWitness.complaints
+I30 overlay networks      packets_stay_in_their_network, nic_is_in_one_place,
+                          destination_can_connect; at rest: OverlayWitness.complaints
 """
 
 from __future__ import annotations
@@ -52,6 +54,7 @@ from tests.sim.invariants import (
     imports,
     losses,
     moves,
+    overlays,
     records,
     standbys,
     teams,
@@ -127,6 +130,9 @@ INVARIANTS: tuple[Invariant, ...] = (
     imports.old_guest_is_proven_off,
     imports.new_guest_has_the_old_data,
     imports.source_is_left_alone,
+    overlays.packets_stay_in_their_network,
+    overlays.nic_is_in_one_place,
+    overlays.destination_can_connect,
     teams.quota_is_kept,
     teams.usage_is_a_recount,
     teams.tenants_are_apart,

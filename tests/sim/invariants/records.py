@@ -158,7 +158,8 @@ def changes_are_audited(before: Ledger, event: SimEvent) -> Iterator[str]:
     # A backup has no record of its own.
     has_index = any(kind is BackupSeries for kind, _, _ in event.records)
     for action, subject in sorted(audits.keys() - asked.keys()):
-        if subject not in touched and not (action == "backup.delete" and has_index):
+        needs_no_record = action == "cluster.step_down" or (action == "backup.delete" and has_index)
+        if subject not in touched and not needs_no_record:
             yield f"{action} of {subject} is audited, and nothing of it has changed"
 
 

@@ -23,6 +23,7 @@ from tests.sim.invariants import (
     imports,
     losses,
     moves,
+    overlays,
     records,
     standbys,
     teams,
@@ -37,6 +38,7 @@ from tests.sim.planted import (
     importing,
     migrations,
     moving_disks,
+    overlay_networks,
     standby_starts,
     tenants,
 )
@@ -94,6 +96,7 @@ BACKUPS = SimulationSettings(
     disk_moves=False,
     standbys=(),
     imports_every=0,
+    overlays_every=0,
     stopped_moves=False,
     restarts=0,
 )
@@ -101,6 +104,7 @@ STOPPED_MOVES = replace(BACKUPS, stopped_moves=True, operations=12, duration_s=1
 CLONES = replace(BACKUPS, clones=True, operations=12, duration_s=150.0)
 DISK_MOVES = replace(BACKUPS, disk_moves=True, operations=12, duration_s=150.0)
 IMPORTS = replace(BACKUPS, imports_every=1, operations=4, duration_s=150.0)
+OVERLAYS = replace(BACKUPS, overlays_every=1, operations=4, duration_s=150.0)
 STANDBYS = replace(
     BACKUPS, standbys=(0, 1, 2), operations=16, losses=LossSettings(count=3), duration_s=300.0
 )
@@ -233,6 +237,21 @@ PLANTED: tuple[PlantedBug, ...] = (
         importing.stamps_are_not_compared, imports.new_guest_has_the_old_data, among=IMPORTS
     ),
     PlantedBug(importing.late_orders_are_carried_out, imports.never_both_guests, among=IMPORTS),
+    PlantedBug(
+        overlay_networks.lost_migration_keeps_its_destination,
+        overlays.nic_is_in_one_place,
+        among=OVERLAYS,
+    ),
+    PlantedBug(
+        overlay_networks.tunnel_keys_are_given_again,
+        overlays.packets_stay_in_their_network,
+        among=OVERLAYS,
+    ),
+    PlantedBug(
+        overlay_networks.migration_does_not_await_its_networks,
+        overlays.destination_can_connect,
+        among=OVERLAYS,
+    ),
 )
 
 
