@@ -227,7 +227,7 @@ class Leader:
                 capacity = Capacity(parts.state, sessions, parts.scheduler, parts.loads)
                 await capacity.build(parts.offload)
                 term = self._term_parts(applier, sessions)
-                ovn = self._serve_ovn(tasks, term)
+                ovn = self._serve_ovn(tasks, term, elected)
                 sagas = self._sagas(term, capacity, ovn)
                 sessions.on_migration_report(sagas.wake)
                 tasks.create_task(sagas.run())
@@ -291,8 +291,13 @@ class Leader:
             encryptor=parts.encryptor,
         )
 
-    def _serve_ovn(self, tasks: asyncio.TaskGroup, term: TermParts) -> ServeOvn:
-        service = ServeOvn(term.state, self._parts.ovn, self._parts.reserve_ovn)
+    def _serve_ovn(
+        self, tasks: asyncio.TaskGroup, term: TermParts, elected: ElectedTerm
+    ) -> ServeOvn:
+        def led_before(seconds: float) -> bool:
+            return elected.lasts_at(term.clock.boottime_s() - seconds)
+
+        service = ServeOvn(term.state, self._parts.ovn, self._parts.reserve_ovn, led_before)
         tasks.create_task(service.run())
         status = RecordOvnStatus(term, service, self._parts.replica)
         tasks.create_task(loop.run(status, service.changes))

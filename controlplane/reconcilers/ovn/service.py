@@ -29,6 +29,9 @@ log = logging.getLogger(__name__)
 AGAIN_S = 5.0
 # A service that breaks after so long begins again at once.
 STEADY_S = 5.0
+# A leader that cannot reach etcd never hears of its successor, and nodes stay with it while it
+# serves. So it stops once its lease may have ended, this long after its commits.
+UNCONFIRMED_S = 2.0
 # The writer's own timers are checked at this interval.
 LOOK_AGAIN_S = 1.0
 # Every node answers every write, and each look costs time for all nodes.
@@ -43,11 +46,20 @@ class ServeOvn:
     ``why`` is the error of FAILED. ``changes`` tells of all that may change what is connected.
     """
 
-    def __init__(self, state: ClusterState, databases: Databases, reserve: Reserve) -> None:
-        """``reserve`` keeps the replica from copying another one's database."""
+    def __init__(
+        self,
+        state: ClusterState,
+        databases: Databases,
+        reserve: Reserve,
+        led_before: Callable[[float], bool],
+    ) -> None:
+        """``reserve`` keeps the replica from copying another one's database. ``led_before`` says
+        whether the term was still confirmed so many seconds ago.
+        """
         self._state = state
         self._databases = databases
         self._reserve = reserve
+        self._led_before = led_before
         self._woken = asyncio.Event()
         self._next_writer: WiringWriter | None = None
         self._observers: list[Callable[[], None]] = []
@@ -105,6 +117,8 @@ class ServeOvn:
                     await self._woken.wait()
 
     def _obstacle(self) -> OvnState | None:
+        if not self._led_before(UNCONFIRMED_S):
+            return OvnState.STARTING
         if not self.release:
             return OvnState.NOT_INSTALLED
         if is_recovering(self._state.cluster()):
