@@ -54,8 +54,10 @@ class Connections:
         writer = self._service.writer
         if writer is None:
             return WHY_CHANGES_WAIT.get(self.condition, WHY_CHANGES_WAIT[OvnState.STARTING])
-        is_awaited = destination.id not in places_of(vm) or all(
-            destination.name in (each.awaited, each.node) for each in self._bindings(vm)
+        is_awaited = destination.id not in places_of(vm) or (
+            all(destination.name in (each.awaited, each.node) for each in self._bindings(vm))
+            # It may have stopped following since: the files of a VM take minutes to copy.
+            and writer.probe(destination.name)
         )
         if is_awaited and writer.has_taken_in(destination.name, vm):
             return ""

@@ -31,6 +31,8 @@ log = logging.getLogger(__name__)
 # A write without changes shows which nodes follow.
 PROBE_S = 30.0
 COMPARE_S = 300.0
+# A node counts as one that follows now for so long after it has taken in a write.
+FRESH_S = 3.0
 # A revoked node returns at once, and each return makes all others change their tunnels.
 FORGET_S = 1.0
 
@@ -49,6 +51,8 @@ class WiringWriter:
         # The first write, and the last one for each VM that has changed since.
         self._first = 0
         self._numbers: dict[str, int] = {}
+        # By name: the last write that a node has taken in, and when that was seen.
+        self._heard: dict[str, tuple[int, float]] = {}
         self._written_s = self._forgotten_s = -math.inf
         self._compared_s = asyncio.get_running_loop().time()
         self.number = 0
@@ -81,6 +85,15 @@ class WiringWriter:
             return False
         return self.nodes.get(node, -1) >= self._numbers.get(vm.id, self._first)
 
+    def probe(self, node: str) -> bool:
+        """Return whether a node has taken in a write just now. If not, it soon gets another."""
+        number, heard_s = self._heard.get(node, (-1, -math.inf))
+        if asyncio.get_running_loop().time() - heard_s <= FRESH_S:
+            return True
+        if number >= self.number:
+            self._written_s = -math.inf
+        return False
+
     async def write(self, central: Central) -> None:
         """Do what is due. Raises Unavailable."""
         self._central = central
@@ -97,6 +110,13 @@ class WiringWriter:
                 self._forgotten_s = now_s
                 log.debug("taking the tunnels of %s away: it is not in overlay networks", name)
                 await central.forget(name)
+        self._note_answers()
+
+    def _note_answers(self) -> None:
+        now_s, earlier, self._heard = asyncio.get_running_loop().time(), self._heard, {}
+        for name, number in self.nodes.items():
+            known = earlier.get(name)
+            self._heard[name] = known if known and known[0] == number else (number, now_s)
 
     async def _write(self, central: Central, *, is_whole: bool) -> None:
         change = difference(self._written, wiring_of(self._state)) if is_whole else self._change()
