@@ -91,7 +91,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     disk_moves: bool = True
     standbys: tuple[int, ...] = (1,)
     imports_every: int = 6
-    overlays_every: int = 5
+    overlays_every: int = 10
     stopped_moves: bool = True
     restarts: int = 3
     moves: bool = False

@@ -245,6 +245,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(
         overlay_networks.tunnel_keys_are_given_again,
         overlays.packets_stay_in_their_network,
+        first=4,
         among=OVERLAYS,
     ),
     PlantedBug(
