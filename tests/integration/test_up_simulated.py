@@ -51,7 +51,8 @@ def test_a_user_without_anything_has_a_cluster_until_ctrl_c(tmp_path: Path) -> N
             assert set(novacron("node", "ls", "-o", "name").split()) == {"n1", "n2", "n3"}
             novacron("doctor")
             assert novacron("node", "join-token", "--node", "n4")
-            novacron("vm", "create", "web-1", *VM)
+            novacron("network", "create", "app", "--overlay")
+            novacron("vm", "create", "web-1", *VM, "--nic", "app")
             novacron("vm", "create", "web-2", "--template", "tiny")
             novacron("vm", "migrate", "web-1")
             novacron("backup", "target", "create", "nightly", "/backup")

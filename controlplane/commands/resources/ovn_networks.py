@@ -21,7 +21,9 @@ from shared.ovn import OvnNetwork
 OVERLAY_NETWORKS = "overlay networks"
 NO_NODE_HAS_OVN = (
     "no node has OVN, which overlay networks need: an administrator sets `agent_ovn: true` for "
-    "nodes in Ansible's inventory, and runs the playbook site"
+    "nodes in Ansible's inventory, and runs the playbook site. A cell of `novacron up` has no "
+    "OVN until the playbooks take it over; on its one machine, VMs reach each other in a network "
+    "with --nat"
 )
 # A new network gets the first free /24 of these, which the networks of few sites use.
 _DEFAULT_RANGES = (IPv4Network("10.200.0.0/13"), IPv4Network("172.28.0.0/14"))
