@@ -22,6 +22,7 @@ def definition_of(desired: Desired, generation: int) -> DomainDefinition:
         generation=generation,
         spec=desired.spec,
         ports=ports_of(desired.vm_id, desired.spec, desired.ports),
+        nic_places=desired.nic_places,
         disks=desired.disks,
         seeded=desired.seeded,
         adopted=desired.adopted,

@@ -34,6 +34,7 @@ from shared.inventory import Inventory
 from shared.mac_addresses import MacText, plain_mac
 from shared.migration import DrainJournal, Leftover, MigrationClaim, MigrationJournal
 from shared.names import Labels, Name, OneLine
+from shared.nic_places import NicPlaces
 from shared.node_faults import NodeFault, NodeFaultKind
 from shared.node_power import NodeLossSettings, NodeOff, NodePower, PowerTestJournal, ended_boot
 from shared.open_enum import OpenEnum
@@ -350,6 +351,7 @@ class Vm(Record, frozen=True, kw_only=True):
     domain_name: str
     domain_uuid: str
     ports: tuple[Port, ...] = ()
+    nic_places: NicPlaces = NicPlaces()
     origins: tuple[DiskOrigin, ...] = ()
     seed: str | None = None
     flavor: str | None = None

@@ -21,6 +21,7 @@ from shared.images import ImageOrder
 from shared.inventory import Inventory
 from shared.migration import EndState, MigrationFigures, MigrationStage
 from shared.model import ObservedPower, Problem, Term, VmSpec
+from shared.nic_places import NicPlaces
 from shared.node_faults import ReportedFault
 from shared.open_enum import OpenEnum
 from shared.samples import Sample
@@ -385,6 +386,7 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     migration: MigrationOrder | None = None
     has_run: bool = False
     ports: tuple[Port, ...] = ()
+    nic_places: NicPlaces = NicPlaces()
     origins: tuple[DiskOrigin, ...] = ()
     disks: DiskState = DiskState()
     disks_change: bool = False

@@ -19,6 +19,7 @@ from shared.foreign_domains import ForeignDomain
 from shared.inventory import CpuFacts, DeviceFacts, ForeignLoad, HugePageFacts, NumaCell, PoolFacts
 from shared.migration import EndState, MigrationFigures
 from shared.model import ObservedPower, VmSpec
+from shared.nic_places import NicPlaces
 from shared.ovn import OvnFacts
 from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
 from shared.samples import Sample
@@ -73,6 +74,7 @@ class DomainDefinition(Struct, frozen=True, kw_only=True):
     generation: int
     spec: VmSpec
     ports: tuple[Port, ...] = ()
+    nic_places: NicPlaces = NicPlaces()
     disks: DiskState = DiskState()
     seeded: bool = False
     adopted: bool = False

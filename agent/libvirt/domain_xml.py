@@ -13,7 +13,13 @@ from msgspec import Struct
 from agent.hypervisor.disk_names import SEED_TARGET, SERIAL_LENGTH_MAX, disk_target
 from agent.hypervisor.network_names import ovn_tap
 from agent.hypervisor.port import DomainDefinition
-from agent.libvirt.hardware_xml import add_clock, connect_disks, nic_model, put_in_slots
+from agent.libvirt.hardware_xml import (
+    add_clock,
+    connect_disks,
+    keep_places,
+    nic_model,
+    put_in_slots,
+)
 from agent.libvirt.nwfilter_xml import add_filters
 from shared.attachments import Port
 from shared.cpu_models import LEVELS, PASSTHROUGH, QEMU64
@@ -342,17 +348,19 @@ def _devices(root: etree._Element, definition: DomainDefinition, layout: DomainL
     # looks like a running one.
     etree.SubElement(devices, "panic", model="isa")
     slotted = [(nic, each.slot) for nic, each in zip(nics, spec.nics, strict=True) if each.slot]
-    _ports(devices, spec.hot_plug_ports, [nic for nic, _ in slotted])
+    plain = [nic for nic, each in zip(nics, spec.nics, strict=True) if not each.slot]
+    added = keep_places(devices, plain, definition.nic_places, nic_model(spec))
+    _ports(devices, spec.hot_plug_ports, [*added, *(nic for nic, _ in slotted)])
     put_in_slots(root, devices, slotted)
 
 
-def _ports(devices: etree._Element, free: int, slotted: list[etree._Element]) -> None:
+def _ports(devices: etree._Element, free: int, placed: list[etree._Element]) -> None:
     """Add a PCIe port for each device that needs one, and ``free`` ones for disks attached later.
 
-    A port cannot be added while the guest runs. ``slotted`` NICs get theirs later.
+    A port cannot be added while the guest runs. ``placed`` NICs have their places elsewhere.
     """
     found = (each for path in _BEHIND_PORTS for each in devices.iterfind(path))
-    taken = sum(each.getparent() not in slotted for each in found)
+    taken = sum(each.getparent() not in placed for each in found)
     for _ in range(taken + free):
         etree.SubElement(devices, "controller", type="pci", model="pcie-root-port")
 

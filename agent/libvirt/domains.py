@@ -23,6 +23,7 @@ from agent.libvirt.domain_xml import (
     parse_xml,
     read_metadata,
 )
+from agent.libvirt.hardware_xml import PLACEHOLDER
 from agent.libvirt.hung import would_block, xml_of
 from shared.errors import DomainNotFound, GenerationMismatch, HypervisorError
 from shared.inventory import ForeignLoad
@@ -275,7 +276,20 @@ def define(connection: libvirt.virConnect, name: str, xml: str) -> None:
         # Otherwise libvirt would keep the reason for the last generation's stop, and the new one
         # would seem to have powered itself off before its first start.
         domain.undefineFlags(_FORGET_FLAGS | libvirt.VIR_DOMAIN_UNDEFINE_KEEP_NVRAM)
-    connection.defineXMLFlags(xml, libvirt.VIR_DOMAIN_DEFINE_VALIDATE)
+    put_definition(connection, xml)
+
+
+def put_definition(connection: libvirt.virConnect, xml: str) -> None:
+    """Define a domain from ``build_domain_xml``, and detach the placeholders of removed NICs."""
+    domain = connection.defineXMLFlags(xml, libvirt.VIR_DOMAIN_DEFINE_VALIDATE)
+    placeholders = f"./devices/interface[@type='{PLACEHOLDER}']"
+    if etree.fromstring(xml).find(placeholders) is None:
+        return
+    for nic in etree.fromstring(xml_of(domain, libvirt.VIR_DOMAIN_XML_INACTIVE)).iterfind(
+        placeholders
+    ):
+        text = etree.tostring(nic, encoding="unicode")
+        domain.detachDeviceFlags(text, libvirt.VIR_DOMAIN_AFFECT_CONFIG)
 
 
 def undefine(connection: libvirt.virConnect, name: str, generation: int) -> None:

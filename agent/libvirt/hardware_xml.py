@@ -1,4 +1,4 @@
-"""Builds the parts of domain XML that ``spec.hardware`` and the slots of NICs decide. Pure."""
+"""Builds the parts of domain XML that ``spec.hardware`` and the places of NICs decide. Pure."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from lxml import etree
 
 from shared.hardware import DiskBus, NicModel
 from shared.model import VmSpec
+from shared.nic_places import NicPlaces
 
 _QEMU = "http://libvirt.org/schemas/domain/qemu/1.0"
 _SCSI_MODELS = {
@@ -19,6 +20,10 @@ _SATA_PORTS = 6
 # LSI's controller has no more.
 _SCSI_TARGETS = 8
 _BRIDGE_SLOT_MAX = 31
+# libvirt fills the root bus from its start, with eight ports in a slot; the chipset has slot 31.
+_FIRST_ADDED_SLOT = 16
+# The type of NIC that holds a gap open while libvirt gives out addresses. No VM has one.
+PLACEHOLDER = "user"
 # With this on, guests do not see the numbers of ports. Disks are then plugged in by PCIe itself.
 _NO_ACPI_HOT_PLUG = "ICH9-LPC.acpi-pci-hotplug-with-bridge-support=off"
 # Those that Linux has had since 4.20, and that keep no guest from migrating.
@@ -59,6 +64,27 @@ def _connect(disk: etree._Element, bus: str, **place: str) -> None:
     for target in disk.iterfind("target"):
         target.set("bus", bus)
     etree.SubElement(disk, "address", {"type": "drive", **place})
+
+
+def keep_places(
+    devices: etree._Element, nics: Sequence[etree._Element], places: NicPlaces, model: str
+) -> list[etree._Element]:
+    """Keep other devices at their addresses; return the added NICs, which need no port.
+
+    These go on the root bus, where they move no device, and none moves them. A removed NIC gets a
+    placeholder, which has to be detached once the domain is defined.
+    """
+    first_count = max(0, len(nics) - len(places.added))
+    first, added = list(nics[:first_count]), list(nics[first_count:])
+    for nic, number in zip(added, places.added, strict=False):
+        _put(nic, 0, _FIRST_ADDED_SLOT + number)
+    for position in places.gaps:
+        placeholder = etree.SubElement(devices, "interface", type=PLACEHOLDER)
+        etree.SubElement(placeholder, "model", type=model)
+        if position < len(first):
+            first[position].addprevious(placeholder)
+        first.insert(position, placeholder)
+    return added
 
 
 def put_in_slots(

@@ -23,7 +23,13 @@ from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.devices import NodeDevices
 from agent.libvirt.domain_layouts import LayOut
 from agent.libvirt.domain_xml import DomainLayout, build_domain_xml, parse_xml
-from agent.libvirt.domains import end_reboot, find_domain, metadata_of, write_metadata
+from agent.libvirt.domains import (
+    end_reboot,
+    find_domain,
+    metadata_of,
+    put_definition,
+    write_metadata,
+)
 from agent.libvirt.pools import LibvirtPools
 from agent.libvirt.settings import LibvirtSettings
 from shared.errors import HypervisorError, HypervisorUnavailable
@@ -145,7 +151,7 @@ def _define(
         # A CD that is gone must not keep the guest from starting.
         source.set("startupPolicy", "optional")
     xml = etree.tostring(root, encoding="unicode")
-    connection.defineXMLFlags(xml, libvirt.VIR_DOMAIN_DEFINE_VALIDATE)
+    put_definition(connection, xml)
     for port in definition.ports:
         if port.nat is not None:
             connection.networkLookupByName(f"{NAT_NAME}{port.network}").setAutostart(1)

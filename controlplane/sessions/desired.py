@@ -163,6 +163,7 @@ def _message(
         spec=vm.spec,
         has_run=vm.status.has_run is True,
         ports=ports_of(vm.id, vm.spec, vm.ports),
+        nic_places=vm.nic_places,
         origins=vm.origins,
         disks=vm.disks,
         disks_change=disks_change(vm),

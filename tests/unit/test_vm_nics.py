@@ -12,6 +12,7 @@ from shared.attachments import BridgeFacts
 from shared.foreign_domains import ForeignNic
 from shared.ids import mac_address
 from shared.model import ObservedPower, Term, Vm
+from shared.nic_places import NicPlaces
 from shared.protocol import VmReport
 from tests.unit.api_world import SYSTEM, new_vm
 from tests.unit.archived import TARGET, VAULT, archive
@@ -57,6 +58,9 @@ async def test_nics_change_only_while_the_vm_is_stopped(world: OvnApiWorld) -> N
     assert desired is not None
     assert [nic.network for nic in desired.spec.nics] == ["lan", "app"]
     assert (desired.ports[0], desired.ports[1].ovn is None) == (vm.ports[0], False)
+    assert desired.nic_places == NicPlaces(added=(0,))
+    await world.call(f"DELETE {NICS}/lan")
+    assert world.vm("web", "red").nic_places == NicPlaces(gaps=(0,), added=(0,))
 
 
 async def test_gateway_follows_the_nics(world: OvnApiWorld) -> None:

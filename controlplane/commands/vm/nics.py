@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_level, require_level
 from controlplane.commands.vm.vm_allocation import (
     Library,
     free_mac,
@@ -22,6 +22,7 @@ from shared.attachments import Port
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.mac_addresses import mac_fault, plain_mac
 from shared.model import NICS_MAX, NicSpec, Vm
+from shared.nic_places import NicPlaces, with_added_nic, without_nic
 from shared.vm_properties import ports_of
 
 NIC_CHANGES = "vm nic add and rm"
@@ -45,6 +46,7 @@ class AddNic(Struct, frozen=True, kw_only=True, tag="add_nic"):
         changed = with_nic(transaction, vm, self.nic, mac, faults)
         if faults:
             raise ValidationFailed(tuple(faults))
+        changed = replace(changed, nic_places=with_added_nic(vm.nic_places, self.nic.slot))
         _record(transaction, changed, changed.ports[-1], self.by, "add_nic", "nic_added")
         return vm.id
 
@@ -66,6 +68,8 @@ class RemoveNic(Struct, frozen=True, kw_only=True, tag="remove_nic"):
         del nics[index]
         removed = ports.pop(index)
         changed = _with_nics(transaction, vm, nics, ports)
+        slots = [nic.slot for nic in vm.spec.nics]
+        changed = replace(changed, nic_places=without_nic(vm.nic_places, slots, index))
         _record(transaction, changed, removed, self.by, "remove_nic", "nic_removed")
         return vm.id
 
@@ -131,4 +135,6 @@ def _record(
     transaction.event(
         f"vm.{event}", vm.id, by, tenant=vm.tenant, network=port.network, mac=port.mac
     )
+    if not has_level(transaction, HARDWARE_LEVEL):
+        vm = replace(vm, nic_places=NicPlaces())  # an older replica would drop them
     put_vm(transaction, vm)
