@@ -41,8 +41,9 @@ class OvnPort(Struct, frozen=True, kw_only=True, gc=False):
 class OvnFacts(Struct, frozen=True, kw_only=True, gc=False):
     """OVN on a node: its ``release``, such as 23.03.1, and the ``address`` of its tunnels.
 
-    ``mtu`` is the largest that fits through them. ``fault`` says why the node cannot connect a
-    guest now, without the node's name. ``switch_down``: with this fault such a guest cannot start.
+    ``mtu`` is the largest that fits through them; 0 while no device has had the address. ``fault``
+    says why the node cannot connect a guest now, without the node's name. ``switch_down``: with
+    this fault such a guest cannot start.
     """
 
     release: str

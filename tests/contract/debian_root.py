@@ -22,6 +22,8 @@ _PACKAGES = (
     # Debian 13 has these apart: disk leases need them.
     *("libvirt-daemon-lock", "libvirt-daemon-plugin-lockd"),
     *("ebtables", "nftables", "dnsmasq-base", "iproute2"),
+    # libvirt runs its ovs-vsctl.
+    "openvswitch-switch",
 )
 _UNUSED_FILES = ("/usr/share/man/*", "/usr/share/doc/*", "/usr/share/locale/*")
 # A slow mirror and a busy disk; the usual is a minute.

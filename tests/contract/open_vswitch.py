@@ -1,6 +1,7 @@
 """Open vSwitch and ovn-controller inside the namespaces of a private libvirtd.
 
 The switch works in user space. ovn-controller has no database to follow, and only makes br-int.
+Both are this machine's own, also beside the libvirtd of another Debian.
 """
 
 from __future__ import annotations

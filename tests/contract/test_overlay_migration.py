@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -32,8 +33,8 @@ TROUBLE = [
 
 
 @pytest.fixture(scope="module")
-def switches() -> Iterator[Switches]:
-    with libvirt_pair() as (one, two):
+def switches(debian_root: Path | None) -> Iterator[Switches]:
+    with libvirt_pair(debian_root) as (one, two):
         yield OpenVswitchProcesses(one), OpenVswitchProcesses(two)
 
 

@@ -7,6 +7,7 @@ import signal
 import time
 import uuid
 from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
 from typing import Protocol
 
 import pytest
@@ -79,8 +80,8 @@ class RealOvnWorld:
 
 
 @pytest.fixture(scope="module")
-def switch() -> Iterator[OpenVswitchProcesses]:
-    with libvirt_process() as process:
+def switch(debian_root: Path | None) -> Iterator[OpenVswitchProcesses]:
+    with libvirt_process(debian_root) as process:
         yield OpenVswitchProcesses(process)
 
 
@@ -198,6 +199,7 @@ async def test_node_without_ovn_defines_no_overlay_nic(
         await check(driver)
 
 
+@pytest.mark.long
 @pytest.mark.libvirt
 async def test_port_left_in_the_switch_takes_no_tap_of_another_guest(real: RealOvnWorld) -> None:
     driver, switch, tap = real.driver, real.switch, ovn_tap(ovn_port(1))

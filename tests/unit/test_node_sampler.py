@@ -91,7 +91,7 @@ def test_only_nics_that_lead_out_count(tmp_path: Path) -> None:
     (tmp_path / "vnet0" / "tun_flags").touch()
     every = dict.fromkeys(("lo", "eth0", "br-lan", "vnet0", "veth1"), 1)
     assert list(uplinks(every, tmp_path)) == ["eth0"]
-    virtual = dict.fromkeys(("lo", "br-lan", "vnet0", "veth1"), 1)
+    virtual = dict.fromkeys(("lo", "br-lan", "vnet0", "veth1", "br-int", "genev_sys_6081"), 1)
     assert list(uplinks(virtual, tmp_path)) == ["veth1"], "a namespace has no hardware"
 
 

@@ -51,7 +51,7 @@ def overlay_networks(
         return None
     if node.ovn is None:
         message = "the node has no OVN, which overlay networks need (agent_ovn)"
-    elif node.ovn.mtu < request.ovn_mtu:
+    elif 0 < node.ovn.mtu < request.ovn_mtu:
         message = (
             f"the node's tunnels carry {node.ovn.mtu} bytes, but the VM's overlay network has an "
             f"MTU of {request.ovn_mtu}"

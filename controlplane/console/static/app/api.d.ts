@@ -2736,8 +2736,9 @@ export interface OperationView {
 
 /**
  * OVN on a node: its `release`, such as 23.03.1, and the `address` of its tunnels. `mtu` is the
- * largest that fits through them. `fault` says why the node cannot connect a guest now, without
- * the node's name. `switch_down`: with this fault such a guest cannot start.
+ * largest that fits through them; 0 while no device has had the address. `fault` says why the
+ * node cannot connect a guest now, without the node's name. `switch_down`: with this fault such
+ * a guest cannot start.
  */
 export interface OvnFacts {
   release: string;
