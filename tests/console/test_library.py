@@ -55,7 +55,9 @@ def test_a_viewer_is_told_why_nothing_can_be_added(sights: ServedWorld, open_pag
 
     add = page.get_by_role("button", name="Add network").first
     expect(add).to_have_attribute("aria-disabled", "true")
-    expect(add).to_have_attribute("title", "your role does not have the permission networks:write")
+    expect(add).to_have_attribute(
+        "title", "your role does not have the permission tenant-networks:write"
+    )
 
 
 def test_a_template_offers_what_the_library_has(sights: ServedWorld, open_page: Open) -> None:

@@ -7,9 +7,10 @@ import { go, nodePath, vmPath } from "./core/router.js";
 import { forbidden, may } from "./core/session.js";
 import { table, tables } from "./core/store.js";
 import { SECTIONS } from "./pages.js";
-import { pathOf } from "./parts/events.js";
+import { libraryPath, pathOf } from "./parts/events.js";
 import { withValue } from "./parts/fields.js";
 import { Icon } from "./parts/icon.js";
+import { tenantOf } from "./parts/networks.js";
 import { Dialog } from "./parts/overlay.js";
 
 /** @typedef {import("./core/store.js").Rows} Rows */
@@ -26,8 +27,8 @@ import { Dialog } from "./parts/overlay.js";
 const SHOWN_MAX = 12;
 /** @type {import("./core/store.js").LibraryKind[]} */
 const LIBRARY = ["image", "volume", "network", "template", "flavor", "ssh-key"];
-/** @type {import("./core/store.js").Kind[]} */
-const SEARCHED = ["vm", "node", "import", "import-source", ...LIBRARY];
+/** Tenants only give their names to networks. @type {import("./core/store.js").Kind[]} */
+const SEARCHED = ["vm", "node", "tenant", "import", "import-source", ...LIBRARY];
 
 /** @param {{close: () => void, early: () => string}} props `early`: what was typed before the focus was here */
 export function Palette({ close, early }) {
@@ -129,8 +130,8 @@ function* entries(words) {
   yield* objects("node", "node", nodePath, nodeActions, words);
   for (const kind of LIBRARY) {
     for (const row of tables[kind].all()) {
-      const path = `/library?tab=${kind}&q=${encodeURIComponent(row.name)}`;
-      yield { text: row.name, about: kind, run: () => go(path) };
+      const about = "overlay" in row && row.overlay ? `network of ${tenantOf(row)}` : kind;
+      yield { text: row.name, about, run: () => go(libraryPath(kind, row.id, row.name)) };
     }
   }
   for (const kind of /** @type {const} */ (["import", "import-source"])) {

@@ -19,6 +19,7 @@ import {
   withValue,
 } from "../parts/fields.js";
 import { choices, labelsOf } from "../parts/form.js";
+import { networkChoices } from "../parts/networks.js";
 import { notifyFailure } from "../parts/notices.js";
 import { Dialog } from "../parts/overlay.js";
 import { Empty, Loading, ProblemBand } from "../parts/page.js";
@@ -260,7 +261,7 @@ function Basics({ form, source, vm, fault, names, change }) {
       key: "networks",
       label: "Networks",
       value: networks,
-      options: choices("network"),
+      options: networkChoices(),
       error: errorAt(fault, ...POINTERS.networks),
       onChange: (next) => change({ networks: next }),
     }),

@@ -80,15 +80,18 @@ export function withDefaults(form, source) {
  * @param {string} usualName
  */
 function usual(kind, last, usualName) {
-  const names = choices(kind).map((each) => each.value);
+  const names = [...new Set(choices(kind).map((each) => each.value))];
   const kept = last?.filter((each) => names.includes(each));
-  if (kept) return kept;
+  // Those of the last time can be another tenant's.
+  if (kept && (kept.length || !last?.length)) return kept;
   if (names.includes(usualName)) return [usualName];
   return names.length === 1 ? names : [];
 }
 
+/** Of two that are as busy, take the one that leads outside. */
 function busiestNetwork() {
-  const all = [...tables.network.all()].sort((one, other) => other.vms - one.vms);
+  const all = tables.network.all();
+  all.sort((one, other) => other.vms - one.vms || Number(one.overlay) - Number(other.overlay));
   return all[0]?.name ?? "";
 }
 

@@ -45,6 +45,9 @@ export const FAULTS = {
   },
   disks_refused: { text: "The disks are as before. The agent's log on the node may say more." },
   pool_silent: { text: "Bring the pool's file server back. The VM goes on by itself." },
+  switch_unavailable: {
+    text: "Run novacron-agent doctor on the node. The VM starts by itself once Open vSwitch is back there, or on another node if it can.",
+  },
   pool_at_work: { text: "Nothing to do: the agent tries again." },
   generation_mismatch: {
     text: "A domain of another attempt runs on the node. Look there with: virsh list --all",
@@ -112,7 +115,8 @@ export const REASONS = {
   },
   missing_network: {
     name: "a network is missing",
-    helps: "Make the network's bridge on the node.",
+    helps:
+      "Make the network's bridge on the node. An overlay network needs OVN that works there: agent_ovn in Ansible's inventory installs it.",
   },
   subnet_in_use: {
     name: "the network's addresses are in use",

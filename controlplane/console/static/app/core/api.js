@@ -30,6 +30,7 @@ import { signal } from "../../vendor/ui.js";
 /**
  * @typedef {object} ReadOptions
  * @property {Query} [query]
+ * @property {string} [tenant] instead of the chosen one
  * @property {boolean} [isSlow] the answer may take a minute, and is asked for only once
  * @property {AbortSignal} [signal]
  */
@@ -163,6 +164,7 @@ export function address(path, query = {}) {
  */
 export async function read(path, options = {}) {
   const sent = headers();
+  if (options.tenant) sent["X-Novacron-Tenant"] = options.tenant;
   if (newest) sent["X-Novacron-Min-Revision"] = newest;
   for (let attempt = 1; ; attempt++) {
     try {

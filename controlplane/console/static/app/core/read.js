@@ -1,7 +1,7 @@
 /** Reads what the event stream does not carry, and reads it again when something about it changes. */
 
 import { useEffect, useRef, useState } from "../../vendor/ui.js";
-import { ApiProblem, address, get, isAborted, pause } from "./api.js";
+import { ApiProblem, address, isAborted, pause, read } from "./api.js";
 import { connection } from "./stream.js";
 
 /** @typedef {import("./api.js").Query} Query */
@@ -24,18 +24,18 @@ const NOTHING = { data: undefined, problem: null };
  * @template {string} Path
  * @param {Path | null} path null reads nothing
  * @param {unknown[]} [inputs] such as the revision of the object; always as many
- * @param {{query?: Query, gapMs?: number}} [options]
+ * @param {{query?: Query, tenant?: string, gapMs?: number}} [options]
  * @returns {Reading<Answer<`GET ${Path}`>>}
  */
-export function useRead(path, inputs = [], { query, gapMs = GAP_MS } = {}) {
-  const name = path === null ? "" : address(path, query);
+export function useRead(path, inputs = [], { query, tenant, gapMs = GAP_MS } = {}) {
+  const name = path === null ? "" : `${address(path, query)} ${tenant}`;
   /** @type {Found<Answer<`GET ${Path}`>> & {name: string}} */
   const nothing = { ...NOTHING, name };
   const [answer, setAnswer] = useState(nothing);
   const reader = useRef(/** @type {Reader<Path> | null} */ (null));
   useEffect(() => {
     if (path === null) return undefined;
-    const own = new Reader(path, query, gapMs, (next) => setAnswer({ ...next, name }));
+    const own = new Reader(path, { query, tenant }, gapMs, (next) => setAnswer({ ...next, name }));
     reader.current = own;
     return () => own.end();
   }, [name]);
@@ -55,13 +55,13 @@ export function useRead(path, inputs = [], { query, gapMs = GAP_MS } = {}) {
 class Reader {
   /**
    * @param {Path} path
-   * @param {Query | undefined} query
+   * @param {{query?: Query, tenant?: string}} options
    * @param {number} gapMs
    * @param {(answer: Found<Answer<`GET ${Path}`>>) => void} tell
    */
-  constructor(path, query, gapMs, tell) {
+  constructor(path, options, gapMs, tell) {
     this.path = path;
-    this.query = query;
+    this.options = options;
     this.gapMs = gapMs;
     this.tell = tell;
     /** @type {Found<Answer<`GET ${Path}`>>} */
@@ -105,7 +105,7 @@ class Reader {
 
   async read() {
     try {
-      const data = await get(this.path, this.query, this.ending.signal);
+      const { data } = await read(this.path, { ...this.options, signal: this.ending.signal });
       this.answer = { data, problem: null };
     } catch (error) {
       if (!(error instanceof ApiProblem)) throw error;

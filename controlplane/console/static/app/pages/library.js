@@ -44,9 +44,14 @@ export default function Library() {
   );
 }
 
+/** @param {Kind} kind @param {Row} [row] */
+function notWritable(kind, row) {
+  return kind.not?.(row) ?? forbidden(`${kind.id}s:write`);
+}
+
 /** @param {{kind: Kind, first?: boolean}} props */
 function MakeButton({ kind, first }) {
-  const not = forbidden(`${kind.id}s:write`);
+  const not = notWritable(kind);
   const label = first ? `Add the first ${kind.noun}` : `Add ${kind.noun}`;
   return h(Button, { look: "primary", icon: "plus", not, onClick: kind.make }, label);
 }
@@ -123,7 +128,7 @@ function actionColumn(kind) {
  * @returns {import("../parts/overlay.js").Item[]}
  */
 function itemsFor(kind, row) {
-  const not = forbidden(`${kind.id}s:write`) || (row.protected ? "it is protected" : "");
+  const not = notWritable(kind, row) || (row.protected ? "it is protected" : "");
   return [
     ...(kind.more?.(row) ?? []),
     {

@@ -51,6 +51,10 @@ function Whole() {
   const findings = useRead("/findings", inputs, { gapMs: GAP_MS });
   const { data } = summary;
   const alerts = may("cluster:read") ? firingAlerts() : [];
+  const isNew = data !== undefined && isEmpty(data);
+  // A tenant without VMs says nothing about those of the others.
+  const hasFault =
+    !!data?.nodes?.total && findings.data?.items.some((each) => each.verdict === "failed");
   return h(
     "div",
     { class: "overview" },
@@ -64,13 +68,13 @@ function Whole() {
     }),
     !data && !summary.problem && h(Loading, {}),
     h(Alerts, { alerts }),
-    data && isEmpty(data)
-      ? h(First, { summary: data })
-      : h(Attention, {
-          findings: findings.data,
-          summary: data,
-          isCalm: alerts.every((each) => each.silenced_until),
-        }),
+    isNew && h(First, { summary: data }),
+    (!isNew || hasFault) &&
+      h(Attention, {
+        findings: findings.data,
+        summary: data,
+        isCalm: alerts.every((each) => each.silenced_until),
+      }),
     data &&
       data.nodes?.total !== 0 &&
       h(
@@ -256,6 +260,7 @@ const NEXT = {
   vm_data_unreachable: { label: "See why", tab: "placement" },
   vm_crashed: { label: "See its console", tab: "console&kind=serial" },
   vm_start_hangs: { label: "See its console", tab: "console&kind=serial" },
+  vm_not_connected: { label: "See its NICs", tab: "network" },
   import_old_guest_runs: { label: "See what to do" },
   import_stranded: { label: "See what to do" },
   import_held: { label: "See what to do" },
@@ -285,7 +290,8 @@ function Finding({ finding }) {
   const isBad = verdict === "failed";
   // The subject of one object ends with its name: "node n3".
   const own = id && pathOf(kind, id, subject.split(" ").at(-1) ?? "");
-  const path = own || (LISTS[kind] ?? "");
+  // A guest that runs without its networks is not among those that wait.
+  const path = own || (code === "vm_not_connected" ? "/vms" : (LISTS[kind] ?? ""));
   const next = own ? NEXT[code] : undefined;
   return h(
     "li",

@@ -71,6 +71,8 @@ const VMS = {
   started_from_standby: (data) =>
     `starts from its copy on ${nodeName(data.new_node_name, data.new_node)}${because(data.detail)}`,
   changed: (data) => `was changed: ${[data.changed].flat().join(", ")}`,
+  nic_added: (data) => `got a NIC in ${data.network} (${data.mac})`,
+  nic_removed: (data) => `lost its NIC in ${data.network} (${data.mac})`,
   adopted: (data) => `was adopted${on(data.node)}`,
   released: (data) =>
     data.new_node ? `goes to ${nodeName("", data.new_node)}` : "was released to its node",
@@ -118,6 +120,21 @@ const NODES = {
   lost: () => "is being removed as lost",
   unrecorded_vms: (data) => `has VMs without a record: ${[data.vms].flat().join(", ")}`,
   declared_gone: () => "was declared gone",
+  ovn_changed: (data) =>
+    data.behind
+      ? "does not take in changes of overlay networks"
+      : "is no longer behind with overlay networks",
+};
+
+/** By the state of the leader's databases. @type {Record<string, (replica: string) => string>} */
+const OVN_STATES = {
+  "": () => "has no overlay networks any more",
+  serving: (replica) => `serves its overlay networks from ${replica}`,
+  starting: (replica) => `starts the databases of overlay networks on ${replica}`,
+  not_installed: (replica) => `cannot change overlay networks: ${replica} has no OVN`,
+  failed: (replica) => `cannot change overlay networks: their databases on ${replica} do not start`,
+  too_new: (replica) => `cannot change overlay networks: OVN on ${replica} is newer than a node's`,
+  recovering: () => "cannot change overlay networks until its restore has ended",
 };
 
 /** @type {Record<string, Record<string, (data: Data) => string>>} */
@@ -133,6 +150,8 @@ const OTHERS = {
   "cluster.backed_up": () => "was backed up",
   "cluster.restored": () => "was restored from a backup",
   "cluster.recovered": () => "has recovered from the restore",
+  "cluster.ovn_changed": (data) =>
+    OVN_STATES[data.state]?.(data.replica) ?? "cannot change overlay networks",
   "alert.fired": (data) => `fired: ${data.summary}`,
   "alert.resolved": (data) => `is over: ${data.summary}`,
   "silence.ended": () => "is over",
@@ -209,7 +228,19 @@ export function personOf(by) {
   return ITSELF.test(by) ? "" : by;
 }
 
-/** @type {Record<string, (name: string) => string>} */
+/**
+ * Return the library's list with one object: by its name, or by its id if others have that name.
+ * @param {string} kind
+ * @param {string} id empty if it is not known
+ * @param {string} name
+ */
+export function libraryPath(kind, id, name) {
+  const rows = tableOf(kind)?.all() ?? [];
+  const isAmbiguous = id && rows.some((each) => each.name === name && each.id !== id);
+  return `/library?tab=${kind}&q=${segment(isAmbiguous ? id : name)}`;
+}
+
+/** @type {Record<string, (name: string, id: string) => string>} */
 const PATHS = {
   vm: (name) => `/vms/${segment(name)}`,
   node: (name) => `/nodes/${segment(name)}`,
@@ -220,7 +251,7 @@ const PATHS = {
   ...Object.fromEntries(
     ["image", "volume", "network", "flavor", "template", "ssh-key"].map((kind) => [
       kind,
-      (name) => `/library?tab=${kind}&q=${segment(name)}`,
+      (name, id) => libraryPath(kind, id, name),
     ]),
   ),
 };
@@ -235,7 +266,7 @@ export function pathOf(kind, id, name) {
   const known = tableOf(kind);
   const isGone =
     known?.state.value === "ready" && known.source.keep === undefined && !known.rows.has(id);
-  return isGone || !name ? "" : (PATHS[kind]?.(name) ?? "");
+  return isGone || !name ? "" : (PATHS[kind]?.(name, id) ?? "");
 }
 
 /** @type {Record<string, string>} */

@@ -6,7 +6,7 @@ import { table } from "../core/store.js";
 import { Button } from "./button.js";
 import { CheckField, ChipsField, errorAt, otherFaults, SelectField, TextField } from "./fields.js";
 import { Dialog, openDialog } from "./overlay.js";
-import { ProblemBand } from "./page.js";
+import { Command, ProblemBand } from "./page.js";
 
 /** @import { Children } from "../../vendor/ui.js" */
 /** @typedef {import("./fields.js").Option} Option */
@@ -18,6 +18,7 @@ import { ProblemBand } from "./page.js";
  * @property {"text" | "number" | "lines" | "check" | "choice" | "chips" | "password"} [type]
  * @property {string} [hint]
  * @property {string | string[]} [pointer] of its faults in an answer; by default its name
+ * @property {string[]} [codes] of problems that are about this field, but have no pointer
  * @property {Option[] | (() => Option[])} [options] a function reads them again when its tables
  *   change
  * @property {(values: Values) => boolean} [when] whether it is shown
@@ -31,6 +32,7 @@ import { ProblemBand } from "./page.js";
  * @property {FormField[]} fields
  * @property {Values} [values] those to begin with
  * @property {Children} [text] what people should know first
+ * @property {(values: Values) => string} [command] that does the same
  * @property {(values: Values, key: string) => Promise<Answer>} send
  * @property {(answer: Answer) => void} [after]
  */
@@ -66,7 +68,7 @@ function FormDialog({ form, close }) {
       form.after?.(answer);
     } catch (error) {
       if (!(error instanceof ApiProblem)) throw error;
-      setProblem(error);
+      setProblem(atField(error, fields));
       // What is sent next is another request.
       setKey(newKey());
     }
@@ -77,6 +79,7 @@ function FormDialog({ form, close }) {
       title: form.title,
       onClose: close,
       actions: [
+        form.command && h(Command, { text: form.command(values) }),
         h(Button, { onClick: close }, "Cancel"),
         h(Button, { look: "primary", onClick: send }, form.verb),
       ],
@@ -105,6 +108,18 @@ function FormDialog({ form, close }) {
       h("button", { type: "submit", hidden: true }),
     ),
   );
+}
+
+/**
+ * Return a problem as a fault of the field that has its code, or else as it is.
+ * @param {ApiProblem} problem
+ * @param {FormField[]} fields
+ */
+function atField(problem, fields) {
+  const { code, message } = problem;
+  const field = fields.find((each) => each.codes?.includes(code));
+  if (!field) return problem;
+  return new ApiProblem({ code, errors: [{ pointer: pointersOf(field)[0] ?? "", code, message }] });
 }
 
 /** @param {FormField} field */

@@ -22,6 +22,7 @@ const LIMITS = [
   ["volumes", "Volumes", String],
   ["snapshots", "Snapshots", String],
   ["addresses", "Addresses", String],
+  ["networks", "Overlay networks", String],
   ["api_keys", "API keys", String],
 ];
 /** The tenant of a cell that needs no teams. */
@@ -129,7 +130,7 @@ function setLimits(tenant) {
 function remove(tenant) {
   ask({
     title: `Delete the tenant ${tenant.name}?`,
-    text: "It must be empty: no VMs, images, volumes or templates.",
+    text: "It must be empty: no VMs, images, volumes, networks or templates.",
     verb: "Delete",
     run: () => send("DELETE", `/tenants/${segment(tenant.id)}`),
   });

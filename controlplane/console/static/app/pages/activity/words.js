@@ -17,6 +17,8 @@ const VERBS = {
   "vm.move_disk": "Move a disk of",
   "vm.attach_volume": "Attach a volume to",
   "vm.detach_volume": "Detach a volume from",
+  "vm.add_nic": "Add a NIC to",
+  "vm.remove_nic": "Remove a NIC from",
   "vm.backup": "Back up",
   "vm.delete_backups": "Delete backups of",
   "vm.standby_start": "Start from a copy:",

@@ -11,6 +11,7 @@ import { listing } from "../../parts/listing.js";
 import { attempt } from "../../parts/notices.js";
 import { ask } from "../../parts/overlay.js";
 import { Ago, Band, Card, Empty, Facts, Loading, ProblemBand } from "../../parts/page.js";
+import { Overlays } from "./overlays.js";
 
 /** @import { RestoreView } from "../../api" */
 
@@ -78,6 +79,7 @@ export function ControlPlane() {
         ],
       }),
     ),
+    cluster.ovn && h(Overlays, { key: "overlays", ovn: cluster.ovn, replicas }),
     h(
       Card,
       {

@@ -3,9 +3,11 @@
 import { h, useRef, useState } from "../../../vendor/ui.js";
 import { usePlan } from "../../actions/plan.js";
 import { tenant as chosenTenant, send } from "../../core/api.js";
+import { useRead } from "../../core/read.js";
 import { Button } from "../../parts/button.js";
 import { SelectField, TextField } from "../../parts/fields.js";
 import { choices } from "../../parts/form.js";
+import { networkChoices } from "../../parts/networks.js";
 import { Dialog, openDialog } from "../../parts/overlay.js";
 import { ProblemBand } from "../../parts/page.js";
 import { mappedNetworks, unmappedNetworks } from "./networks.js";
@@ -16,6 +18,7 @@ import { Plan, whyNot } from "./plan.js";
 /** @typedef {{key: string, old_name: string}} OldVm */
 /** What is in the form; an empty or missing value changes nothing. @typedef {Record<string, string>} Values */
 
+const NETWORKS_MAX = 500;
 const HARDWARE = [
   { name: "firmware", label: "Firmware", values: ["bios", "uefi"] },
   {
@@ -48,6 +51,8 @@ function CopyDialog({ source, vm, record, close }) {
   /** @type {import("./plan.js").Answer} */
   const answer = usePlan("/imports", order, round, tenant);
   const { plan } = answer;
+  // The store has the networks of the tenant that is chosen above all pages.
+  const usable = useRead("/networks", [], { query: { limit: NETWORKS_MAX }, tenant });
   const { problem, run, forget } = useOrder(async (key) => {
     await send("POST", "/imports", order, { key, tenant });
     close();
@@ -84,7 +89,7 @@ function CopyDialog({ source, vm, record, close }) {
         key: there,
         label: `Network for ${there}`,
         value: networks[there] ?? here,
-        options: choices("network", here ? undefined : "choose one"),
+        options: networkChoices(here ? undefined : "choose one", usable.data?.items ?? []),
         onChange: (value) => setNetworks({ ...networks, [there]: value }),
       }),
     ),
@@ -128,6 +133,7 @@ function CopyDialog({ source, vm, record, close }) {
       ],
     },
     h(ProblemBand, { problem }),
+    h(ProblemBand, { problem: usable.problem, retry: usable.reload }),
     h(
       "div",
       { class: "create import-form" },

@@ -5,6 +5,7 @@ import { ApiProblem, segment, send } from "../../core/api.js";
 import { setQuery } from "../../core/router.js";
 import { Button, Copy } from "../../parts/button.js";
 import { choices, openForm } from "../../parts/form.js";
+import { networkChoices } from "../../parts/networks.js";
 import { Dialog, openDialog } from "../../parts/overlay.js";
 import { Band, Facts, ProblemBand } from "../../parts/page.js";
 import { useOrder } from "./order.js";
@@ -181,7 +182,7 @@ export function changeDefaults(source, unmapped = [], after) {
     name: `network ${there}`,
     label: `Network for ${there}`,
     type: "choice",
-    options: () => choices("network", "none yet"),
+    options: () => networkChoices("none yet"),
   }));
   const known = Object.entries(source.networks).map(([there, here]) => [`network ${there}`, here]);
   openForm({

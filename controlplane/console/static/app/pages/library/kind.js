@@ -14,6 +14,8 @@ import { Ago } from "../../parts/page.js";
  * @property {string} about what belongs here, in a sentence
  * @property {Column<Row>[]} columns
  * @property {() => void} make opens the form
+ * @property {(row?: Row) => string} [not] why the caller may not delete a row, or add one; by
+ *   default, for lack of the kind's permission
  * @property {(row: Row) => import("../../parts/overlay.js").Item[]} [more]
  * @property {(row: Row) => string} [lost] what goes with it when it is deleted
  * @property {ComponentType} [above] a component above the list

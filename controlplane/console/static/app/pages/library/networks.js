@@ -2,12 +2,25 @@
 
 import { h } from "../../../vendor/ui.js";
 import { send } from "../../core/api.js";
-import { counted } from "../../core/format.js";
-import { seesCell } from "../../core/session.js";
+import { counted, quoted } from "../../core/format.js";
+import { forbidden, may, seesCell } from "../../core/session.js";
 import { numberOf, openForm } from "../../parts/form.js";
+import { tenantOf } from "../../parts/networks.js";
 import { CREATED, NAME } from "./kind.js";
 
-/** @import { NetworkView } from "../../api" */
+/** @import { NetworkView, NewNetworkInput } from "../../api" */
+/** @import { FormField, Values } from "../../parts/form.js" */
+
+/** A narrower list has cards, with room for one line of facts. */
+const WIDE_PX = 560;
+const WRITES_ALL = "networks:write";
+const WRITES_OVERLAYS = "tenant-networks:write";
+const OVERLAY = { value: "overlay", label: "a private network of the tenant (overlay)" };
+const WAYS = [
+  { value: "bridge", label: "a bridge that the nodes have" },
+  { value: "nat", label: "their node, which translates addresses (NAT)" },
+  OVERLAY,
+];
 
 /** @type {import("./kind.js").Kind<NetworkView>} */
 export const NETWORK = {
@@ -15,31 +28,31 @@ export const NETWORK = {
   title: "Networks",
   noun: "network",
   about:
-    "A network is a bridge that nodes have, or addresses behind each node. VMs get their NICs in one.",
+    "A network is a bridge that nodes have, addresses behind each node, or a tenant's private network over all nodes. VMs get their NICs in one.",
   columns: [
     NAME,
     {
-      id: "sort",
-      title: "Reaches",
-      width: "minmax(130px, 1.5fr)",
-      cell: (row) => {
-        if (row.nat) return "the outside, through each node (NAT)";
-        const bridge = row.bridge ? `bridge ${row.bridge}` : "the nodes' own bridge";
-        return row.vlan ? `${bridge}, VLAN ${row.vlan}` : bridge;
-      },
+      id: "tenant",
+      title: "Tenant",
+      width: "minmax(90px, 0.8fr)",
+      order: tenantOf,
+      cell: tenantOf,
     },
+    { id: "sort", title: "Reaches", width: "minmax(130px, 2fr)", cell: reach },
     {
       id: "subnet",
       title: "Addresses",
       width: "minmax(130px, 1.3fr)",
       order: (row) => row.subnet ?? "",
       cell: (row) =>
-        row.subnet ?? h("span", { class: "quiet" }, "given by others, such as a DHCP server"),
+        row.subnet ??
+        h("span", { class: "quiet", title: "such as a DHCP server" }, "given by others"),
     },
     {
       id: "nodes",
       title: "On",
       width: "80px",
+      from: WIDE_PX,
       order: (row) => row.nodes.length,
       cell: (row) =>
         seesCell.value
@@ -50,85 +63,126 @@ export const NETWORK = {
       id: "vms",
       title: "VMs",
       width: "56px",
+      from: WIDE_PX,
       right: true,
       order: (row) => row.vms,
       cell: (row) => row.vms,
     },
     CREATED,
   ],
-  lost: () => "It can be deleted once no VM has a NIC in it. The nodes' bridges stay.",
-  make: () =>
+  not: (row) => forbidden(may(WRITES_ALL) || row?.overlay === false ? WRITES_ALL : WRITES_OVERLAYS),
+  lost: (row) =>
+    `It can be deleted once no VM has a NIC in it.${row.overlay ? "" : " The nodes' bridges stay."}`,
+  make() {
+    const ways = may(WRITES_ALL) ? WAYS : [OVERLAY];
     openForm({
       title: "Add network",
       verb: "Add",
-      values: { way: "bridge", guarded: true },
+      values: { way: ways[0]?.value, guarded: true },
       fields: [
-        { name: "name", label: "Name", required: true },
+        { name: "name", label: "Name", required: true, codes: ["name_taken"] },
         {
           name: "way",
           label: "VMs reach others through",
           type: "choice",
-          pointer: "/nat",
-          options: [
-            { value: "bridge", label: "a bridge that the nodes have" },
-            { value: "nat", label: "their node, which translates addresses (NAT)" },
-          ],
+          pointer: ["/nat", "/overlay"],
+          // No node has OVN, or the tenant has all the overlay networks that it may.
+          codes: ["state_conflict", "quota_exceeded"],
+          options: ways,
         },
-        {
-          name: "bridge",
-          label: "Bridge",
-          hint: "empty: the one that each node's configuration names",
-          when: ({ way }) => way === "bridge",
-        },
-        {
-          name: "vlan",
-          label: "VLAN",
-          type: "number",
-          hint: "optional",
-          when: ({ way }) => way === "bridge",
-        },
-        {
-          name: "subnet",
-          label: "Subnet",
-          hint: "such as 10.0.4.0/24: NovaCron then gives out its addresses. Empty: others do.",
-        },
-        {
-          name: "gateway",
-          label: "Gateway",
-          when: ({ way, subnet }) => way === "bridge" && !!subnet,
-        },
-        { name: "first", label: "First address to give out", when: ({ subnet }) => !!subnet },
-        { name: "last", label: "Last address to give out", when: ({ subnet }) => !!subnet },
-        {
-          name: "dns",
-          label: "Name servers",
-          hint: "optional, with spaces between",
-          when: ({ subnet }) => !!subnet,
-        },
-        {
-          name: "guarded",
-          label: "Let VMs use only their own addresses",
-          type: "check",
-        },
+        ...FIELDS,
       ],
-      send: (values, key) =>
-        send(
-          "POST",
-          "/networks",
-          {
-            name: values.name,
-            nat: values.way === "nat",
-            ...(values.way === "bridge"
-              ? { bridge: values.bridge || null, vlan: numberOf(values.vlan) ?? null }
-              : {}),
-            subnet: values.subnet || null,
-            gateway: (values.subnet && values.gateway) || null,
-            first: (values.subnet && values.first) || null,
-            last: (values.subnet && values.last) || null,
-            dns: values.subnet ? (values.dns ?? "").split(/[\s,]+/).filter(Boolean) : [],
-            guarded: !!values.guarded,
-          },
-          { key },
-        ),
-    }),
+      command: (values) => commandOf(orderOf(values)),
+      send: (values, key) => send("POST", "/networks", orderOf(values), { key }),
+    });
+  },
 };
+
+/** @param {NetworkView} network */
+function reach({ overlay, mtu, nat, bridge, vlan }) {
+  if (overlay) return `overlay, MTU ${mtu}`;
+  if (nat) return "the outside, through each node (NAT)";
+  const where = bridge ? `bridge ${bridge}` : "the nodes' own bridge";
+  return vlan ? `${where}, VLAN ${vlan}` : where;
+}
+
+/** @param {Values} values */
+const isBridge = ({ way }) => way === "bridge";
+/** @param {Values} values */
+const isOverlay = ({ way }) => way === "overlay";
+/** @param {Values} values */
+const hasRange = (values) => !!values.subnet && !isOverlay(values);
+
+/** @type {FormField[]} */
+const FIELDS = [
+  {
+    name: "bridge",
+    label: "Bridge",
+    hint: "empty: the one that each node's configuration names",
+    when: isBridge,
+  },
+  { name: "vlan", label: "VLAN", type: "number", hint: "optional", when: isBridge },
+  {
+    name: "subnet",
+    label: "Subnet",
+    hint: "such as 10.0.4.0/24: NovaCron then gives out its addresses. Empty: others do.",
+    when: (values) => !isOverlay(values),
+  },
+  {
+    name: "subnet",
+    label: "Subnet",
+    hint: "such as 10.0.4.0/24. Empty: a free one. A VM gets outside by a second NIC.",
+    when: isOverlay,
+  },
+  { name: "gateway", label: "Gateway", when: (values) => isBridge(values) && hasRange(values) },
+  { name: "first", label: "First address to give out", when: hasRange },
+  { name: "last", label: "Last address to give out", when: hasRange },
+  {
+    name: "dns",
+    label: "Name servers",
+    hint: "optional, with spaces between",
+    when: (values) => isOverlay(values) || hasRange(values),
+  },
+  {
+    name: "mtu",
+    label: "MTU",
+    type: "number",
+    hint: "empty: the largest that fits through the tunnels of all nodes",
+    when: isOverlay,
+  },
+  { name: "guarded", label: "Let VMs use only their own addresses", type: "check" },
+];
+
+/**
+ * Return the request, without what was typed into fields that are hidden now.
+ * @param {Values} values
+ * @returns {NewNetworkInput}
+ */
+function orderOf(values) {
+  /** @param {string} name */
+  const shown = (name) =>
+    (FIELDS.some((each) => each.name === name && each.when?.(values)) && values[name]) || undefined;
+  return {
+    name: values.name ?? "",
+    nat: values.way === "nat",
+    overlay: isOverlay(values),
+    bridge: shown("bridge"),
+    vlan: numberOf(shown("vlan")),
+    subnet: shown("subnet"),
+    gateway: shown("gateway"),
+    first: shown("first"),
+    last: shown("last"),
+    dns: (shown("dns") ?? "").split(/[\s,]+/).filter(Boolean),
+    mtu: numberOf(shown("mtu")),
+    guarded: !!values.guarded,
+  };
+}
+
+/** The command's options have the names of the request's fields. @param {NewNetworkInput} order */
+function commandOf({ name, guarded, ...others }) {
+  const options = Object.entries({ ...others, unguarded: !guarded }).flatMap(([option, value]) => {
+    if (typeof value === "boolean") return value ? [`--${option}`] : [];
+    return [value ?? []].flat().flatMap((each) => [`--${option}`, quoted(`${each}`)]);
+  });
+  return ["novacron network create", quoted(name || "NAME"), ...options].join(" ");
+}

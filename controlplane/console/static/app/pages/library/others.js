@@ -6,6 +6,7 @@ import { gib, mib } from "../../core/format.js";
 import { forbidden } from "../../core/session.js";
 import { Labels } from "../../parts/badge.js";
 import { choices, labelsOf, numberOf, openForm } from "../../parts/form.js";
+import { networkChoices } from "../../parts/networks.js";
 import { attempt } from "../../parts/notices.js";
 import { CREATED, DESCRIPTION, NAME } from "./kind.js";
 import { protection } from "./protection.js";
@@ -66,7 +67,7 @@ function makeTemplate() {
         name: "networks",
         label: "Networks",
         type: "chips",
-        options: () => choices("network"),
+        options: () => networkChoices(),
         pointer: ["/spec/nics"],
       },
       {

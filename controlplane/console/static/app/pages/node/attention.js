@@ -17,6 +17,7 @@ import { isEnded } from "../../core/stream.js";
 import { Button } from "../../parts/button.js";
 import { Icon } from "../../parts/icon.js";
 import { Ago, Band, Card } from "../../parts/page.js";
+import { OverlayTrouble } from "./overlays.js";
 
 /** @import { Children } from "../../../vendor/ui.js" */
 /** @import { NodeFault, NodeRow, NodeView, OperationView, ReasonView, VmRow } from "../../api" */
@@ -31,6 +32,7 @@ export function Attention({ row, node }) {
   const latest = latestDrain(row);
   return [
     ...row.faults.map((fault) => h(Fault, { key: fault.kind, fault })),
+    node && h(OverlayTrouble, { key: "overlays", node }),
     row.must_tell &&
       h(
         Band,

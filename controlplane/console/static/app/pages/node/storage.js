@@ -5,6 +5,7 @@ import { gib } from "../../core/format.js";
 import { Badge } from "../../parts/badge.js";
 import { Card, Facts, Meter } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
+import { Overlays } from "./overlays.js";
 
 /** @import { Inventory, MigrationFacts, NodeView, PoolFacts, UsedSubnet } from "../../api" */
 
@@ -18,6 +19,7 @@ export function Storage({ node }) {
       "div",
       { class: "columns" },
       h(Card, { title: "Networks" }, h(Networks, { has })),
+      h(Card, { title: "Overlay networks" }, h(Overlays, { node })),
       h(Card, { title: "Migration" }, h(Migration, { facts: has.migration })),
     ),
     has.subnets.length > 0 &&

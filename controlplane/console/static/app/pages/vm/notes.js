@@ -12,6 +12,7 @@ import { isEnded, progress } from "../../core/stream.js";
 import { Button } from "../../parts/button.js";
 import { attempt } from "../../parts/notices.js";
 import { Ago, Band, Meter } from "../../parts/page.js";
+import { Unconnected } from "./nics.js";
 
 /** @import { OperationView, Problem, ReasonView, VmRow, VmView } from "../../api" */
 
@@ -46,6 +47,7 @@ export function Notes({ row, vm }) {
   return [
     row.waits && h(Waits, { key: "waits", row, waits: row.waits, fault: vm?.status.fault }),
     row.phase === "Crashed" && !row.waits && h(Crashed, { key: "crashed", row, vm }),
+    vm && h(Unconnected, { key: "unconnected", vm }),
     ...open.map((operation) => h(Work, { key: operation.id, operation })),
     isNews && last && h(Failure, { key: last.id, operation: last, row }),
   ];

@@ -1,0 +1,196 @@
+/** The NICs of a VM: lists, adds and removes them, and says while they are not connected. */
+
+import { h, useState } from "../../../vendor/ui.js";
+import { newKey, segment, send } from "../../core/api.js";
+import { slowNow } from "../../core/clock.js";
+import { quoted, sentence } from "../../core/format.js";
+import { useRead } from "../../core/read.js";
+import { forbidden } from "../../core/session.js";
+import { Button } from "../../parts/button.js";
+import { libraryPath } from "../../parts/events.js";
+import { openForm } from "../../parts/form.js";
+import { findNetwork, networkChoices } from "../../parts/networks.js";
+import { ask } from "../../parts/overlay.js";
+import { Ago, Band, Card, Empty, Loading, ProblemBand } from "../../parts/page.js";
+import { Table } from "../../parts/table.js";
+import { Copied } from "./summary.js";
+
+/** @import { GuestFacts, NicView, VmView } from "../../api" */
+/** The MAC of a new NIC, and the NICs before it. @typedef {{mac: string, before: NicView[]}} Added */
+
+/** A node connects a guest within seconds; after this time, it is a finding, too. */
+const CONNECT_LIMIT_MS = 30_000;
+/** Reasons that each start can have, and each change of the leader. */
+const PASSING = ["waiting", "starting"];
+
+/** @param {{vm: VmView, facts: GuestFacts | undefined}} props */
+export function Nics({ vm, facts }) {
+  const { data, problem, reload } = useRead(`/vms/${vm.id}/nics`, [vm.revision]);
+  const [added, setAdded] = useState(/** @type {Added | null} */ (null));
+  const not = notChangeable(vm);
+  const add = () => addNic(vm, (mac) => setAdded({ mac, before: data?.items ?? [] }));
+  const nic = data?.items.find((each) => each.mac === added?.mac);
+  return h(
+    Card,
+    {
+      title: "Network cards",
+      actions: h(Button, { look: "primary", icon: "plus", not, onClick: add }, "Add NIC"),
+    },
+    h(ProblemBand, { problem, retry: reload }),
+    h(Connecting, { vm }),
+    nic && added && h(GuestNotes, { nic, before: added.before }),
+    data ? h(List, { vm, nics: data.items, facts, not }) : !problem && h(Loading, { rows: 2 }),
+  );
+}
+
+/** @param {VmView} vm */
+function notChangeable(vm) {
+  if (vm.adoption) return "it was adopted: release it, and change its NICs with virsh on its node";
+  const { migration, phase } = vm.status;
+  return (
+    forbidden("vms:write") ||
+    (migration ? "it moves: wait until it has arrived" : "") ||
+    (phase === "Stopped" ? "" : "NICs can be added and removed only while the VM is stopped")
+  );
+}
+
+/** @param {{vm: VmView, nics: NicView[], facts: GuestFacts | undefined, not: string}} props */
+function List({ vm, nics, facts, not }) {
+  if (!nics.length) return h(Empty, {}, "It has no network card.");
+  const inside = new Map((facts?.interfaces ?? []).map((each) => [each.mac.toLowerCase(), each]));
+  const titles = ["Network", "Address", "MAC", "In the guest", ""];
+  return h(
+    Table,
+    { wraps: true, titles, label: "Network cards" },
+    nics.map((nic) => {
+      const id = findNetwork(nic.network, vm.tenant, nic.overlay)?.id ?? "";
+      return h(
+        "tr",
+        { key: nic.mac },
+        h(
+          "th",
+          { scope: "row" },
+          h("a", { href: libraryPath("network", id, nic.network) }, nic.network),
+          nic.overlay && h("span", { class: "quiet" }, " (overlay)"),
+        ),
+        h(
+          "td",
+          null,
+          nic.address
+            ? h(Copied, { text: nic.address.replace(/\/\d+$/, ""), name: "the address" })
+            : h("span", { class: "quiet" }, "from its network, by DHCP"),
+        ),
+        h("td", null, h(Copied, { text: nic.mac, name: "the MAC address" })),
+        h("td", null, inside.get(nic.mac)?.name ?? h("span", { class: "quiet" }, "–")),
+        h(
+          "td",
+          { class: "row-actions" },
+          h(
+            Button,
+            { not, label: `Remove the NIC in ${nic.network}`, onClick: () => removeNic(vm, nic) },
+            "Remove",
+          ),
+        ),
+      );
+    }),
+  );
+}
+
+/** @param {VmView} vm @param {(mac: string) => void} after */
+function addNic(vm, after) {
+  openForm({
+    title: `Add a NIC to ${vm.name}`,
+    verb: "Add",
+    fields: [
+      {
+        name: "network",
+        label: "Network",
+        type: "choice",
+        required: true,
+        options: () => networkChoices("choose one"),
+      },
+      {
+        name: "address",
+        label: "Address",
+        hint: "empty: a free one, if the network gives out addresses",
+      },
+      { name: "mac", label: "MAC address", hint: "empty: a new one" },
+    ],
+    command: ({ network, address, mac }) => {
+      const wanted = `${network || "NETWORK"}${address ? `=${address}` : ""}`;
+      const words = [vm.name, wanted, ...(mac ? ["--mac", mac] : [])];
+      return `novacron vm nic add ${words.map(quoted).join(" ")}`;
+    },
+    send: ({ network, address, mac }, key) => {
+      const nic = { network, address: address || null, mac: mac || null };
+      return send("POST", `/vms/${vm.id}/nics`, nic, { key });
+    },
+    after: ({ status }) => after(status.nics.at(-1)?.mac ?? ""),
+  });
+}
+
+/** @param {VmView} vm @param {NicView} nic */
+function removeNic(vm, { network, mac, address }) {
+  const key = newKey();
+  const freed = address ? "Its address is free for other VMs then. " : "";
+  ask({
+    title: `Remove the NIC in ${network} from ${vm.name}?`,
+    text: `${freed}Linux may give the NICs after ${mac} other names.`,
+    verb: "Remove",
+    run: () => send("DELETE", `/vms/${vm.id}/nics/${segment(mac)}`, undefined, { key }),
+  });
+}
+
+/**
+ * What the guest's administrator has to do about a new NIC.
+ * @param {{nic: NicView, before: NicView[]}} props
+ */
+function GuestNotes({ nic, before }) {
+  const via = nic.gateway ? ` and the gateway ${nic.gateway}` : "";
+  const setting = nic.dhcp ? "turn on DHCP for it" : `give it the address ${nic.address}${via}`;
+  const routed = nic.overlay ? undefined : before.find((each) => each.overlay && each.gateway);
+  return h(
+    Band,
+    { look: "info" },
+    h("strong", null, `It has a new NIC in ${nic.network}.`),
+    h(
+      "div",
+      null,
+      `cloud-init sets up NICs only at the first boot: if the guest has run, ${setting}.`,
+    ),
+    routed &&
+      h(
+        "div",
+        null,
+        `The default route belongs to this NIC now: if the guest has a fixed one via ${routed.gateway} in ${routed.network}, remove it.`,
+      ),
+  );
+}
+
+/** Return why a VM's NICs are not connected, and whether that is no fault yet. @param {VmView} vm */
+function unconnected({ status }) {
+  const noted = status.conditions.find((each) => each.type === "Connected" && !each.status);
+  if (!noted) return undefined;
+  const isNew = slowNow.value - Date.parse(noted.since) < CONNECT_LIMIT_MS;
+  const isUsual = PASSING.includes(noted.reason) && (isNew || status.phase === "Starting");
+  return { ...noted, isUsual };
+}
+
+/** The moment after each start. @param {{vm: VmView}} props */
+function Connecting({ vm }) {
+  if (!unconnected(vm)?.isUsual) return null;
+  return h(Band, { look: "info" }, "Its NICs in overlay networks are being connected.");
+}
+
+/** Warns of NICs that stay unconnected, above all tabs. @param {{vm: VmView}} props */
+export function Unconnected({ vm }) {
+  const noted = unconnected(vm);
+  if (!noted || noted.isUsual) return null;
+  return h(
+    Band,
+    { look: "warn" },
+    h("strong", null, "Not connected to its overlay networks"),
+    h("div", null, `${sentence(noted.message)}. It is connected by itself once that is mended.`),
+    h("small", null, noted.reason, " · ", h(Ago, { at: noted.since })),
+  );
+}
