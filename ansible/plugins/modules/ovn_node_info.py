@@ -186,8 +186,8 @@ def _plan_setup(module, record):
     before = record or {"packages": [], "system_id": _read_text(ID_FILE).strip()}
     missing = [package for package in (SWITCH, HOST) if not is_installed(module, package)]
     packages = sorted({*before["packages"], *missing})
-    # The service novacron-ovn-reconnect adds a comma to the remotes, or takes it away.
-    is_set = all(switch.ids.get(key, "").rstrip(",") == value for key, value in settings.items())
+    # The service novacron-ovn-reconnect puts a space before the remotes, or takes it away.
+    is_set = all(switch.ids.get(key, "").lstrip() == value for key, value in settings.items())
     wanted = {"settings": settings, "packages": packages, "system_id": before["system_id"]}
     found = {"wanted": wanted, "is_set": is_set, "lacks_certificate": _lacks_certificate()}
     return {"faults": [], **found}
@@ -233,7 +233,7 @@ def _signs_of_other_ovn(switch, record, wanted):
     signs = [f"its ovn-remote is {remote}"] if remote else []
     if record is not None:
         own = f"{record['settings']['ovn-remote']},{wanted['ovn-remote']}".split(",")
-        return [] if set(filter(None, own)) & set(remote.split(",")) else signs
+        return [] if set(filter(None, own)) & set(remote.lstrip().split(",")) else signs
     system_id = switch.ids.get("system-id") or _read_text(ID_FILE).strip()
     if system_id not in ("", wanted["system-id"]) and not RANDOM_ID.fullmatch(system_id):
         signs.append(f"its system-id is {system_id}")
