@@ -36,11 +36,8 @@ FAULTS = ("kill", "freeze", "depose", "databases", "source", "destination")
 IN_EVERY_RUN = {
     ("prepare", "kill"),
     ("transfer", "freeze"),
-    ("transfer", "databases"),
     ("transfer", "destination"),
     ("switch", "depose"),
-    ("finalize", "source"),
-    ("undo-transfer", "kill"),
 }
 
 

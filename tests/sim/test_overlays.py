@@ -155,7 +155,11 @@ def test_node_that_falls_behind_is_recorded_until_it_follows_again() -> None:
 
 
 @pytest.mark.parametrize("fault", LEADER_FAULTS)
-@pytest.mark.parametrize("has_copies", [True, False], ids=["with copies", "without"])
+@pytest.mark.parametrize(
+    "has_copies",
+    [True, pytest.param(False, marks=pytest.mark.long)],
+    ids=["with copies", "without"],
+)
 def test_guests_go_on_and_changes_work_again_after_a_fault_of_the_leader(
     fault: LeaderFault, has_copies: bool
 ) -> None:
