@@ -17,8 +17,8 @@ from shared.errors import Unavailable
 
 NORTH_FILE, SOUTH_FILE = "north.db", "south.db"
 NORTH_SOCKET, SOUTH_SOCKET = "north.sock", "south.sock"
-# ovn-northd needs some seconds for 5,000 new NICs, and shares its machine.
-NORTHD_LIMIT_S = 60.0
+# 5,000 new NICs take 10 s of CPU, and a minute on an overloaded machine. A hang shows sooner.
+NORTHD_LIMIT_S = 180.0
 
 
 class Progress:

@@ -42,7 +42,7 @@ CONNECT_LIMIT_S = 5.0
 # A copy counts as current for so long after it was last found to be.
 CURRENT_S = 3.0
 # After an error, such as a full disk, ovsdb-server copies nothing until it connects again.
-BEHIND_LIMIT_S = 60.0
+BEHIND_LIMIT_S = 300.0
 
 _SOUTH = "OVN's south database"
 
@@ -129,7 +129,7 @@ class OvnDatabases:
     ) -> RunningCentral:
         """Start the programs, which ``stack`` ends, and fill the databases. No port is open."""
         await self._programs.create(self._folder / NORTH_FILE, NORTH_SCHEMA)
-        stack.callback((self._folder / NORTH_FILE).unlink, missing_ok=True)
+        stack.callback(_try_to_remove, self._folder / NORTH_FILE)
         group = await stack.enter_async_context(
             processes.running(self._programs, self._folder, progress)
         )
@@ -252,6 +252,12 @@ async def _number_or_none(original: Connection) -> int | None:
     except Unavailable as error:
         log.info("OVN's database cannot be copied now", extra={"why": str(error)})
         return None
+
+
+def _try_to_remove(file: Path) -> None:
+    """An error here would end the replica. The next service meets it again, and reports it."""
+    with contextlib.suppress(OSError):
+        file.unlink()
 
 
 @contextlib.contextmanager

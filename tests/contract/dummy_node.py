@@ -28,6 +28,7 @@ _POLL_S = 0.02
 _DHCP_LIMIT_S = 1.0
 _DHCP_COOKIE = bytes((99, 130, 83, 99))
 _UNDERLAY = "br-phy"
+_NO_ROUTE = re.compile("native tunnel routing failed|neighbor cache miss")
 _TUNNEL = re.compile(r"ipv4\(src=[\d.]+,dst=([\d.]+),.*?vni=(\w+),.*?len=4,(\w+)\}")
 
 
@@ -61,10 +62,8 @@ class DummyNode:
         self._spawn("ovs-vswitchd", _DATABASE, "--unixctl=switch.ctl", *dummy)
         self._switch = await self._connect("switch.ctl")
         await self._vsctl("add-br", _UNDERLAY, "--", "add-port", _UNDERLAY, "cable", wait=True)
-        await self._switch.call("netdev-dummy/ip4addr", _UNDERLAY, f"{self.address}/24")
-        await self._switch.call("ovs/route/add", f"{self.address}/24", _UNDERLAY)
-        for peer in peers:
-            await self._switch.call("tnl/neigh/set", _UNDERLAY, peer, "02:00:00:00:00:01")
+        self._peers = tuple(peers)
+        await self._add_routes()
         tls = ("-p", self._tls.key, "-c", self._tls.certificate, "-C", self._tls.ca)
         self._spawn("ovn-controller", _DATABASE, *tls)
         await self._vsctl("wait-until", "bridge", INTEGRATION_BRIDGE)
@@ -117,8 +116,18 @@ class DummyNode:
                 return lease
         return None
 
+    async def _add_routes(self) -> None:
+        await self._switch.call("netdev-dummy/ip4addr", _UNDERLAY, f"{self.address}/24")
+        await self._switch.call("ovs/route/add", f"{self.address}/24", _UNDERLAY)
+        for peer in self._peers:
+            await self._switch.call("tnl/neigh/set", _UNDERLAY, peer, "02:00:00:00:00:01")
+
     async def _trace(self, flow: str) -> tuple[set[str], list[tuple[str, str]]]:
-        trace = await self._switch.call("ofproto/trace", "--names", INTEGRATION_BRIDGE, flow)
+        command = ("ofproto/trace", "--names", INTEGRATION_BRIDGE, flow)
+        async with asyncio.timeout(_LIMIT_S):
+            # The switch forgets its dummy's routes whenever those of the machine change.
+            while _NO_ROUTE.search(trace := await self._switch.call(*command)):
+                await self._add_routes()
         actions = trace.rpartition("Datapath actions:")[2]
         ports = {port for port, tap in self._taps.items() if re.search(rf"\b{tap}\b", actions)}
         return ports, [
