@@ -7,8 +7,11 @@ import contextlib
 import errno
 import logging
 import math
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
+from typing import TypeVar
+
+import msgspec
 
 from controlplane.ovn import processes, south
 from controlplane.ovn.central import (
@@ -19,7 +22,7 @@ from controlplane.ovn.central import (
     Progress,
     RunningCentral,
 )
-from controlplane.ovn.ovsdb import Connection
+from controlplane.ovn.ovsdb import Connection, Row
 from controlplane.ovn.parent import REPLICA_HUNG
 from controlplane.ovn.port import NOT_INSTALLED, Central
 from controlplane.ovn.processes import Processes
@@ -35,7 +38,10 @@ from shared.relay.link import TlsFiles, client_context
 
 log = logging.getLogger(__name__)
 
+T = TypeVar("T")
+
 TRUSTED_FILE = "trusted.crt"
+LEADERS_SCHEMA_FILE = "leader.ovsschema"
 # How often a follower compares its copy with the leader's database, or tries to reach that.
 COMPARE_S = 0.5
 CONNECT_LIMIT_S = 5.0
@@ -95,17 +101,16 @@ class OvnDatabases:
                 await self._make_folder()
                 address = await self._free_address()
                 trusted = Path(self._tls.ca).read_bytes() + b"\n" + self._agents_ca  # noqa: ASYNC240
-                await asyncio.to_thread(
-                    durable_files.replace, self._folder / TRUSTED_FILE, trusted, 0o600
-                )
-                has_copy = await self._prepare_south_file()
+                await self._write(TRUSTED_FILE, trusted)
+                schema = self._programs.schema(SOUTH_SCHEMA)
+                has_copy = await self._prepare_south_file(schema)
                 try:
                     central = await self._begin(stack, wiring, tunnels, progress)
                 except Unavailable as error:
                     if not has_copy or str(error) == REPLICA_HUNG:
                         raise
                     await stack.aclose()
-                    await self._discard_copy(error)
+                    await self._discard_copy(error, schema)
                     central = await self._begin(stack, wiring, tunnels, progress)
                 await central.open(address, self._settings)
             progress.listener = changed
@@ -115,7 +120,6 @@ class OvnDatabases:
         async with self._files_in_use:
             with _as_unavailable():
                 await self._make_folder()
-                await self._prepare_south_file()
                 while True:
                     await self._copy_while_reachable(leader)
                     await asyncio.sleep(COMPARE_S)
@@ -128,7 +132,7 @@ class OvnDatabases:
         progress: Progress,
     ) -> RunningCentral:
         """Start the programs, which ``stack`` ends, and fill the databases. No port is open."""
-        await self._programs.create(self._folder / NORTH_FILE, NORTH_SCHEMA)
+        await self._programs.create(self._folder / NORTH_FILE, self._programs.schema(NORTH_SCHEMA))
         stack.callback(_try_to_remove, self._folder / NORTH_FILE)
         group = await stack.enter_async_context(
             processes.running(self._programs, self._folder, progress)
@@ -163,8 +167,9 @@ class OvnDatabases:
         address, port, *_ = writer.get_extra_info("peername")
         original = Connection("the leader's south database", reader, writer)
         try:
-            if await _number_or_none(original) is None:
+            if (schema := await _unless_away(original.call("get_schema", south.DATABASE))) is None:
                 return
+            await self._prepare_south_file(await self._schema_for_copying(schema))
             async with processes.running(self._programs, self._folder) as group:
                 source = f"--sync-from=ssl:{in_url(address)}:{port}"
                 control = await self._start_south(group, self._tls.ca, source)
@@ -177,7 +182,7 @@ class OvnDatabases:
         current_s = self._clock.boottime_s()
         try:
             own = await group.connect(SOUTH_SOCKET, _SOUTH)
-            while (number := await _number_or_none(original)) is not None:
+            while (number := await _unless_away(south.number_in(original))) is not None:
                 await asyncio.sleep(COMPARE_S)
                 status = await control.call("ovsdb-server/sync-status")
                 if "replicating" in status and await south.number_in(own) >= number:
@@ -209,22 +214,41 @@ class OvnDatabases:
             raise Unavailable(NOT_INSTALLED)
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
 
-    async def _prepare_south_file(self) -> bool:
-        """Leave a south database with the installed schema. Return whether it is an earlier one."""
+    async def _schema_for_copying(self, leaders: Row) -> Path:
+        """Return the file with the earlier of the leader's schema and the installed one.
+
+        ovsdb-server copies nothing between the schemas of 23.03 and 25.03. A copy can be converted
+        to a later schema when this replica serves, but not to an earlier one.
+        """
+        installed = self._programs.schema(SOUTH_SCHEMA)
+        try:
+            own = msgspec.json.decode(installed.read_bytes())
+            if _version_of(own) <= _version_of(leaders):
+                return installed
+        except (msgspec.DecodeError, KeyError, ValueError) as error:
+            raise Unavailable(f"{installed} or the leader's schema has no version") from error
+        await self._write(LEADERS_SCHEMA_FILE, msgspec.json.encode(leaders))
+        return self._folder / LEADERS_SCHEMA_FILE
+
+    async def _write(self, name: str, content: bytes) -> None:
+        await asyncio.to_thread(durable_files.replace, self._folder / name, content, 0o600)
+
+    async def _prepare_south_file(self, schema: Path) -> bool:
+        """Leave a south database with a schema. Return whether it is an earlier one."""
         file = self._folder / SOUTH_FILE
         if not file.exists():
-            await self._programs.create(file, SOUTH_SCHEMA)
+            await self._programs.create(file, schema)
             return False
         try:
-            await self._programs.convert(file, SOUTH_SCHEMA)
+            await self._programs.convert(file, schema)
         except Unavailable as error:
-            await self._discard_copy(error)
+            await self._discard_copy(error, schema)
             return False
         return True
 
-    async def _discard_copy(self, error: Unavailable) -> None:
+    async def _discard_copy(self, error: Unavailable, schema: Path) -> None:
         log.warning("OVN's south database begins empty", extra={"why": str(error)})
-        await self._programs.create(self._folder / SOUTH_FILE, SOUTH_SCHEMA)
+        await self._programs.create(self._folder / SOUTH_FILE, schema)
 
     async def _free_address(self) -> str:
         """Return the IP address to listen at. ovsdb-server only logs that a port is in use."""
@@ -246,12 +270,17 @@ class OvnDatabases:
         return in_url(address)
 
 
-async def _number_or_none(original: Connection) -> int | None:
+async def _unless_away(call: Awaitable[T]) -> T | None:
+    """Return the answer of the leader's database; None if it gives none."""
     try:
-        return await south.number_in(original)
+        return await call
     except Unavailable as error:
         log.info("OVN's database cannot be copied now", extra={"why": str(error)})
         return None
+
+
+def _version_of(schema: Row) -> tuple[int, ...]:
+    return tuple(map(int, schema["version"].split(".")))
 
 
 def _try_to_remove(file: Path) -> None:

@@ -48,7 +48,8 @@ class MessageSplitter:
 
     def feed(self, data: bytes) -> list[bytearray]:
         """Return the messages that ``data`` completes."""
-        buffer, messages = self._buffer, []
+        messages: list[bytearray] = []
+        buffer = self._buffer
         buffer += data
         while True:
             skipped = _UP_TO_BRACE.match(buffer, self._scanned)

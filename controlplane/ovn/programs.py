@@ -39,6 +39,9 @@ class Programs:
             raise Unavailable(NOT_INSTALLED)
         return found
 
+    def schema(self, name: str) -> Path:
+        return self._schemas / name
+
     async def release(self) -> str:
         """Return the installed release; empty if none is."""
         if (version := self._installed_file()) is None:
@@ -50,17 +53,17 @@ class Programs:
             self._releases = {version: found[1]}
         return self._releases[version]
 
-    async def create(self, file: Path, schema: str) -> None:
+    async def create(self, file: Path, schema: Path) -> None:
         """Make an empty database, in place of the one that is there."""
         await asyncio.to_thread(file.unlink, missing_ok=True)
-        await self._run("ovsdb-tool", "create", file, self._schemas / schema)
+        await self._run("ovsdb-tool", "create", file, schema)
 
-    async def convert(self, file: Path, schema: str) -> None:
-        """Give a database the installed schema, unless it has that."""
-        arguments = (file, self._schemas / schema)
+    async def convert(self, file: Path, schema: Path) -> None:
+        """Give a database a schema, unless it has that."""
+        arguments = (file, schema)
         if (await self._run("ovsdb-tool", "needs-conversion", *arguments)).strip() != "no":
             await self._run("ovsdb-tool", "convert", *arguments)
-            log.info("converted OVN's database to the installed release", extra={"file": file})
+            log.info("converted OVN's database", extra={"file": file, "schema": schema})
 
     def _installed_file(self) -> tuple[int, int] | None:
         try:

@@ -201,6 +201,7 @@ def _chassis_of(node: str, address: str, label: str, *, is_new: bool) -> list[Op
     options = ("map", (("csum", "true"),))
     encap = {"type": "geneve", "ip": address, "chassis_name": node, "options": options}
     row: Row = {"encaps": ("named-uuid", label)}
+    chassis: Operation
     if is_new:
         chassis = {"op": "insert", "row": row | {"name": node, "hostname": node}}
     else:

@@ -116,7 +116,7 @@ async def _measure(folder: Path) -> list[tuple[float, float]]:
 @contextlib.asynccontextmanager
 async def _empty_north(folder: Path) -> AsyncIterator[Connection]:
     programs = Programs()
-    await programs.create(folder / "north.db", NORTH_SCHEMA)
+    await programs.create(folder / "north.db", programs.schema(NORTH_SCHEMA))
     async with processes.running(programs, folder) as group:
         await group.start("north", "ovsdb-server", "--remote=punix:north.sock", "north.db")
         connection = await group.connect("north.sock", "north")

@@ -64,10 +64,11 @@ def set_in(table: str, name: str, row: Row) -> Operation:
 
 
 def later_release(folder: Path) -> Programs:
-    """Return the installed programs with one more column in the south schema."""
+    """Return the installed programs with a south schema that differs as that of 25.03 does."""
     schemas = Path(shutil.copytree(SCHEMAS, folder / "schemas"))
     schema = json.loads((schemas / SOUTH_SCHEMA).read_text())
     schema["tables"]["Chassis"]["columns"]["later"] = {"type": "string"}
+    schema["tables"]["DHCPv6_Options"]["columns"]["type"]["type"]["key"]["enum"][1].append("later")
     (schemas / SOUTH_SCHEMA).write_text(json.dumps(schema | {"version": "99.0.0"}))
     return Programs(SEARCH_PATH, schemas)
 
@@ -226,12 +227,12 @@ async def test_service_begins_empty_if_the_rows_of_its_copy_are_in_the_way(ovn: 
 
 
 @long
-async def test_later_release_converts_its_copy_and_copies_from_an_earlier_one(
+async def test_later_release_copies_from_an_earlier_one_and_converts_the_copy_to_serve(
     ovn: RealWorld, tmp_path: Path
 ) -> None:
-    async with ovn.replicas["r2"].serve(wiring(), {}, lambda: None):
-        pass
     later = ovn.replicas["r2"] = ovn.databases("r2", later_release(tmp_path))
+    async with later.serve(wiring(), {}, lambda: None):
+        pass
     async with (
         ovn.replicas["r1"].serve(wiring(), TWO_NODES, lambda: None),
         copying(ovn, "r2", ovn.source("r1")),
