@@ -97,8 +97,8 @@ class OvnConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Only with this section does the node get VMs in overlay networks.
 
     ``address``: the IP address of this node's tunnels, the same as ``ovn-encap-ip``.
-    ``switch_run_dir`` and ``controller_run_dir``: have the pid files of Open vSwitch and of
-    ovn-controller.
+    ``switch_run_dir``: has the pid files of Open vSwitch. ``controller_run_dir``: has that of
+    ovn-controller. ``controller_program``: is asked for its release.
     """
 
     address: str

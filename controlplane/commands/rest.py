@@ -81,7 +81,9 @@ def with_failed_start(transaction: Transaction, status: VmStatus, report: VmRepo
     refused = report.power is ObservedPower.FAILED and fault is not None
     if attempt is None or fault is None or not refused:
         return status
-    if fault.code in (DiskLocked.code, SwitchUnavailable.code) or not has_level(transaction, HARDWARE_LEVEL):
+    if fault.code in (DiskLocked.code, SwitchUnavailable.code) or not has_level(
+        transaction, HARDWARE_LEVEL
+    ):
         return status
     earlier = next((each for each in status.failed_on if each.node == attempt.node), None)
     failed = FailedStarts(

@@ -250,15 +250,19 @@ async def test_hung_switch_is_found_and_holds_up_no_other_guest(
 ) -> None:
     driver, switch = real.driver, real.switch
     nat = NatFacts(subnet="10.77.5.0/24", gateway="10.77.5.1")
-    await start(driver, guest(1))
+    # libvirt waits 5 s for each NIC, which leaves the other guests time also on a busy machine.
+    ports = tuple(guest(number).ports[0] for number in range(10, 16))
+    nics = guest(1).spec.nics * len(ports)
+    await start(driver, replace(guest(1), spec=replace(guest(1).spec, nics=nics), ports=ports))
     switch.signal(daemon, signal.SIGSTOP)
     found = asyncio.create_task(until_fault(driver, f"{daemon} hangs"))
     refused = asyncio.create_task(start(driver, guest(2)))
+    stopping = asyncio.create_task(driver.stop(guest(1).name, 1))
     await asyncio.sleep(1)
     for other in (guest(3, bridge=BRIDGE), guest(4, nat=nat)):
         await start(driver, other)
         await driver.stop(other.name, 1)
-    assert not refused.done(), "the others have not waited for it"
+    assert not stopping.done(), "the others have not waited for it"
     with pytest.raises(SwitchUnavailable, match="Unable to add port"):
         await refused
     await found
@@ -271,7 +275,7 @@ async def test_hung_switch_is_found_and_holds_up_no_other_guest(
     assert [(each.verdict, each.detail) for each in findings] == [
         (Verdict.FAILED, f"{daemon} hangs")
     ]
-    await driver.stop(guest(1).name, 1)
+    await stopping
     assert await power_of(driver, guest(1).name) is ObservedPower.STOPPED
     await driver.undefine(guest(1).name, 1)
     await driver.ovn()
