@@ -76,6 +76,7 @@ from tests.sim.ledger import (
     WrongClone,
     WrongCopy,
 )
+from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 TEAM = Tenant(id="tenant-a", name="a", created_at=NOW, updated_at=NOW, quota=Quota(vms=0))
@@ -315,6 +316,9 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
     "old_guest_is_proven_off": ((), UnprovenOff("nobody has said so")),
     "new_guest_has_the_old_data": ((), WrongImport("disk root differs")),
     "source_is_left_alone": ((), NeedlessOrder("shutdown of web")),
+    "packets_stay_in_their_network": ((), StrayPacket("db gets a broadcast of web")),
+    "nic_is_in_one_place": ((), StrayPort("web may be on a and b")),
+    "destination_can_connect": ((), EarlyTransfer("b does not await web")),
     "no_process_dies_by_itself": ((), Died("one", "KeyError()")),
 }
 
