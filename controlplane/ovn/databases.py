@@ -100,8 +100,8 @@ class OvnDatabases:
             with _as_unavailable():
                 await self._make_folder()
                 address = await self._free_address()
-                trusted = Path(self._tls.ca).read_bytes() + b"\n" + self._agents_ca  # noqa: ASYNC240
-                await self._write(TRUSTED_FILE, trusted)
+                ca = await asyncio.to_thread(Path(self._tls.ca).read_bytes)
+                await self._write(TRUSTED_FILE, ca + b"\n" + self._agents_ca)
                 schema = self._programs.schema(SOUTH_SCHEMA)
                 has_copy = await self._prepare_south_file(schema)
                 try:

@@ -111,9 +111,10 @@ class DummyNode:
         await self._receive(port, _dhcp_discover(mac))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_DHCP_LIMIT_S):
-                while (lease := _lease_in(capture.read_bytes()[before:])) is None:  # noqa: ASYNC110
+                while True:
+                    if lease := _lease_in(capture.read_bytes()[before:]):
+                        return lease
                     await asyncio.sleep(_POLL_S)
-                return lease
         return None
 
     async def _add_routes(self) -> None:

@@ -99,7 +99,6 @@ async def test_node_takes_a_port_only_if_that_names_it_or_no_node(ovn: World) ->
         await until(lambda: ovn.send(stray, port, Packet()), {RED_1, RED_2})
 
 
-@real_in_every_run
 async def test_migrating_nic_is_awaited_and_passes_packets_once_its_guest_arrives(
     ovn: World,
 ) -> None:

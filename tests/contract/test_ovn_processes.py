@@ -64,6 +64,10 @@ def running_in(folder: Path) -> dict[str, psutil.Process]:
     return found
 
 
+def oom_score_adj(process: psutil.Process) -> int:
+    return int(Path(f"/proc/{process.pid}/oom_score_adj").read_text())
+
+
 def have_ended(some: Iterable[psutil.Process]) -> bool:
     for process in some:
         with contextlib.suppress(psutil.NoSuchProcess):
@@ -208,8 +212,7 @@ async def test_processes_are_the_first_to_go_for_memory_and_write_no_log_file(
     ovn: RealWorld,
 ) -> None:
     async with ovn.replicas["r1"].serve(wiring(), TWO_NODES, lambda: None):
-        pids = [each.pid for each in running_in(ovn.folder).values()]
-        scores = [int(Path(f"/proc/{pid}/oom_score_adj").read_text()) for pid in pids]  # noqa: ASYNC240
+        scores = [oom_score_adj(each) for each in running_in(ovn.folder).values()]
 
     assert scores == [parent.OOM_SCORE_ADJ] * len(MARKS)
     files = {each.name for each in ovn.files("r1").glob("[!.]*") if each.is_file()}
