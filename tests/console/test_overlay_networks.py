@@ -331,7 +331,10 @@ def test_page_with_troubled_overlay_networks_has_no_barriers(
 
 
 @pytest.mark.long
-def test_vm_joins_a_new_overlay_network_on_simulated_nodes(open_page: Open) -> None:
+def test_vm_joins_a_new_overlay_network_on_simulated_nodes(
+    open_page: Open, expected: list[str]
+) -> None:
+    expected.append("409 for GET")  # The page asks the guest, in which no agent answers.
     with simulated_site() as site, site.client() as client:
         waits = {"Prefer": "wait=20"}
         page = open_page(site, NETWORKS, ignore_https_errors=True)
