@@ -69,17 +69,19 @@
   any_errors_fatal: true
   tags: [always]
   tasks:
-    - name: Refuse a node that cannot get OVN, or cannot do without
-      ansible.builtin.include_role:
-        name: novacron.cluster.agent
-        tasks_from: ovn_check
-      when: inventory_hostname in groups['novacron_agents']
-
-    - name: Refuse a replica that cannot serve its databases
-      ansible.builtin.include_role:
-        name: novacron.cluster.controlplane
-        tasks_from: ovn_check
-      when: inventory_hostname in groups['novacron_controlplane']
+    - name: Name the faults of nodes and replicas in one run
+      block:
+        - name: Refuse a node that cannot get OVN, or cannot do without
+          ansible.builtin.include_role:
+            name: novacron.cluster.agent
+            tasks_from: ovn_check
+          when: inventory_hostname in groups['novacron_agents']
+      always:
+        - name: Refuse a replica that cannot serve its databases
+          ansible.builtin.include_role:
+            name: novacron.cluster.controlplane
+            tasks_from: ovn_check
+          when: inventory_hostname in groups['novacron_controlplane']
 
 - name: Install the control plane
   hosts: novacron_controlplane

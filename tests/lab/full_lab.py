@@ -10,6 +10,7 @@ process that builds it, nothing stays.
 from __future__ import annotations
 
 import shutil
+from collections.abc import Mapping
 from types import TracebackType
 
 from tests.lab import layout, machine, network, signals
@@ -23,10 +24,16 @@ COMMANDS = ("ip", "mmdebstrap", "ssh", "ssh-keygen", "systemd-nspawn", "unshare"
 
 
 class FullLab:
-    def __init__(self, nodes: int) -> None:
+    """``suites`` names the release of Debian of nodes that do not have this machine's."""
+
+    def __init__(
+        self, nodes: int, *, tunnels: bool = False, suites: Mapping[str, str] | None = None
+    ) -> None:
+        self._suites = suites or {}
         self.link = SupervisorLink()
         self.nodes = tuple(
-            FullNode(name=f"n{i + 1}", address=layout.node_address(i)) for i in range(nodes)
+            FullNode(name=f"n{i + 1}", address=layout.node_address(i), has_tunnels=tunnels)
+            for i in range(nodes)
         )
         self._built = False
 
@@ -39,7 +46,7 @@ class FullLab:
         missing = [command for command in COMMANDS if shutil.which(command) is None]
         if missing:
             raise LabError(f"missing: {', '.join(missing)}; `./dev test` installs what brings them")
-        root = ensure_root()
+        roots = {node.name: ensure_root(self._suites.get(node.name, "")) for node in self.nodes}
         try:
             with signals.held():
                 machine.claim(self.link, lambda line: None)
@@ -47,8 +54,10 @@ class FullLab:
             make_key()
             layout.SHARED_POOL_DIR.mkdir(mode=0o711)
             network.create_bridges(replicas=1)
+            if any(node.has_tunnels for node in self.nodes):
+                network.create_tunnel_bridge()
             for node in self.nodes:
-                node.prepare(root, self.nodes)
+                node.prepare(roots[node.name], self.nodes)
                 node.boot(self.link)
             for node in self.nodes:
                 node.wait_running(self.link)

@@ -16,7 +16,14 @@ from pathlib import Path
 from msgspec import Struct
 
 from tests.lab import network, remote_shell, runtime
-from tests.lab.layout import CGROUP_PREFIX, SHARED_POOL_DIR, STATE_DIR
+from tests.lab.commands import run
+from tests.lab.layout import (
+    CGROUP_PREFIX,
+    PREFIX_LENGTH,
+    SHARED_POOL_DIR,
+    STATE_DIR,
+    tunnel_address,
+)
 from tests.lab.link import SupervisorLink, wait_until
 from tests.lab.processes import ProcessKey, find_by_mount, kill_all
 from tests.lab.remote_shell import COMMAND_LIMIT_S, RemoteShell, ssh_options
@@ -32,7 +39,21 @@ SHARED_POOL = Path("/var/lib/libvirt/shared")
 # A node boots in two seconds; five at once on two cores take a while longer.
 BOOT_LIMIT_S = 120.0
 
-# nspawn takes the cgroup that it is started in for its own, so each node is put into one.
+# In user space, the tunnels' address has to sit on a bridge of Open vSwitch. It moves there from
+# the card whenever ovs-vswitchd starts, as an operator's network configuration would have it.
+TUNNEL_UNIT = Path("/etc/systemd/system/ovs-vswitchd.service.d/lab.conf")
+_TUNNEL_SETTINGS = f"""\
+[Service]
+ExecStartPost=ovs-vsctl --may-exist add-br br-phy \\
+    -- --may-exist add-port br-phy {network.TUNNEL_UPLINK} \\
+    -- set bridge br-phy datapath_type=netdev other-config:hwaddr={{mac}}
+ExecStartPost=ip address flush dev {network.TUNNEL_UPLINK}
+ExecStartPost=ip address replace {{address}} dev br-phy
+ExecStartPost=ip link set br-phy up
+"""
+
+# nspawn takes the cgroup that it is started in for its own, so each node is put into one. libvirt
+# writes the settings of the node's own network when it makes a NAT network.
 INIT = """\
 set -e
 for hierarchy in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/systemd; do
@@ -44,6 +65,7 @@ mount -t overlay overlay -o lowerdir={root},upperdir={dir}/upper,workdir={dir}/s
 touch {dir}/{ready}
 until ip link show eth0 >/dev/null 2>&1; do sleep 0.05; done
 ip link set lo up
+export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
 exec systemd-nspawn --quiet --boot --register=no --keep-unit --console=read-only \\
     --machine={cgroup} --hostname={name} --uuid={machine_id} --capability=all --bind=/dev/net/tun \\
     --bind={shared}:{pool} \\
@@ -52,10 +74,14 @@ exec systemd-nspawn --quiet --boot --register=no --keep-unit --console=read-only
 
 
 class FullNode(Struct, frozen=True, kw_only=True):
-    """One node; ``directory`` holds all that it writes, as the machine sees it."""
+    """One node; ``directory`` holds all that it writes, as the machine sees it.
+
+    One that ``has_tunnels`` has a cable for those of OVN, with an address of its own.
+    """
 
     name: str
     address: str
+    has_tunnels: bool = False
 
     @property
     def directory(self) -> Path:
@@ -77,6 +103,12 @@ class FullNode(Struct, frozen=True, kw_only=True):
         (upper / "etc" / "hostname").write_text(f"{self.name}\n")
         hosts = "".join(f"{node.address} {node.name}\n" for node in others)
         (upper / "etc" / "hosts").write_text(f"127.0.0.1 localhost\n{hosts}")
+        if self.has_tunnels:
+            address = tunnel_address(self.address)
+            unit = upper / TUNNEL_UNIT.relative_to("/")
+            unit.parent.mkdir(parents=True)
+            cidr = f"{address}/{PREFIX_LENGTH}"
+            unit.write_text(_TUNNEL_SETTINGS.format(mac=network.mac_of(address), address=cidr))
         script = INIT.format(
             name=self.name,
             ready=READY_FILE,
@@ -105,7 +137,16 @@ class FullNode(Struct, frozen=True, kw_only=True):
             )
         )
         link.wait_for(anchor_program(self.name), ready.exists, f"{self.name} to mount its files")
+        if self.has_tunnels:
+            self._plug_tunnels(anchor)
         network.plug_node(self.name, self.address, anchor)
+
+    def _plug_tunnels(self, anchor: int) -> None:
+        network.plug_tunnels(self.name, anchor)
+        address, card = tunnel_address(self.address), network.TUNNEL_UPLINK
+        inside = ("nsenter", "--target", anchor, "--net", "--", "ip")
+        run(*inside, "link", "set", card, "address", network.mac_of(address))
+        run(*inside, "address", "add", f"{address}/{PREFIX_LENGTH}", "dev", card)
 
     def wait_running(self, link: SupervisorLink) -> None:
         """Return once systemd has started everything and sshd lets root in. Raises LabError."""

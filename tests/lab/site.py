@@ -107,7 +107,9 @@ class Site:
         self._config.touch()
         self._link_collection()
         self.inventory = self._directory / "hosts.json"
-        everyone = {node.name: {"novacron_address": node.address} for node in nodes}
+        everyone: dict[str, dict[str, object]] = {
+            node.name: {"novacron_address": node.address} for node in nodes
+        }
         groups = {
             "novacron_etcd": {"hosts": {node.name: {} for node in control}},
             "novacron_controlplane": {"hosts": {node.name: {} for node in control}},
@@ -120,7 +122,7 @@ class Site:
             "ansible_python_interpreter": "/usr/bin/python3",
             **SETTINGS,
         }
-        self._groups, self._common = groups, common
+        self._groups, self._common, self._everyone = groups, common, everyone
         self.name_version(version)
 
     def name_version(self, version: str) -> None:
@@ -128,6 +130,16 @@ class Site:
         common = {**self._common, "novacron_version": version}
         inventory = {"all": {"children": self._groups, "vars": common}}
         self.inventory.write_bytes(msgspec.json.format(msgspec.json.encode(inventory)))
+
+    def set_for(self, node: FullNode, **variables: object) -> None:
+        """Write variables of one node into the inventory."""
+        self._everyone[node.name].update(variables)
+        self.name_version(VERSION)
+
+    def add_replica(self, node: FullNode) -> None:
+        """Have the inventory give a machine a replica, without a member of etcd."""
+        self._groups["novacron_controlplane"]["hosts"][node.name] = {}
+        self.name_version(VERSION)
 
     def monitor_on(self, node: FullNode) -> None:
         """Add the group `novacron_monitoring` to the inventory, with one machine."""
