@@ -112,7 +112,9 @@ class Spoilt(Exception):
 class MigrationCell:
     """Is entered once, and serves many moves; ``broken`` says that one of them went wrong."""
 
-    def __init__(self, scratch: Path, plan: LabPlan) -> None:
+    def __init__(self, scratch: Path, plan: LabPlan, *, counts_qemus: bool = True) -> None:
+        """Without ``counts_qemus`` the trial's witness stays off, which saves much CPU time."""
+        self._counts_qemus = counts_qemus
         self.lab = Lab(plan)
         self._scratch = scratch
         self._inside = contextlib.ExitStack()
@@ -122,7 +124,9 @@ class MigrationCell:
         with self._inside:
             enter = self._inside.enter_context
             enter(self.lab)
-            watching = enter(Witness(self._scratch / "looks"))
+            watching = Witness(self._scratch / "looks")
+            if self._counts_qemus:
+                enter(watching)
             self.trial = Trial(self.lab, watching)
             self._inside.callback(self.trial.api.close)
             self.events = enter(DomainEvents(self.lab.nodes))

@@ -41,7 +41,7 @@ ADDRESSES = {ASKER: "10.0.0.11", STAYER: "10.0.0.12", MOVER: "10.0.0.13"}
 CHANGES_WAIT_MAX_S = 20.0
 # A guest that runs prints two pulses a second.
 PULSE_LIMIT_S = 10.0
-# The answers of two peers over six minutes.
+# The answers of ten minutes.
 _TALK_BYTES = 256 * 1024
 
 
@@ -67,7 +67,8 @@ def resident(name: str, zones: str, *peers: str) -> NewVm:
 
 
 def residents() -> tuple[NewVm, ...]:
-    return resident(ASKER, "c", STAYER, MOVER), resident(STAYER, "a"), resident(MOVER, "ab")
+    """Return three VMs. Each pings one at most: a burst of one peer's answers displaces others."""
+    return resident(ASKER, "c", MOVER), resident(STAYER, "a", ASKER), resident(MOVER, "ab")
 
 
 class OvnCell:

@@ -17,7 +17,10 @@ from msgspec import Struct
 from tests.lab.cluster import Lab
 from tests.lab.configs import Replica
 from tests.lab.link import wait_until
-from tests.lab.processes import ProcessKey, is_alive, key_of, kill_all, send
+from tests.lab.processes import ProcessKey, is_alive, key_of, send
+
+# Of guests, if no copy of the south database is left.
+PAUSE_MAX_S = 2.0
 
 
 class Fault(Struct, frozen=True):
@@ -62,14 +65,10 @@ def freeze_databases(lab: Lab, leader: str, undo: ExitStack) -> None:
 
 
 def delete_databases(lab: Lab, leader: str, undo: ExitStack) -> None:
-    """Kill all replicas with their children, and let them start without any file of OVN."""
-    children = [key for each in lab.replicas for key in _descendants(lab.link.pid_of(each.name))]
-    with ExitStack() as restarts:
-        for replica in lab.replicas:
-            kill(lab, replica.name, restarts)
-        kill_all(lambda: children)
-        for replica in lab.replicas:
-            shutil.rmtree(files_of(replica))
+    """Kill the leader, and delete OVN's files on all replicas: the next one has no copy."""
+    kill(lab, leader, undo)
+    for replica in lab.replicas:
+        shutil.rmtree(files_of(replica))
 
 
 def block_databases(lab: Lab, leader: str, undo: ExitStack) -> None:
@@ -89,7 +88,7 @@ FAULTS = (
     Fault("leader-restarted", restart),
     Fault("databases-killed", kill_databases),
     Fault("databases-frozen", freeze_databases),
-    Fault("databases-deleted", delete_databases, pause_max_s=2.0),
+    Fault("databases-deleted", delete_databases, PAUSE_MAX_S),
 )
 
 
