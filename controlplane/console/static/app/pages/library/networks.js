@@ -101,7 +101,7 @@ export const NETWORK = {
 /** @param {NetworkView} network */
 function reach({ overlay, mtu, nat, bridge, vlan }) {
   if (overlay) return `overlay, MTU ${mtu}`;
-  if (nat) return "the outside, through each node (NAT)";
+  if (nat) return "NAT on each node";
   const where = bridge ? `bridge ${bridge}` : "the nodes' own bridge";
   return vlan ? `${where}, VLAN ${vlan}` : where;
 }
