@@ -106,6 +106,9 @@ CONTROLLER_PID_FILE = Path("/run/ovn/ovn-controller.pid")
 RANDOM_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 # A node gives up a silent leader after twice this time; the next one needs some 8 s to serve.
 PROBE_MS = 4000
+# A new ovn-controller keeps the flows that it finds for so long. Otherwise it replaces them before
+# it has heard of all its ports, and guests lose packets.
+KEEP_FLOWS_MS = 2000
 LIMIT_S = 10
 FOREIGN = "A node can serve one OVN only: take the other one away, or set agent_ovn to false here"
 
@@ -221,6 +224,7 @@ def _wanted_settings(module, faults):
         "hostname": module.params["name"],
         "ovn-remote": ",".join(sorted(remotes)),
         "ovn-remote-probe-interval": str(PROBE_MS),
+        "ovn-ofctrl-wait-before-clear": str(KEEP_FLOWS_MS),
         "ovn-encap-type": "geneve",
         "ovn-encap-ip": str(address),
         "ovn-bridge-datapath-type": module.params["datapath"],
