@@ -69,6 +69,8 @@ def test_only_nodes_with_ovn_and_their_replicas_get_its_ports_and_settings(tmp_p
     assert found["with"]["remotes"] == [{"name": "replica", "address": "192.0.2.1", "port": 16642}]
     nodes = "ip saddr { 192.0.2.1, 192.0.2.2, 192.0.2.3, 192.0.2.4 } accept"
     assert _ovn_rules(found["without"]) == []
+    if os.geteuid() == 0:
+        assert _forwarded_ports(found["without"]["firewall.nft"]) == ["6082"]
     assert _ovn_rules(found["with"]) == [
         f"udp dport 6081 {rest}" for rest in (nodes, "ip6 saddr { fd00::2 } accept", "drop")
     ]
@@ -84,8 +86,36 @@ def _message(output: str, machine: str) -> Any:
 
 
 def _ovn_rules(texts: dict[str, str]) -> list[str]:
-    lines = (line.strip() for line in texts["firewall.nft"].splitlines())
+    lines = (line.strip() for line in texts["firewall.nft"].split("chain forward")[0].splitlines())
     return [line for line in lines if "dport" in line and "8445" not in line]
+
+
+# A node with a tap: a guest's packets for two ports of another node come in, and those that the
+# node forwards come out again.
+_FORWARDING = """
+import fcntl, os, select, socket, struct, subprocess, sys
+tun = os.open("/dev/net/tun", os.O_RDWR)
+fcntl.ioctl(tun, 0x400454CA, struct.pack("16sH", b"guest", 0x1001))
+open("/proc/sys/net/ipv4/ip_forward", "w").write("1")
+for command in ("ip link set guest up", "ip route add default dev guest", "nft -f -"):
+    subprocess.run(command.split(), check=True)
+ends = socket.inet_aton("198.51.100.7") + socket.inet_aton("192.0.2.2")
+head = struct.pack("!HHIBBH", 0x4500, 28, 0, 64, 17, 0) + ends
+total = sum(struct.unpack("!10H", head))
+head = head[:10] + struct.pack("!H", ~(total % 0xFFFF) & 0xFFFF) + ends
+for port in (6081, 6082):
+    os.write(tun, head + struct.pack("!4H", 4000, port, 8, 0))
+while select.select([tun], [], [], 0.2)[0]:
+    if (packet := os.read(tun, 1500))[12:20] == ends:
+        print(int.from_bytes(packet[22:24]))
+"""
+
+
+def _forwarded_ports(rules: str) -> list[str]:
+    command = ("unshare", "--net", sys.executable, "-c", _FORWARDING)
+    return subprocess.run(
+        command, input=rules, text=True, check=True, stdout=subprocess.PIPE
+    ).stdout.split()
 
 
 def test_the_upgrade_waits_for_copies_only_while_they_can_come(tmp_path: Path) -> None:
