@@ -172,6 +172,19 @@ async def test_clone_gets_a_port_of_its_own(world: OvnApiWorld) -> None:
     assert port.ovn != original.ovn
 
 
+async def test_copies_keep_the_places_of_added_nics(world: OvnApiWorld) -> None:
+    await stop(world, await running(world, "lan", world.node_id))
+    await world.call(f"POST {NICS}", {"network": "app"})
+    series = archive(world.vaults, world.vm("web"), world.ids.new("backup"), {})
+    for record in (VAULT, TARGET, series):
+        world.state.put(record, world.state.revision)
+
+    await world.call("POST vms/web/actions/clone", {"name": "copy"})
+    await world.call(f"POST backups/{series.backups[0].id}/actions/restore", {"name": "again"})
+
+    assert [world.vm(name).nic_places.added for name in ("web", "copy", "again")] == [(0,)] * 3
+
+
 async def test_restore_does_not_put_a_private_vm_into_a_network_of_the_cell(
     world: OvnApiWorld,
 ) -> None:

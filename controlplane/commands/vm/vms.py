@@ -39,6 +39,7 @@ from shared.flavors import Flavor
 from shared.guest_requests import GuestRequest, RequestKind
 from shared.ids import domain_uuid
 from shared.model import Operation, Power, Record, Vm, VmSpec
+from shared.nic_places import NicPlaces
 from shared.standby_rules import kept_copies
 from shared.states import VmAction, check_action
 from shared.templates import Template
@@ -67,7 +68,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
 
     ``seed`` is the encrypted data for cloud-init in the guest; None for none. The spec was derived
     from ``flavor`` and ``template``, given by their ids: neither ever changes, so an existing one
-    still applies.
+    still applies. ``nic_places`` are those of the VM whose disks and NICs it gets.
     """
 
     name: str
@@ -79,6 +80,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
     seed: SealedSeed | None = None
     flavor: str | None = None
     template: str | None = None
+    nic_places: NicPlaces = NicPlaces()
 
     def decide(self, transaction: Transaction) -> str:
         vm = self.make(transaction)
@@ -119,6 +121,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
             domain_name=vm_id,
             domain_uuid=domain_uuid(vm_id),
             ports=parts.ports if has_level(transaction, IMAGES_LEVEL) else (),
+            nic_places=self.nic_places,
             origins=parts.origins,
             seed=None if self.seed is None else self.seed.id,
             flavor=None if flavor is None else flavor.name,

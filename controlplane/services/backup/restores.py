@@ -59,6 +59,7 @@ from shared.errors import FieldError, NotFound, Unavailable, ValidationFailed
 from shared.imports import Import, is_import_id
 from shared.model import Vm, VmSpec
 from shared.names import Labels
+from shared.nic_places import NicPlaces
 from shared.spec_patch import merged
 from shared.vault import ReadRecord, RecordRead
 from shared.volumes import Volume
@@ -188,6 +189,7 @@ def _as_vm(
         by=found.principal.author,
         seed=seed,
         flavor=None if new.flavor is None else new.flavor.id,
+        nic_places=found.archived.nic_places if _keeps_nics(order) else NicPlaces(),
     )
     return RestoreAsVm(
         source=found.source,
@@ -195,6 +197,10 @@ def _as_vm(
         course=_course(order),
         uefi_variables=found.archived.uefi_variables,
     )
+
+
+def _keeps_nics(order: RestoreOrder) -> bool:
+    return order.spec is None or order.spec.nics is UNSET
 
 
 def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
@@ -221,7 +227,7 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
         flavor=kept_flavor(state, tenant, archived, spec),
     )
     check_spec(state, new.spec)
-    keeps_nics = order.spec is None or order.spec.nics is UNSET
+    keeps_nics = _keeps_nics(order)
     gone = {each.pointer: each for each in exposed_nics(state, tenant, archived) if keeps_nics}
     others = (each for each in new_vm_faults(state, tenant, new) if each.pointer not in gone)
     faults += (_with_remedy(each, order) for each in (*gone.values(), *others))

@@ -213,6 +213,7 @@ def _command(clone: _Clone, order: CloneOrder, seed: SealedSeed | None = None) -
             spec=new.spec,
             by=clone.principal.author,
             seed=seed,
+            nic_places=clone.original.nic_places,
             flavor=None if new.flavor is None else new.flavor.id,
         ),
         node_id=clone.node_id,
