@@ -108,17 +108,25 @@ class OvnHost:
     def release(self) -> str:
         """Return the release of ovn-controller, or the last one known while it is being replaced.
 
-        Runs the program whenever its file has changed.
+        Runs the program whenever its file has changed, once no daemon from before is left.
         """
         program = self._config.controller_program
         try:
             status = program.stat()
             file = (status.st_ino, status.st_mtime_ns)
-            if file != self._release[0]:
+            if file != self._release[0] and not self._has_run_since(status.st_ctime_ns):
                 self._release = file, _release_of(program)
         except (OSError, subprocess.SubprocessError) as error:
             log.warning("the release of OVN cannot be read: %s", error)
         return self._release[1]
+
+    def _has_run_since(self, moment_ns: int) -> bool:
+        """Return whether ovn-controller is seen to run, and began before a moment."""
+        file = self.pid_files()[OvnFault.NO_CONTROLLER]
+        try:
+            return file.stat().st_mtime_ns < moment_ns and daemon_pid(file) is not None
+        except OSError:
+            return False
 
 
 class _Progress:

@@ -18,6 +18,8 @@ from shared.open_enum import OpenEnum
 INTEGRATION_BRIDGE = "br-int"
 # OVN 23.03 computes everything anew for each change, which takes it 2 s with so many NICs.
 OVN_NICS_MAX = 5000
+# That of Debian 12.
+_FIRST_SERIES = (23, 3)
 
 
 class OvnNetwork(Struct, frozen=True, kw_only=True, gc=False):
@@ -90,12 +92,11 @@ class OvnService(Struct, frozen=True, kw_only=True, gc=False):
 
 
 def is_older(release: str, other: str) -> bool:
-    """Return whether a release of OVN is of an earlier series; False if either is unknown."""
-    first, second = _series(release), _series(other)
-    return bool(first and second) and first < second
+    """Return whether a release of OVN is of an earlier series; an unknown one may be the first."""
+    return _series(release) < _series(other)
 
 
 @functools.lru_cache(maxsize=16)
 def _series(release: str) -> tuple[int, ...]:
     found = re.match(r"(\d+)\.(\d+)", release)
-    return () if found is None else tuple(map(int, found.groups()))
+    return _FIRST_SERIES if found is None else tuple(map(int, found.groups()))

@@ -124,7 +124,14 @@ def tunnels_of(state: ClusterState) -> dict[str, str]:
 
 def ovn_vm_count(state: ClusterState, node: Node) -> int:
     """Return how many VMs in overlay networks a node has or is getting, running or not."""
-    return sum(ovn_nics(stored.record) > 0 for stored in state.vms_on(node.id))
+    vms = (stored.record for stored in state.vms_on(node.id))
+    return sum(ovn_nics(vm) > 0 and not _has_left(vm, node) for vm in vms)
+
+
+def _has_left(vm: Vm, node: Node) -> bool:
+    """Return whether one of a VM's nodes only has to clean up after it."""
+    status = vm.status
+    return node.id != status.node and status.migration is None and status.unproven is None
 
 
 def nodes_cut_off_by(state: ClusterState, release: str) -> list[str]:

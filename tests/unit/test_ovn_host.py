@@ -8,6 +8,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -143,7 +144,10 @@ def test_release_follows_an_upgrade_and_outlasts_its_unpacking(machine: Machine)
     assert host.release() == "23.03.1"
     machine.config.controller_program.rename(machine.root / "old")
     assert host.release() == "23.03.1"
+    time.sleep(0.02)  # a tick of the file system's clock
     machine.install("25.03.0")
+    assert (host.release(), machine.host().release()) == ("23.03.1", ""), "the old daemon runs"
+    machine.kill()
     assert host.release() == "25.03.0"
 
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.ovn_status import NoteConnection, NoteOvnNode, NoteOvnService
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
+from controlplane.commands.vm.nics import AddNic
 from controlplane.ovn.projection import may_have_tunnels, nodes_cut_off_by, wiring_of
 from controlplane.ovn.wiring import difference, rewire
 from controlplane.scheduler.moves import move_request
@@ -19,10 +20,11 @@ from controlplane.services.checks.ovn import check_ovn
 from controlplane.services.checks.vms import check_vm
 from shared.admission import Admission
 from shared.coordination import Replica
-from shared.migration import MigrationClaim, MigrationStage
+from shared.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import Cluster, NicSpec, ObservedPower
 from shared.ovn import OvnFacts, OvnState, is_older
 from shared.restores import Unproven
+from shared.states import VmAction
 from shared.vm_properties import CONNECTED, condition
 from tests.unit.core_world import BORN, CELL, INVENTORY, USER, CoreWorld
 
@@ -158,7 +160,9 @@ def test_difference_makes_one_wiring_of_the_other(world):
         ("23.03.1", "23.09.0", True),
         ("23.03.1", "23.03.3", False),
         ("25.03.0", "23.03.1", False),
-        ("", "25.03.0", False),
+        ("", "25.03.0", True),
+        ("", "23.03.1", False),
+        ("23.03.1", "", False),
     ],
 )
 def test_only_an_earlier_series_is_older(release, other, older):
@@ -166,6 +170,8 @@ def test_only_an_earlier_series_is_older(release, other, older):
 
 
 def test_newer_release_cuts_off_only_nodes_with_vms(world):
+    world.set_status(leftovers=(Leftover(node=world.other, generation=1),))
+
     assert nodes_cut_off_by(world.state, "25.03.0") == ["n1"]
     assert nodes_cut_off_by(world.state, "23.03.1") == []
 
@@ -197,6 +203,18 @@ def test_node_that_is_behind_gets_no_vms_but_starts_its_own(world):
     assert world.refusals(move_request(vm, world.node()), world.other) == [
         "the node does not take in changes of overlay networks"
     ]
+
+
+def test_vm_on_a_node_with_older_ovn_gets_no_overlay_nic(world):
+    plain = world.running("plain", nics=())
+    world.act(plain, VmAction.STOP)
+    world.report(plain, ObservedPower.STOPPED)
+    adding = AddNic(vm_id=plain, nic=NicSpec(network="app"), by=USER)
+
+    world.serve(OvnState.SERVING, "25.03.0")
+    assert "older OVN" in world.refused(adding).errors[0].message
+    world.serve(OvnState.SERVING)
+    world.apply(adding)
 
 
 def test_guest_is_not_connected_until_that_was_seen(world):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,8 +21,9 @@ from controlplane.commands.vm.vm_patch import check_redefinable
 from shared.attachments import Port
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.mac_addresses import mac_fault, plain_mac
-from shared.model import NICS_MAX, NicSpec, Vm
+from shared.model import NICS_MAX, NicSpec, Node, Vm
 from shared.nic_places import NicPlaces, with_added_nic, without_nic
+from shared.ovn import is_older
 from shared.vm_properties import ports_of
 
 NIC_CHANGES = "vm nic add and rm"
@@ -44,6 +45,8 @@ class AddNic(Struct, frozen=True, kw_only=True, tag="add_nic"):
         mac = self.nic.mac or free_mac(transaction, transaction.new_id("nic"), 0)
         faults: list[FieldError] = []
         changed = with_nic(transaction, vm, self.nic, mac, faults)
+        if changed.ports[-1].ovn is not None:
+            faults += _older_ovn(transaction, vm)
         if faults:
             raise ValidationFailed(tuple(faults))
         changed = replace(changed, nic_places=with_added_nic(vm.nic_places, self.nic.slot))
@@ -111,6 +114,19 @@ def nic_index(vm: Vm, reference: str) -> int:
             f"{vm.name!r} has {len(found)} NICs in {reference!r}: name one by its MAC ({macs})"
         )
     return found[0]
+
+
+def _older_ovn(transaction: Transaction, vm: Vm) -> Iterator[FieldError]:
+    """Yield a fault if the leader could serve no node any more, because of the VM's own one."""
+    cluster, node = transaction.cluster(), transaction.find(Node, vm.status.node or "")
+    service = None if cluster is None else cluster.ovn
+    facts = None if node is None or node.inventory is None else node.inventory.ovn
+    if service is not None and facts is not None and is_older(facts.release, service.release):
+        message = (
+            f"the node of {vm.name!r} has an older OVN than the control plane: an administrator "
+            "can upgrade it, or migrate the VM"
+        )
+        yield FieldError("/network", "not_allowed", message)
 
 
 def _changeable(transaction: Transaction, vm_id: str) -> Vm:

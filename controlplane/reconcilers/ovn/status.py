@@ -66,18 +66,20 @@ class RecordOvnStatus:
                 return
         for stored in self._term.state.nodes.values():
             node = stored.record
-            # No node can follow databases that do not serve, and no start waits for them.
-            is_behind = writer is not None and self._is_behind(node, writer)
+            is_behind = self._is_behind(node, writer)
             if is_behind != (node.ovn_behind_since is not None):
                 yield NoteOvnNode(node_id=node.id, is_behind=is_behind)
 
-    def _is_behind(self, node: Node, writer: WiringWriter) -> bool:
+    def _is_behind(self, node: Node, writer: WiringWriter | None) -> bool:
         has_ovn = node.inventory is not None and node.inventory.ovn is not None
         if not has_ovn or node.is_off or not is_admitted(self._term.state, node):
             self._awaited.pop(node.id, None)
             return False
         if has_older_ovn(node, self._service.release):
-            return True
+            # One VM there would keep the leader from serving, unless others do so already.
+            return self._service.condition is not OvnState.TOO_NEW
+        if writer is None:
+            return False  # No node can follow then, and no start waits for the databases.
         now_s = asyncio.get_running_loop().time()
         number, since_s = self._awaited.pop(node.id, (writer.number, now_s))
         if writer.nodes.get(node.name, -1) >= number:
