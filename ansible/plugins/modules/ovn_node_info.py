@@ -266,7 +266,10 @@ def _plan_removal(module, record):
         )
     try:
         if guests := _guests_on_bridge(module):
-            faults.append(f"its libvirt has domains on {BRIDGE}: {', '.join(guests)}")
+            faults.append(
+                f"its libvirt has domains on {BRIDGE}: {', '.join(guests)} (that of a VM keeps a "
+                "removed NIC until its next start)"
+            )
     except OvnFault as fault:
         faults.append(str(fault))
     removable = []

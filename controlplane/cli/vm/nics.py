@@ -70,7 +70,7 @@ def add_nic(
 def remove_nic(invocation: Invocation, vm: str, reference: str, form: str | None) -> None:
     """Remove a stopped VM's NIC in a network. Of several there, name one by its MAC instead.
 
-    Its address is free for other VMs then. Linux may give the NICs after it other names.
+    Its address is free for other VMs then.
     """
     output = invocation.output(form)
     answer = invocation.client.delete(path_of("vms", vm, "nics", reference))

@@ -37,7 +37,7 @@
       {{ (['the cluster could not be asked for its VMs (' ~ agent_ovn_asked.stderr | default(agent_ovn_asked.msg, true) | trim ~ ')']
       if agent_ovn_status | int not in (0, 3) else [])
       + (['VMs in overlay networks are on it or on their way to it (' ~ agent_ovn_vms ~ '): move them away (novacron node drain '
-      ~ agent_node_name ~ '), or take their NICs out (novacron vm nic rm)'] if agent_ovn_vms | int else [])
+      ~ agent_node_name ~ '), or take their NICs out (novacron vm nic rm) and start them once'] if agent_ovn_vms | int else [])
       + (['the cluster has not heard from its agent that it takes no more such VMs']
       if agent_ovn_withdrawn | default(false) and agent_ovn_view.inventory.ovn | default(none) else [])
       + agent_ovn_node.faults }}

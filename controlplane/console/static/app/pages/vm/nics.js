@@ -135,7 +135,7 @@ function removeNic(vm, { network, mac, address }) {
   const freed = address ? "Its address is free for other VMs then. " : "";
   ask({
     title: `Remove the NIC in ${network} from ${vm.name}?`,
-    text: `${freed}Linux may give the NICs after ${mac} other names.`,
+    text: `${freed}Its other NICs keep their names.`,
     verb: "Remove",
     run: () => send("DELETE", `/vms/${vm.id}/nics/${segment(mac)}`, undefined, { key }),
   });
