@@ -409,9 +409,10 @@ def test_ovn_is_taken_away_and_leaves_what_others_have(site: Site) -> None:
 def start_and_delete_guests(site: Site) -> None:
     """Have a new guest on n3 talk over a bridge and another one behind NAT."""
     lan = talking(address=f"{GUEST_SUBNET}.23/24", peers=[LAN["lan-1"]])
+    nat = talking(address="10.77.1.23/24", peers=[NAT_GATEWAY])
     for name, nic, cmdline, peer in (
         ("new-lan-3", "lan", lan, LAN["lan-1"]),
-        ("new-nat-3", "nat", talking(dhcp="eth0", peers=[NAT_GATEWAY]), NAT_GATEWAY),
+        ("new-nat-3", "nat=10.77.1.23", nat, NAT_GATEWAY),
     ):
         create(site, name, nic, cmdline)
         talk(site, name, peer).mark()
