@@ -27,7 +27,7 @@ DRAWS: dict[str, str] = {
     "standalone/welcome.py": "the wiring of a client",
 }
 # By these a use case says which permissions it needs, or that it needs none.
-DECLARATIONS = {"needs", "open_to_everyone"}
+DECLARATIONS = {"needs", "needs_either", "open_to_everyone"}
 # The public coroutines of services that take a principal and have no such declaration.
 CALLED_BY_USE_CASES: dict[str, str] = {
     "await_end": "waits for an operation that its caller has started",
