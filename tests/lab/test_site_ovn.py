@@ -232,6 +232,7 @@ def test_nodes_find_the_next_leader_in_time(site: Site, fault: str) -> None:
         site.novacron("cluster step-down")
     others = [node for node in site.nodes[:3] if node != leader]
     (pid,) = main_pids(leader, "novacron-controlplane")
+    before = [connection_of(node) for node in others]
     cable = ("ip", "link", "set", f"{VETH_PREFIX}{leader.name}")
     with losing_nothing(*overlay_talks(site)):
         began = time.monotonic()
@@ -240,9 +241,10 @@ def test_nodes_find_the_next_leader_in_time(site: Site, fault: str) -> None:
         else:
             leader.run(f"kill -{'KILL' if fault == 'kill' else 'STOP'} {pid}")
         try:
-            wait_until(lambda: not any(map(is_connected, others)), "nodes to lose the leader")
             wait_until(
-                lambda: all(map(is_connected, others)), "the next leader", limit_s=REST_LIMIT_S
+                lambda: all(connection_of(node) not in ("", *before) for node in others),
+                "the next leader",
+                limit_s=REST_LIMIT_S,
             )
             took_s = time.monotonic() - began
         finally:
@@ -441,6 +443,15 @@ def settle(site: Site) -> FullNode:
     wait_until(is_settled, "OVN to be served and copied", limit_s=REST_LIMIT_S)
     leader = site.asked("cluster status")["leader"]["replica"]
     return next(node for node in nodes if node.name == leader)
+
+
+def connection_of(node: FullNode) -> str:
+    """Return both ends of ovn-controller's connection to a database; empty while it has none."""
+    asked = node.attempt(
+        "ovn-appctl --timeout=5 -t ovn-controller connection-status | grep -qx connected && "
+        "ss -Htnp state established dport = :6642 | grep ovn-controller"
+    )
+    return " ".join(asked.stdout.split()[2:4])
 
 
 def started_s(node: FullNode, unit: str) -> float:
