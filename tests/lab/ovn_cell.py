@@ -199,7 +199,7 @@ class OvnCell:
         self.delete(NEWCOMER)
         return took_s
 
-    def eventually(self, ask: Callable[[], T], what: str) -> T:
+    def eventually(self, ask: Callable[[], T | None], what: str) -> T:
         """Ask, through refusals, until the answer is not empty. Raises LabError."""
         deadline = time.monotonic() + SETTLE_LIMIT_S
         last: object = None

@@ -14,7 +14,7 @@ from tests.lab.commands import run
 def write_etc(directory: Path, user: str, uid: int, home: Path) -> None:
     """Copy the machine's /etc into a directory, and add a user with its group."""
     etc = directory / "etc"
-    run("cp", "--archive", "/etc", etc)
+    run("cp", "--archive", "/etc", str(etc))
     lines = {
         "passwd": f"{user}:x:{uid}:{uid}::{home}:/usr/sbin/nologin\n",
         "group": f"{user}:x:{uid}:\n",
