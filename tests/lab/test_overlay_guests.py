@@ -120,7 +120,7 @@ def test_guest_talks_again_after_a_power_failure_of_its_node(cell: OvnCell) -> N
     cell.delete("caller")
 
 
-def test_revoked_node_and_removed_node_lose_their_tunnels(cell: OvnCell) -> None:
+def test_revoked_and_removed_nodes_lose_their_nics_and_in_the_end_tunnels(cell: OvnCell) -> None:
     """The last test of this lab. Both nodes register again for as long as their OVN runs."""
     first, revoked, removed = cell.lab.nodes
     cell.create(guest("outcast", "b", talking(dhcp="eth0", peers=[ADDRESSES[STAYER]]), NETWORK))
