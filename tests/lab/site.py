@@ -110,7 +110,7 @@ class Site:
         everyone: dict[str, dict[str, object]] = {
             node.name: {"novacron_address": node.address} for node in nodes
         }
-        groups = {
+        groups: dict[str, dict[str, Any]] = {
             "novacron_etcd": {"hosts": {node.name: {} for node in control}},
             "novacron_controlplane": {"hosts": {node.name: {} for node in control}},
             "novacron_agents": {"hosts": everyone},
