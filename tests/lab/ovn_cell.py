@@ -6,6 +6,7 @@ import contextlib
 import json
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -151,7 +152,7 @@ class OvnCell:
         Returns the leader. Calls go to another replica from now on, which faults leave alone.
         """
         for replica in self.lab.replicas:
-            wait_until(lambda: serves(replica), replica.name, limit_s=SETTLE_LIMIT_S)  # noqa: B023
+            wait_until(partial(serves, replica), replica.name, limit_s=SETTLE_LIMIT_S)
 
         def settled_leader() -> str:
             seen = self.cluster()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -147,7 +148,7 @@ def test_guests_lose_nothing_while_all_replicas_restart_in_turn(scene: Scene) ->
 def test_guests_talk_after_a_fault_of_the_leader_during_a_migration(
     scene: Scene, fault: Fault, moment: Moment
 ) -> None:
-    def strike(leader: str, move: Move, undo: ExitStack) -> None:
+    def strike(leader: str, undo: ExitStack, move: Move) -> None:
         fault.strike(scene.lab, leader, undo)
 
     stayer, mover = struck_move(scene, moment, strike, fault.name)
@@ -162,7 +163,7 @@ def test_guests_talk_after_a_fault_of_the_leader_during_a_migration(
 def test_guests_talk_on_when_an_agent_is_killed_during_a_migration(
     scene: Scene, end: str, moment: Moment
 ) -> None:
-    def strike(leader: str, move: Move, undo: ExitStack) -> None:
+    def strike(leader: str, undo: ExitStack, move: Move) -> None:
         scene.moves.trial.kill(agent_program(getattr(move, end).name))
 
     stayer, mover = struck_move(scene, moment, strike, f"{end}'s agent killed")
@@ -173,14 +174,14 @@ def test_guests_talk_on_when_an_agent_is_killed_during_a_migration(
 
 
 def struck_move(
-    scene: Scene, moment: Moment, strike: Callable[[str, Move, ExitStack], None], what: str
+    scene: Scene, moment: Moment, strike: Callable[[str, ExitStack, Move], None], what: str
 ) -> tuple[Heard, Heard]:
     """Strike during a migration, and return what was heard of the stayer and of the mover."""
     for _ in range(TRIES_MAX):
         leader = scene.settle()
         marks = scene.stayer.mark(), scene.mover.mark()
         with ExitStack() as undo:
-            move = scene.moves.move(MOVER, {moment: lambda move: strike(leader, move, undo)})  # noqa: B023
+            move = scene.moves.move(MOVER, {moment: partial(strike, leader, undo)})
             ended = scene.moves.ended(move)
             if scene.cell.revive_if_spoilt(MOVER):
                 continue
