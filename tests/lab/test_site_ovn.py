@@ -364,7 +364,7 @@ def test_ovn_stays_for_a_vm_that_is_placed_after_the_first_check(site: Site) -> 
     # The agent still offers OVN while the playbook's restart of it waits here.
     pause = "/run/systemd/system/novacron-agent.service.d/pause.conf"
     n3.run(
-        f"mkdir -p $(dirname {pause}) && printf '[Service]\\nTimeoutStopSec=300\\nExecStop=sh -c "
+        f"mkdir -p $(dirname {pause}) && printf '[Service]\\nTimeoutStopSec=300\\nExecStop=+sh -c "
         f'"touch /run/stopping; while [ -e {pause} ]; do sleep 1; done"\\n\' >{pause}'
     )
     with ThreadPoolExecutor() as pool:
