@@ -7,10 +7,9 @@ import { go, nodePath, vmPath } from "./core/router.js";
 import { forbidden, may } from "./core/session.js";
 import { table, tables } from "./core/store.js";
 import { SECTIONS } from "./pages.js";
-import { libraryPath, pathOf } from "./parts/events.js";
+import { libraryPath, pathOf, tenantOf } from "./parts/events.js";
 import { withValue } from "./parts/fields.js";
 import { Icon } from "./parts/icon.js";
-import { tenantOf } from "./parts/networks.js";
 import { Dialog } from "./parts/overlay.js";
 
 /** @typedef {import("./core/store.js").Rows} Rows */

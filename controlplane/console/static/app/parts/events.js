@@ -4,7 +4,7 @@ import { h } from "../../vendor/ui.js";
 import { segment } from "../core/api.js";
 import { fullTime, time } from "../core/format.js";
 import { useRead } from "../core/read.js";
-import { may } from "../core/session.js";
+import { may, me } from "../core/session.js";
 import { table, tableOf } from "../core/store.js";
 import { events } from "../core/stream.js";
 import { Loading, ProblemBand } from "./page.js";
@@ -323,4 +323,10 @@ export function LatestEvents({ object, last = 50, skip = () => false }) {
     { class: "events" },
     shown.map((event) => h(EventLine, { key: event.seq, event, about: object })),
   );
+}
+
+/** Return the name of a network's tenant; empty for one of the cluster. @param {import("../api").NetworkView} network */
+export function tenantOf({ tenant }) {
+  const known = table("tenant").find(tenant) ?? me.value?.tenants.find(({ id }) => id === tenant);
+  return known?.name ?? tenant;
 }

@@ -4,7 +4,6 @@
  * Two tenants can have overlay networks of one name, and a tenant's own hides that of the cluster.
  */
 
-import { me } from "../core/session.js";
 import { table } from "../core/store.js";
 
 /** @import { NetworkView } from "../api" */
@@ -35,10 +34,4 @@ export function networkChoices(none, networks = table("network").all()) {
     label: own.has(name) ? `${name} (overlay)` : name,
   }));
   return none === undefined ? options : [{ value: "", label: none }, ...options];
-}
-
-/** Return the name of a network's tenant; empty for one of the cluster. @param {NetworkView} network */
-export function tenantOf({ tenant }) {
-  const known = table("tenant").find(tenant) ?? me.value?.tenants.find(({ id }) => id === tenant);
-  return known?.name ?? tenant;
 }

@@ -4,8 +4,8 @@ import { h } from "../../../vendor/ui.js";
 import { send } from "../../core/api.js";
 import { counted, quoted } from "../../core/format.js";
 import { forbidden, may, seesCell } from "../../core/session.js";
+import { tenantOf } from "../../parts/events.js";
 import { numberOf, openForm } from "../../parts/form.js";
-import { tenantOf } from "../../parts/networks.js";
 import { CREATED, NAME } from "./kind.js";
 
 /** @import { NetworkView, NewNetworkInput } from "../../api" */
