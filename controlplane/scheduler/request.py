@@ -134,9 +134,9 @@ class PlacementRequest(Struct, frozen=True, kw_only=True):
     ``disks_gib`` is the additional space by pool: none for existing disks. ``networks`` must be in
     a node's own configuration; ``bridges`` must exist on it for the others; ``nat_subnets`` are
     those that each node creates. ``ovn_mtu`` is the largest of its overlay networks, 0 without one.
-    ``bound_to`` is the id of the VM's node, the only one on which it
-    can start, and ``disks_in`` are the pools of its disks there. ``keeps_reservation``: it still
-    has its room there, and only starts again.
+    ``bound_to`` is the id of the VM's node, the only one on which it can start, and ``disks_in``
+    are the pools of its disks there. ``keeps_reservation``: it still has its room there, and only
+    starts again.
     ``left_behind`` are nodes with a pending cleanup or old disks of the VM. ``devices`` are
     thousandths of one device, by name. ``hugepages_mib`` is the size of the pages that its memory
     consists of. ``policy`` is the VM's own or None; ``policies.policy_of`` says which counts.
