@@ -6,10 +6,10 @@ other pages cannot set, and the origin of this API's own pages.
 
 from __future__ import annotations
 
-from controlplane.services.authentication import TENANT_HEADER, Shown
+from controlplane.services.authentication import NOT_READ_YET, TENANT_HEADER, Shown
 from controlplane.services.context import EVERY_TENANT
 from controlplane.state import ClusterState
-from shared.errors import FieldError, Forbidden, Unauthenticated, ValidationFailed
+from shared.errors import FieldError, Forbidden, Unauthenticated, Unavailable, ValidationFailed
 
 # Browsers send a host's cookies to all of its ports, so each cell has its own: behind two tunnels,
 # two cells have one host name. The plain name is that of older logins, which go on.
@@ -33,7 +33,7 @@ def shown_by(
     """Return what the headers of a request to a ``cell`` show.
 
     Raises Unauthenticated; Forbidden for a write that another site's page may have sent;
-    ValidationFailed for a write to all tenants.
+    ValidationFailed for a write to all tenants; Unavailable for a cookie while the cell is unknown.
     """
     wanted = "" if tenant is None else tenant.decode("latin-1").strip()
     writes = method not in READS
@@ -46,6 +46,9 @@ def shown_by(
             raise Unauthenticated("the Authorization header must use the scheme Bearer")
         return Shown(text.strip(), wanted, writes)
     token = _cookie(cookie, cell)
+    if token is None and not cell and COOKIE.encode() in (cookie or b""):
+        # It may be this cell's: "no token" would log the browser out.
+        raise Unavailable(NOT_READ_YET)
     if token is None:
         raise Unauthenticated(
             "the request has no token: send the header Authorization: Bearer nck_…"

@@ -36,6 +36,7 @@ from shared.model import DEFAULT_TENANT, ApiKey
 
 TENANT_HEADER = "X-Novacron-Tenant"
 SESSION_ID_PREFIX = "session-"
+NOT_READ_YET = "this replica has not read the cluster's records yet: try again in a few seconds"
 # What everybody may do with their own account, also without naming one of their tenants.
 OWN = frozenset({Permission.ME_READ, Permission.ME_WRITE})
 # A thousand clients with ten tenants each, or with ten access tokens in their ten minutes.
@@ -114,9 +115,7 @@ class Authenticator:
         if state.revision == 0 or state.cluster() is None:
             if not _is_access_token(shown.token):
                 parse_token(shown.token)
-            raise Unavailable(
-                "this replica has not read the cluster's records yet: try again in a few seconds"
-            )
+            raise Unavailable(NOT_READ_YET)
         known = self._known.get(shown)
         if known is None or known.version != state.identity_version or known.until <= now:
             known = self._find(shown, now)

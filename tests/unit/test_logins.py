@@ -9,9 +9,11 @@ from typing import Any, cast
 
 import httpx2
 import pytest
+from msgspec.structs import replace
 
 from controlplane.reconcilers.identity.logins import ForgetOldLogins, RotateSigningKeys
 from controlplane.services.passwords import HASHES_MAX, PER_ADDRESS, Passwords
+from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
 from shared.errors import TooManyAttempts
 from shared.executor import inline
@@ -312,6 +314,16 @@ async def test_cells_on_one_host_name_use_separate_cookies(world: Logins) -> Non
         gone = await client.delete(f"{API}/sessions/current", headers={"Cookie": old, **PAGE})
         taken = [each.partition(";")[0] for each in gone.headers.get_list("set-cookie")]
         assert taken == [f"__Host-novacron-{CELL}=", "__Host-novacron="]
+
+
+async def test_a_replica_that_has_just_started_logs_no_browser_out(world: Logins) -> None:
+    """It does not know yet which cookie is its cell's."""
+    own = await _browser_session(world)
+    world.context = replace(world.context, state=ClusterState())
+    async with world.client(token=None) as client:
+        answer = await client.get(f"{API}/me", headers={"Cookie": own})
+        assert (answer.status_code, answer.json()["retryable"]) == (503, True)
+        assert (await client.get(f"{API}/me")).status_code == 401
 
 
 async def _browser_session(world: Logins) -> str:
