@@ -7,6 +7,7 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from http import HTTPStatus
+from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 
 import httptools
@@ -57,6 +58,19 @@ async def resolve(url: HttpUrl) -> list[str]:
     """Return the addresses of a URL's host. Raises OSError, UnicodeError."""
     found = await asyncio.get_running_loop().getaddrinfo(url.host, url.port)
     return list(dict.fromkeys(str(each[4][0]) for each in found))
+
+
+def is_usable(host: str, address: str) -> bool:
+    """Return whether a connection may go to an address of an allowed host.
+
+    What listens on a replica's own machine, or answers only beside it, such as a cloud's metadata
+    service, trusts who can reach it. A name that others control must not lead there.
+    """
+    found = ip_address(address.partition("%")[0])
+    if isinstance(found, IPv6Address) and found.ipv4_mapped is not None:
+        found = found.ipv4_mapped
+    is_near = found.is_loopback or found.is_link_local or found.is_unspecified
+    return host in (address, "localhost") or not (is_near or found.is_multicast)
 
 
 async def connect(

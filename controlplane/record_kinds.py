@@ -9,6 +9,7 @@ from shared.alerts import Alert, AlertRoute, Silence
 from shared.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.cloud_init import SealedSeed, SshKey
 from shared.flavors import Flavor
+from shared.idempotency import IdempotencyRecord
 from shared.identity import (
     LoginLink,
     Preferences,
@@ -22,7 +23,7 @@ from shared.identity import (
 )
 from shared.images import Image
 from shared.imports import Import, ImportSource
-from shared.model import ApiKey, Cluster, IdempotencyRecord, Node, Operation, Record, Vm
+from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
 from shared.standbys import Standby, StandbySeries

@@ -18,6 +18,7 @@ from controlplane.record_kinds import IDENTITY, LISTED, NAMED, OTHERS, RESOURCES
 from shared.admission import Admission, JoinToken
 from shared.cloud_init import SealedSeed, SshKey
 from shared.flavors import Flavor
+from shared.idempotency import IdempotencyRecord
 from shared.identity import (
     Share,
     Tenant,
@@ -28,7 +29,6 @@ from shared.model import (
     AttemptState,
     Cluster,
     HistoryEntry,
-    IdempotencyRecord,
     Node,
     Operation,
     Power,

@@ -564,19 +564,6 @@ class ApiKey(Record, frozen=True, kw_only=True):
     used_at: datetime | None = None
 
 
-class IdempotencyRecord(Record, frozen=True, kw_only=True):
-    """The result of a client's request under an idempotency key: ``result`` is the id in the
-    response.
-
-    Its id is a hash of principal and key. It is written in the same transaction as the change.
-    """
-
-    principal: str
-    fingerprint: str
-    result: str
-    created_at: datetime
-
-
 class Cluster(Record, frozen=True, kw_only=True):
     """The cell's one record about itself. ``epoch`` changes with every restore of etcd.
 

@@ -15,7 +15,6 @@ import ssl
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
-from ipaddress import IPv6Address, ip_address
 from urllib.parse import SplitResult, urlsplit
 
 from controlplane.alerts.port import DeliveryFailed
@@ -27,6 +26,7 @@ from controlplane.http_client import (
     HttpUrl,
     connect,
     exchange,
+    is_usable,
     resolve,
 )
 from shared.clock import Clock
@@ -182,19 +182,6 @@ class Webhooks:
         raise DeliveryFailed(
             why, pause_s=max(pause_s, SLOW_PAUSE_S) if status in _OVERLOADED else pause_s
         )
-
-
-def is_usable(host: str, address: str) -> bool:
-    """Return whether a connection may go to an address of an allowed host.
-
-    What listens on a replica's own machine, or answers only beside it, such as a cloud's metadata
-    service, trusts who can reach it. A name that others control must not lead there.
-    """
-    found = ip_address(address.partition("%")[0])
-    if isinstance(found, IPv6Address) and found.ipv4_mapped is not None:
-        found = found.ipv4_mapped
-    is_near = found.is_loopback or found.is_link_local or found.is_unspecified
-    return host in (address, "localhost") or not (is_near or found.is_multicast)
 
 
 def _has_more(parts: SplitResult) -> bool:

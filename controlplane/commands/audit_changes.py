@@ -14,7 +14,8 @@ from msgspec import NODEFAULT, Struct
 from shared.audit import FieldChange
 from shared.cloud_init import SealedSeed
 from shared.codec import to_json
-from shared.model import IdempotencyRecord, Operation, Record
+from shared.idempotency import IdempotencyRecord
+from shared.model import Operation, Record
 
 # Names of fields whose values are secrets, or digests and ciphertexts of some.
 # ``test_audit_changes`` holds this list against the fields of all records.

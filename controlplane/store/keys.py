@@ -8,8 +8,9 @@ from shared.alerts import Alert
 from shared.backups import BackupSeries
 from shared.cloud_init import SealedSeed
 from shared.errors import RecordUnreadable
+from shared.idempotency import IdempotencyRecord
 from shared.identity import LoginLink, Preferences, Session, Share, SigningKey
-from shared.model import ApiKey, Cluster, IdempotencyRecord, Node, Operation, Record, Vm
+from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.standbys import StandbySeries
 
 ROOT = "/novacron/"

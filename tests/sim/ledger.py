@@ -15,6 +15,7 @@ from shared.adoption import AdoptionStage
 from shared.codec import unpack
 from shared.coordination import LeaderKey
 from shared.guest_requests import RequestKind
+from shared.idempotency import IdempotencyRecord
 from shared.migration import MigrationStage
 from shared.model import (
     DEFAULT_TENANT,
@@ -22,7 +23,6 @@ from shared.model import (
     AuditRecord,
     FinishedOperation,
     HistoryEntry,
-    IdempotencyRecord,
     Node,
     Operation,
     Power,

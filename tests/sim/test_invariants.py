@@ -12,6 +12,7 @@ from shared.backup_work import BackupClaim
 from shared.coordination import LeaderKey
 from shared.fencing import FenceJournal
 from shared.guest_requests import GuestRequest, RequestKind
+from shared.idempotency import IdempotencyRecord
 from shared.identity import Role, Tenant, User
 from shared.inventory import CpuFacts, Inventory, VersionFacts
 from shared.migration import Leftover, MigrationClaim, MigrationStage
@@ -25,7 +26,6 @@ from shared.model import (
     Event,
     FinishedOperation,
     HistoryEntry,
-    IdempotencyRecord,
     Node,
     NodeState,
     Operation,

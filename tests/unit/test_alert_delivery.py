@@ -15,8 +15,9 @@ from controlplane.alerts.port import DeliveryFailed
 from controlplane.alerts.receivers import ConfiguredReceivers
 from controlplane.alerts.route_secret import with_key
 from controlplane.alerts.settings import AlertSettings, MailSettings
-from controlplane.alerts.webhook import is_usable, secret_text, signature, signing_key
+from controlplane.alerts.webhook import secret_text, signature, signing_key
 from controlplane.encryption import KEY_BYTES, KeyRing
+from controlplane.http_client import is_usable
 from shared.alerts import Alert, AlertRoute, Severity
 from shared.errors import ConfigInvalid
 from tests.closed_port import closed_port

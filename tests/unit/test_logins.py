@@ -17,8 +17,9 @@ from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
 from shared.errors import TooManyAttempts
 from shared.executor import inline
+from shared.idempotency import IdempotencyRecord
 from shared.identity import Session, SigningKey, User
-from shared.model import ApiKey, IdempotencyRecord
+from shared.model import ApiKey
 from tests.unit.api_world import CELL, SteppedClock, World
 from tests.unit.term_parts import term_parts
 

@@ -29,6 +29,7 @@ from shared.backups import BackupSeries
 from shared.codec import pack, unpack
 from shared.coordination import Applied
 from shared.errors import RecordUnreadable
+from shared.idempotency import IdempotencyRecord
 from shared.identity import LoginLink, Session
 from shared.ids import IdSource
 from shared.migration import Leftover, MigrationClaim, MigrationStage
@@ -39,7 +40,6 @@ from shared.model import (
     Event,
     FinishedOperation,
     HistoryEntry,
-    IdempotencyRecord,
     Node,
     NodeState,
     OperationState,

@@ -12,7 +12,8 @@ from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib
 from shared.backup_work import RestoreJournal
 from shared.backups import BackupSeries
-from shared.model import AuditRecord, FinishedOperation, IdempotencyRecord, Node, Operation, Vm
+from shared.idempotency import IdempotencyRecord
+from shared.model import AuditRecord, FinishedOperation, Node, Operation, Vm
 from tests.sim.ledger import (
     Acknowledged,
     Committed,

@@ -30,8 +30,9 @@ from controlplane.store.informer import Informer
 from controlplane.store.port import CommitGuard, Committed, NotCommitted, WatchBatch, Write
 from shared.audit import ChainEnd
 from shared.errors import OutcomeUnknown
+from shared.idempotency import IdempotencyRecord
 from shared.ids import IdSource
-from shared.model import AttemptState, IdempotencyRecord, NodeState, Vm
+from shared.model import AttemptState, NodeState, Vm
 from shared.node_power import ended_boot
 from shared.vm_properties import attempt_generation
 
