@@ -41,6 +41,7 @@ from controlplane.replica_images import ReplicaImagePorts
 from controlplane.services.cluster.cluster import readiness
 from controlplane.sessions.grpc_server import AgentServer
 from controlplane.sessions.peer_grpc import PeerDialler
+from controlplane.sign_on.network import NetworkWire
 from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.etcd_pool import connect
 from controlplane.store.history import History
@@ -136,6 +137,7 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
         prometheus=None if config.prometheus is None else PrometheusQuery(config.prometheus),
         vaults=TlsVaults(bootstrap.cluster.cell, _tls_files(config), agents_ca),
         ovn=_ovn(config, agents_ca, clock),
+        providers=NetworkWire(),
     )
     replica = ControlPlane(_settings(config, end_of(tls.certificate)), ports)
     agents = _agents_port(bootstrap.cluster.cell, replica)

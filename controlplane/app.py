@@ -36,6 +36,7 @@ from controlplane.reconcilers.alert.unrecorded_alerts import AlertsWithoutStore
 from controlplane.reconcilers.backup.own_backups import OwnBackup
 from controlplane.reconcilers.cluster.history import CopyHistory, ForgetHistory
 from controlplane.reconcilers.identity.key_uses import RecordKeyUses
+from controlplane.reconcilers.identity.provider_checks import CheckProviders
 from controlplane.reconcilers.identity.refusals import WriteRefusals
 from controlplane.reconcilers.node.power_checks import CheckPowerDevices
 from controlplane.reconcilers.ovn.copies import KeepOvnCopy
@@ -59,6 +60,8 @@ from controlplane.sessions.peer_reads import PeerReads
 from controlplane.sessions.peer_tickets import PeerTickets
 from controlplane.sessions.peers import PeerAnswers
 from controlplane.sessions.telemetry import TelemetryServer
+from controlplane.sign_on.port import NoWire, Wire
+from controlplane.sign_on.providers import Providers
 from controlplane.state import ClusterState
 from controlplane.store import comparison
 from controlplane.store.comparison import Comparison
@@ -162,6 +165,7 @@ class ReplicaPorts(Struct, frozen=True):
     prometheus: UsageArchive | None = None
     vaults: VaultCalls = no_vaults
     ovn: Databases = NoOvn()
+    providers: Wire = NoWire()
 
 
 class ControlPlane:
@@ -212,6 +216,7 @@ class ControlPlane:
         self._tickets = ConsoleTickets()
         self._snapshots = Snapshots(self.state, settings.scheduler, lambda: self._loads.all)
         self._passwords = Passwords(ports.hashing, ports.clock)
+        self._providers = Providers(ports.providers, ports.clock, ports.encryptor)
         self._key_uses = KeyUses()
         self._note_uses = RecordKeyUses(self._key_uses, self.state, self._link.execute)
         self._refusals = Refusals()
@@ -356,6 +361,7 @@ class ControlPlane:
             tasks.create_task(self._power_checks.run())
             tasks.create_task(self._ovn_copy.run())
             tasks.create_task(loop.run_periodically(self._note_uses))
+            tasks.create_task(loop.run_periodically(CheckProviders(self.state, self._providers)))
             tasks.create_task(self._stay_registered())
             tasks.create_task(self._read_replicas())
 
@@ -426,6 +432,7 @@ class ControlPlane:
             key_uses=self._key_uses,
             refusals=self._refusals,
             snapshots=self._snapshots,
+            providers=self._providers,
             health=lambda: self.health.tables,
             prometheus=self._ports.prometheus,
             receivers=self._ports.receivers,

@@ -26,6 +26,7 @@ from shared.imports import Import, ImportSource
 from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
+from shared.sign_on import Guesses, IdentityProvider
 from shared.standbys import Standby, StandbySeries
 from shared.templates import Template
 from shared.volumes import Volume
@@ -72,6 +73,10 @@ REGISTERED: dict[type[Record], Registration] = {
     ServiceAccount: Registration(
         "service-account", Access(Role.TENANT_ADMIN, Role.VIEWER), _TENANT_ADMINS
     ),
+    # A tenant's administrators give its groups roles, and see only these rules.
+    IdentityProvider: Registration(
+        "identity-provider", Access(Role.TENANT_ADMIN, Role.VIEWER), _CELL_ADMINS
+    ),
     PlacementRule: Registration("placement-rule", _CELL_VIEWERS, _CELL_ADMINS),
     Silence: Registration("silence", _CELL_VIEWERS, _CELL_OPERATORS),
     # The URL of a webhook may be all that one needs to send messages there.
@@ -96,6 +101,7 @@ OTHERS: tuple[type[Record], ...] = (
     SealedSeed,
     Session,
     LoginLink,
+    Guesses,
     Preferences,
     SigningKey,
     Share,
@@ -104,9 +110,9 @@ OTHERS: tuple[type[Record], ...] = (
     StandbySeries,
 )
 
-# The records that decide who may do what.
+# The records that decide who may do what; the cluster's says for how long.
 IDENTITY: frozenset[type[Record]] = frozenset(
-    {ApiKey, Tenant, User, ServiceAccount, Session, SigningKey}
+    {ApiKey, Tenant, User, ServiceAccount, Session, SigningKey, IdentityProvider, Cluster}
 )
 
 # The records that are listed page by page.

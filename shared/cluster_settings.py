@@ -89,6 +89,82 @@ class BackupSlots(Struct, frozen=True, kw_only=True, gc=False):
     into_vault: BackupsInto = 2
 
 
+class ProxySettings(Struct, frozen=True, kw_only=True, gc=False):
+    """The one URL at which people reach the cell, and the subnets of the proxies before it."""
+
+    public_url: str = ""
+    trusted_proxies: tuple[str, ...] = ()
+
+
+RequestsPerSecond = Annotated[
+    int,
+    Meta(
+        ge=1,
+        le=1_000_000,
+        description="requests a second that each replica answers for one account, or for one "
+        "address without a login: further ones wait",
+    ),
+]
+RequestsAtOnce = Annotated[
+    int,
+    Meta(ge=100, le=1_000_000, description="requests that are answered at once after a pause"),
+]
+
+
+class RequestLimits(Struct, frozen=True, kw_only=True, gc=False):
+    """The pace of each client, so that none slows the others."""
+
+    per_second: RequestsPerSecond = 200
+    at_once: RequestsAtOnce = 1000
+
+
+SignOnHours = Annotated[
+    int,
+    Meta(
+        ge=1,
+        le=168,
+        description="hours that a sign-on at an identity provider lasts: whoever has left may "
+        "keep their access for so long",
+    ),
+]
+KeyDays = Annotated[
+    int,
+    Meta(
+        ge=1,
+        le=3660,
+        description="days after their last sign-on at which the API keys of people stop who have "
+        "only a provider to log in with",
+    ),
+]
+WrongPasswords = Annotated[
+    int,
+    Meta(
+        ge=1,
+        le=100,
+        description="wrong passwords in a row that go to a directory: at least two fewer than "
+        "lock an account there",
+    ),
+]
+PauseMinutes = Annotated[
+    int,
+    Meta(
+        ge=1,
+        le=1440,
+        description="minutes for which none goes there then: as long as the directory remembers "
+        "a wrong password",
+    ),
+]
+
+
+class SignOnSettings(Struct, frozen=True, kw_only=True, gc=False):
+    """How long the word of an identity provider counts, and what a directory is spared."""
+
+    hours: SignOnHours = 12
+    key_days: KeyDays = 30
+    wrong_passwords: WrongPasswords = 3
+    pause_minutes: PauseMinutes = 30
+
+
 class LimitGroup(Struct, frozen=True, kw_only=True, gc=False):
     """Other limits on nodes that have all of ``node_labels``; None: the cluster's count."""
 
@@ -146,6 +222,18 @@ class AuditPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class BackupSlotsPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     from_node: BackupsFrom | UnsetType | None = UNSET
     into_vault: BackupsInto | UnsetType | None = UNSET
+
+
+class RequestLimitsPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    per_second: RequestsPerSecond | UnsetType | None = UNSET
+    at_once: RequestsAtOnce | UnsetType | None = UNSET
+
+
+class SignOnPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    hours: SignOnHours | UnsetType | None = UNSET
+    key_days: KeyDays | UnsetType | None = UNSET
+    wrong_passwords: WrongPasswords | UnsetType | None = UNSET
+    pause_minutes: PauseMinutes | UnsetType | None = UNSET
 
 
 class PlacementLimitsPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

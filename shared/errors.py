@@ -7,7 +7,9 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     ├── MalformedRequest          400  the body does not have the route's format
     ├── ValidationFailed          422  every field error at once, with pointers
     ├── Unauthenticated           401
-    │   └── SecondFactorNeeded         the password is right, a one-time password is missing
+    │   ├── SecondFactorNeeded         the password is right, a one-time password is missing
+    │   ├── WrongPassword              as a directory says
+    │   └── SignOnRefused              by an identity provider, or for lack of a role
     ├── TooManyAttempts           429  to log in: later attempts may succeed
     ├── Forbidden                 403
     ├── NotFound                  404
@@ -19,6 +21,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     │   ├── StateConflict              the action does not fit the object's state
     │   ├── IllegalTransition          a table in shared.states has no such row
     │   ├── ChangeTooLarge             more writes than one transaction may hold
+    │   ├── SignOnPending              nobody has confirmed a device's code yet; also SlowDown
     │   ├── InUse                      another object needs it
     │   ├── QuotaExceeded              the tenant would use more than it may
     │   └── UpgradeUnfinished          it needs a schema level that the cluster has not reached
@@ -33,6 +36,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     ├── ChecksumMismatch          422  the content has another SHA-256 than expected
     ├── SourceRefused             422  images may not be fetched from this URL
     ├── SourceFailed              422  the image's URL did not deliver it
+    ├── ProviderFailed            422  an identity provider is away, slow or wrong
     ├── Unavailable               503  retry later; nothing was changed
     │   ├── NoLeader
     │   ├── LeadershipLost
@@ -127,6 +131,14 @@ class SecondFactorNeeded(Unauthenticated):
     code = "second_factor_needed"
 
 
+class WrongPassword(Unauthenticated):
+    """A directory does not take a name with a password."""
+
+
+class SignOnRefused(Unauthenticated):
+    code = "sign_on_refused"
+
+
 class TooManyAttempts(NovacronError):
     """Not retryable: a client that repeated it by itself would keep the limit reached."""
 
@@ -184,6 +196,16 @@ class IllegalTransition(Conflict):
 
 class ChangeTooLarge(Conflict):
     code = "change_too_large"
+
+
+class SignOnPending(Conflict):
+    code = "sign_on_pending"
+
+
+class SlowDown(SignOnPending):
+    """The client has to ask five seconds less often."""
+
+    code = "slow_down"
 
 
 class InUse(Conflict):
@@ -264,6 +286,13 @@ class SourceRefused(NovacronError):
 
 class SourceFailed(NovacronError):
     code = "source_failed"
+    http_status = 422
+
+
+class ProviderFailed(NovacronError):
+    """Not retryable: no other replica would fare better, and a person waits."""
+
+    code = "provider_failed"
     http_status = 422
 
 

@@ -25,6 +25,10 @@ class Role(OpenEnum):
     UNKNOWN = "unknown"
 
 
+# From the least role to the one that may do everything.
+RANKS = (Role.VIEWER, Role.OPERATOR, Role.TENANT_ADMIN, Role.CLUSTER_ADMIN)
+
+
 class Tenant(Record, frozen=True, kw_only=True):
     """A team with VMs of its own. The id of the first one is ``default``, as its name.
 
@@ -63,7 +67,10 @@ class Totp(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Account(Record, frozen=True, kw_only=True):
-    """A person or program. ``roles``: by tenant id, or for the whole cluster (WHOLE_CLUSTER)."""
+    """A person or program. ``roles``: by tenant id, or for the whole cluster (WHOLE_CLUSTER).
+
+    These are the ones given by hand; ``held_roles.roles_of`` adds those of groups.
+    """
 
     name: str
     description: str = ""
@@ -73,11 +80,30 @@ class Account(Record, frozen=True, kw_only=True):
     disabled: bool = False
 
 
+class ProviderLogin(Struct, frozen=True, kw_only=True, gc=False):
+    """Who a user is at an identity provider, as of their last sign-on there.
+
+    ``groups`` are only those that some rule named then. For a directory, ``names`` are those by
+    which it takes the password, and ``places`` the networks from which the user has logged in.
+    """
+
+    provider: str
+    subject: str
+    groups: tuple[str, ...] = ()
+    signed_on_at: datetime | None = None
+    names: tuple[str, ...] = ()
+    places: tuple[str, ...] = ()
+
+
 class User(Account, frozen=True, kw_only=True):
-    """A person. ``password`` is an Argon2id hash; without one, only API keys work."""
+    """A person. ``password`` is an Argon2id hash; without it or ``logins``, only keys work."""
 
     password: str = ""
     totp: Totp | None = None
+    logins: tuple[ProviderLogin, ...] = ()
+
+    def login_at(self, provider_id: str) -> ProviderLogin | None:
+        return next((each for each in self.logins if each.provider == provider_id), None)
 
     @property
     def second_factor(self) -> Totp | None:
@@ -85,10 +111,33 @@ class User(Account, frozen=True, kw_only=True):
         return self.totp if self.totp is not None and self.totp.confirmed else None
 
 
+class Trust(Struct, frozen=True, kw_only=True, gc=False):
+    """A provider's tokens with all these ``claims`` log in; with the limits that an API key has."""
+
+    id: str
+    provider: str
+    claims: dict[str, str]
+    tenant: str = ""
+    scopes: tuple[str, ...] | None = None
+
+
 class ServiceAccount(Account, frozen=True, kw_only=True):
-    """A program, which logs in with API keys; ``tenant`` is the one that manages it."""
+    """A program, which logs in with API keys or by ``trusts``; ``tenant`` manages it."""
 
     tenant: str
+    trusts: tuple[Trust, ...] = ()
+
+
+class SignedOn(Struct, frozen=True, kw_only=True, gc=False):
+    """The sign-on that a session came from, as the provider's log-out will name it.
+
+    ``issued_at`` is by the provider's clock.
+    """
+
+    provider: str
+    sub: str = ""
+    sid: str = ""
+    issued_at: int = 0
 
 
 class Session(Record, frozen=True, kw_only=True):
@@ -99,6 +148,8 @@ class Session(Record, frozen=True, kw_only=True):
     missed the answer gets it again. All refresh tokens of a session begin with the same part, whose
     digest is ``family``: one that is neither of the two was used by a second client. ``late_at`` is
     when the answer was last repeated for a client that had missed it long before.
+
+    No renewal takes it past ``ends_at``. With the id of a ``trust``, ``user`` is a service account.
     """
 
     user: str = ""
@@ -113,12 +164,16 @@ class Session(Record, frozen=True, kw_only=True):
     expires_at: datetime
     address: str = ""
     browser: bool = False
+    ends_at: datetime | None = None
+    signed_on: SignedOn | None = None
+    trust: str = ""
 
 
 class LoginLink(Record, frozen=True, kw_only=True):
     """A link that logs a browser in, once; ``secret`` is the digest of the link's.
 
-    ``credential`` is the id of the API key or session that asked for it.
+    ``credential`` is the id of the API key or session that asked for it. With ``for_terminal`` it
+    logs a terminal in instead.
     """
 
     credential: str
@@ -126,6 +181,7 @@ class LoginLink(Record, frozen=True, kw_only=True):
     created_at: datetime
     expires_at: datetime
     used_at: datetime | None = None
+    for_terminal: bool = False
 
 
 class Preferences(Record, frozen=True, kw_only=True):

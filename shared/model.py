@@ -21,7 +21,15 @@ from shared.attachments import DiskOrigin, DiskState, Port
 from shared.audit import FieldChange
 from shared.backup_work import BackupClaim, BackupJournal, RestoreJournal, VerifyJournal
 from shared.clones import CloneJournal
-from shared.cluster_settings import AuditSettings, BackupSlots, MigrationSlots, PlacementLimits
+from shared.cluster_settings import (
+    AuditSettings,
+    BackupSlots,
+    MigrationSlots,
+    PlacementLimits,
+    ProxySettings,
+    RequestLimits,
+    SignOnSettings,
+)
 from shared.cpu_models import CpuModel, CpuSettings
 from shared.disk_moves import DiskMoveJournal
 from shared.errors import FieldError
@@ -584,3 +592,6 @@ class Cluster(Record, frozen=True, kw_only=True):
     backups: BackupSlots = BackupSlots()
     backed_up_at: datetime | None = None
     ovn: OvnService | None = None
+    proxy: ProxySettings = ProxySettings()
+    requests: RequestLimits = RequestLimits()
+    sign_on: SignOnSettings = SignOnSettings()

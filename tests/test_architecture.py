@@ -143,6 +143,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.rules",
         "controlplane.sagas",
         "controlplane.scheduler",
+        "controlplane.sign_on",
         # The port: what a new VM is told is sealed before it is handed on.
         "controlplane.encryption",
         # Which devices there are, and their passwords; services switch nothing.
@@ -164,6 +165,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.tokens",
         "shared",
     ),
+    # The port to identity providers, their protocols, and its adapter.
+    "controlplane/sign_on": ("controlplane.encryption", "controlplane.http_client", "shared"),
     # The port to vaults, and its adapter.
     "controlplane/vaults": ("shared",),
     # Pure rules; ``ports.py`` names what the saga asks.
@@ -227,6 +230,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.encryption",
         "controlplane.services",
         "controlplane.sessions.agent_sessions",
+        "controlplane.sign_on.client_secret",
+        "controlplane.sign_on.providers",
         "controlplane.state",
         "controlplane.store.applier",
         "controlplane.store.history",
@@ -303,6 +308,7 @@ RESERVED: dict[str, dict[str, str]] = {
     "uuid": {
         "shared/ids.py": "UUIDv5 is a hash: nothing is drawn",
         "controlplane/ovn/north.py": "the same",
+        "controlplane/sign_on/ldapsearch.py": "writes a directory's id as its own tools do",
         "agent/__main__.py": "the incarnation of a process",
         "controlplane/__main__.py": "the incarnation of a process",
         "standalone/simulated": "the incarnations of what shares this process",
@@ -357,6 +363,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "controlplane/alerts/": "mail servers have certificates",
         "controlplane/http_client.py": "image servers, webhooks and a Prometheus have certificates",
         "controlplane/images/download.py": "says which certificate is not trusted",
+        "controlplane/sign_on/network.py": "the same",
         "controlplane/cli/core/client.py": "the command checks the API's certificate",
         "agent/enrolment/tls_diagnosis.py": "hears what gRPC keeps to itself",
         "shared/joining.py": "trusts the CA that a token names, and nobody before",

@@ -33,20 +33,35 @@ CALLED_BY_USE_CASES: dict[str, str] = {
     "await_end": "waits for an operation that its caller has started",
     "carry_out": "runs a use case, which has its own",
     "delete_item": "the permission depends on the resource's kind",
+    "exchange_token": "is a way of ``open_session``",
     "find_backup": "finds what its caller may see or change",
     "find_operation": "finds what its caller may see or change",
     "followed": "continues what ``start`` has let begin",
     "get_item": "the permission depends on the resource's kind",
+    "let_in": "is a way of ``open_session``",
     "list_items": "the permission depends on the resource's kind",
+    "open_own_session": "is a way of ``open_session``",
+    "open_with_terminal_code": "is a way of ``open_session``",
     "planned": "is part of a plan",
+    "proven_user": "checks the caller's password once more",
+    "second_factor_proof": "is part of a login",
     "show_cluster": "is the answer of those that read or change the cluster",
     "with_node": "is part of a plan",
 }
 # The public functions of services that take a principal and check nothing.
 UNCHECKED: dict[str, str] = {
+    "begin_sign_on": "begins a login",
+    "exchange_token": "checks the program's token",
+    "let_in": "is part of a login",
+    "log_out_by_provider": "checks the provider's token",
     "narrowed": "hands the principal to the function of the resource's kind",
+    "open_own_session": "is part of a login",
     "open_session": "is the login itself",
+    "open_with_terminal_code": "is part of a login",
+    "own_user": "finds the caller",
+    "proven_user": "checks the caller's password",
     "renew_session": "checks the refresh token",
+    "second_factor_proof": "is part of a login",
 }
 # Where the date comes from.
 DATES = {"shared/clock.py", "controlplane/cli/core/terminal.py"}

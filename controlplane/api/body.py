@@ -73,6 +73,12 @@ class Reader(Generic[T]):
             return self._empty
         return self._take(_parse(raw) if raw else {}, ())
 
+    def form(self, raw: bytes) -> T:
+        """Return the Struct in a form, whose other fields are ignored. Raises as ``query``."""
+        return self._take(
+            {name: text for name, text in _fields(raw) if name in self._properties}, ()
+        )
+
     def query(self, raw: bytes) -> T:
         """Return the Struct in a query string. Raises MalformedRequest, ValidationFailed."""
         if not raw and self._empty is not None:

@@ -208,7 +208,8 @@ class Endpoint:
             raw = await read_body(receive, sent.content_length)
             if method == "PATCH":
                 check_patch_type(sent.content_type)
-            body = _document(raw, sent) if route.document else prepared.body.body(raw)
+            read = prepared.body.form if route.form else prepared.body.body
+            body = _document(raw, sent) if route.document else read(raw)
             answer = await self._write(request, raw, body)
         await send_answer(send, answer, with_body=method != "HEAD")
 

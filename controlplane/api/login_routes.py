@@ -9,12 +9,13 @@ from controlplane.api.auth import cell_of, cookie_header, ended_cookies
 from controlplane.api.route import Call, Route, delete, get, post, put
 from controlplane.services.identity import api_keys, logins, own_account, preferences, signing
 from controlplane.services.schemas.login_views import NewSession, SessionTokens
+from controlplane.services.sign_on import ways_in
 
 PASSWORD = frozenset({"password"})
 
 
 async def _log_in(call: Call) -> Response:
-    login = await logins.open_session(
+    login = await ways_in.open_session(
         call.context, call.principal, call.body, is_own_page=call.is_own_page
     )
     session = login.tokens
@@ -35,8 +36,8 @@ async def _log_out(call: Call) -> object:
 ROUTES: tuple[Route, ...] = (
     post(
         "/sessions",
-        logins.open_session,
-        "Log in with a name and a password",
+        ways_in.open_session,
+        "Log in with a name and a password, at an identity provider, or as a program",
         handler=_log_in,
         view=SessionTokens,
         body=NewSession,
@@ -58,6 +59,12 @@ ROUTES: tuple[Route, ...] = (
         "/login-links",
         logins.create_login_link,
         "Get a link that logs a browser in as the caller, once",
+        status=201,
+    ),
+    post(
+        "/terminal-codes",
+        logins.create_terminal_code,
+        "Get a command that logs a terminal in as the caller, once",
         status=201,
     ),
     get("/me", own_account.show_me, "Show who the caller is, and what they may do"),

@@ -140,6 +140,8 @@ def _operation(route: Route, schemas: dict[str, Schema]) -> Schema:
     if route.method in ("POST", "PUT", "PATCH") and route.body is not NoBody:
         schema = {"$ref": _INPUTS.format(name=route.body.__name__)}
         kinds = PATCH_TYPES if route.method == "PATCH" else ("application/json",)
+        if route.form:
+            kinds = ("application/x-www-form-urlencoded",)
         operation["requestBody"] = {
             "required": bool(schemas[f"{route.body.__name__}Input"].get("required")),
             "content": {kind: {"schema": schema} for kind in kinds},

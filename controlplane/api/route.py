@@ -64,7 +64,7 @@ class Route(Struct, frozen=True, kw_only=True):
     pointers to the object's fields that its patch must not contain. ``secrets``: fields of the body
     of which not even a hash is stored. ``answers_once``: an idempotency key is ignored, since the
     answer cannot be given again. ``or_permission`` is enough for some requests, as the handler
-    decides.
+    decides. ``form``: the body is a form, as a standard of others has it.
     """
 
     method: str
@@ -89,6 +89,7 @@ class Route(Struct, frozen=True, kw_only=True):
     secrets: frozenset[str] = frozenset()
     answers_once: bool = False
     or_permission: Permission | None = None
+    form: bool = False
 
     @property
     def changes(self) -> bool:

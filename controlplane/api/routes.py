@@ -19,6 +19,7 @@ from controlplane.api import (
     operation_routes,
     power_routes,
     share_routes,
+    sign_on_routes,
     standby_routes,
     vm_routes,
 )
@@ -43,5 +44,6 @@ ROUTES: tuple[Route, ...] = (
     *power_routes.ROUTES,
     *identity_routes.ROUTES,
     *login_routes.ROUTES,
+    *sign_on_routes.ROUTES,
     *share_routes.ROUTES,
 )

@@ -41,6 +41,8 @@ HIDDEN = "(not recorded)"
 # Bookkeeping, which follows from every change, and what the cluster observes by itself.
 _FOLLOWS = frozenset({"id", "created_at", "updated_at", "status", "state_since"})
 _FOLLOWS |= {"uefi_variables", "uefi_restored"}
+# Lists of which a change shows only the items that have gone or come.
+_BY_ITEM = frozenset({"rules", "trusts", "logins"})
 # These kinds are about the request itself, or hold nothing but secrets.
 _LEFT_OUT = frozenset({Operation, IdempotencyRecord, SealedSeed})
 
@@ -93,6 +95,8 @@ def _add_differences(
         if was is is_now or was == is_now or (not path and name in _FOLLOWS):
             continue
         old, new = None if before is None else was, None if after is None else is_now
+        if name in _BY_ITEM and isinstance(old, tuple) and isinstance(new, tuple):
+            old, new = _without(old, new), _without(new, old)
         if name not in SECRET and _are_objects(old, new):
             _add_differences(found, subject, f"{path}{name}.", old, new)
             continue
@@ -101,6 +105,11 @@ def _add_differences(
                 object=subject, field=path + name, before=_shown(name, old), after=_shown(name, new)
             )
         )
+
+
+def _without(items: tuple[Any, ...], others: tuple[Any, ...]) -> tuple[Any, ...]:
+    known = set(map(to_json, others))
+    return tuple(each for each in items if to_json(each) not in known)
 
 
 def _are_objects(before: Any, after: Any) -> bool:

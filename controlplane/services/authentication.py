@@ -15,7 +15,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.identity.api_keys import USE_PERIOD
-from controlplane.commands.identity.logins import ENDED
+from controlplane.commands.identity.held_roles import keys_stop_at, roles_of
+from controlplane.commands.identity.logins import (
+    ENDED,
+    has_lost_provider,
+    sign_on_settings,
+    trust_of,
+)
 from controlplane.services.access_tokens import Claims, verify
 from controlplane.services.context import EVERY_TENANT, ROLES, Context, Permission, Principal, Scope
 from controlplane.services.key_uses import KeyUses
@@ -26,10 +32,12 @@ from shared.clock import Clock
 from shared.errors import FieldError, NotFound, Unauthenticated, Unavailable, ValidationFailed
 from shared.identity import (
     WHOLE_CLUSTER,
+    Account,
     ServiceAccount,
     Session,
     SigningKey,
     Tenant,
+    Trust,
     User,
 )
 from shared.model import DEFAULT_TENANT, ApiKey
@@ -58,7 +66,8 @@ class Rights(Struct, frozen=True):
     """What a credential allows by the current records; ``is_root`` for keys of ``novacron init``.
 
     ``addresses`` are the subnets from which it can be used; none for any. ``choices`` are the names
-    of the account's tenants if the request has to name one of them, and does not.
+    of the account's tenants if the request has to name one of them, and does not. An API key needs
+    another sign-on of its person at ``stops_at``.
     """
 
     name: str
@@ -69,11 +78,17 @@ class Rights(Struct, frozen=True):
     addresses: tuple[str, ...] = ()
     is_root: bool = False
     choices: tuple[str, ...] = ()
+    stops_at: datetime | None = None
 
     def check(self, now: datetime, address: str) -> None:
         """Raise Unauthenticated for a credential that has expired, or is for other addresses."""
         if self.expires_at is not None and self.expires_at <= now:
             raise Unauthenticated("the token has expired: log in with a new one")
+        if self.stops_at is not None and self.stops_at <= now:
+            raise Unauthenticated(
+                f"the API key has stopped, since {self.name} has not signed on at an identity "
+                "provider for too long: it works again after their next sign-on"
+            )
         if self.addresses and not _is_within(address, self.addresses):
             raise Unauthenticated("the token is not valid from this address")
 
@@ -219,19 +234,27 @@ def rights_of(state: ClusterState, credential: str, tenant: str = "") -> Rights:
     owner = account_of(state, key.owner)
     if owner is None or owner.disabled:
         raise Unauthenticated("the token is not valid: its account was disabled or deleted")
-    if key.tenant and tenant and tenant_id(state, tenant) != key.tenant:
+    return replace(
+        _limited(state, owner, key, tenant),
+        expires_at=key.expires_at,
+        addresses=key.addresses,
+        stops_at=keys_stop_at(state, owner, sign_on_settings(state)),
+    )
+
+
+def _limited(state: ClusterState, owner: Account, limits: ApiKey | Trust, tenant: str) -> Rights:
+    """Return what an account may do by a key or a trust, in their tenant and with their scopes."""
+    if limits.tenant and tenant and tenant_id(state, tenant) != limits.tenant:
         raise _no_tenant(tenant)
-    if key.tenant and not {key.tenant, WHOLE_CLUSTER} & owner.roles.keys():
+    if limits.tenant and not {limits.tenant, WHOLE_CLUSTER} & roles_of(state, owner).keys():
         # Its other tenants are not the key's.
         rights = Rights(owner.name, owner.id, WITHOUT_ROLE, Scope(""))
     else:
-        rights = _rights_of_account(state, owner, key.tenant or tenant)
+        rights = _rights_of_account(state, owner, limits.tenant or tenant)
     permissions = rights.permissions - {Permission.ME_WRITE}
-    if key.scopes is not None:
-        permissions &= {*key.scopes, Permission.ME_READ}
-    return replace(
-        rights, permissions=permissions, expires_at=key.expires_at, addresses=key.addresses
-    )
+    if limits.scopes is not None:
+        permissions &= {*limits.scopes, Permission.ME_READ}
+    return replace(rights, permissions=permissions)
 
 
 def account_of(state: ClusterState, account_id: str) -> User | ServiceAccount | None:
@@ -252,7 +275,8 @@ def still_allows(context: Context, credential: str, tenant: str, permission: Per
         rights = rights_of(context.state, credential, tenant)
     except (Unauthenticated, NotFound):
         return False
-    is_over = rights.expires_at is not None and rights.expires_at <= context.clock.now()
+    now = context.clock.now()
+    is_over = any(end is not None and end <= now for end in (rights.expires_at, rights.stops_at))
     is_certain = rights.is_root or context.is_current()
     return is_certain and not is_over and permission in rights.permissions
 
@@ -274,10 +298,13 @@ def _rights_of_session(state: ClusterState, session_id: str, tenant: str) -> Rig
             raise Unauthenticated(ENDED)
         rights = replace(rights_of(state, session.api_key, tenant), is_root=False)
         return _until(rights, session.expires_at)
-    user = state.get(User, session.user)
-    if user is None or user.record.disabled:
+    account = account_of(state, session.user)
+    if account is None or account.disabled or has_lost_provider(state, session):
         raise Unauthenticated(ENDED)
-    return _until(_rights_of_account(state, user.record, tenant), session.expires_at)
+    trust = trust_of(state, session)
+    if trust is not None:
+        return _until(_limited(state, account, trust, tenant), session.expires_at)
+    return _until(_rights_of_account(state, account, tenant), session.expires_at)
 
 
 def _rights_of_root(state: ClusterState, key: ApiKey, tenant: str) -> Rights:
@@ -292,8 +319,8 @@ def _rights_of_root(state: ClusterState, key: ApiKey, tenant: str) -> Rights:
     )
 
 
-def _rights_of_account(state: ClusterState, account: User | ServiceAccount, wanted: str) -> Rights:
-    roles = account.roles
+def _rights_of_account(state: ClusterState, account: Account, wanted: str) -> Rights:
+    roles = roles_of(state, account)
     in_cluster = IN_CLUSTER.get(roles[WHOLE_CLUSTER]) if WHOLE_CLUSTER in roles else None
     mine = [each for each in roles if each == DEFAULT_TENANT or state.get(Tenant, each)]
     choices: tuple[str, ...] = ()

@@ -23,6 +23,7 @@ from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.passwords import Passwords
 from controlplane.services.refusals import Refusals
+from controlplane.sign_on.providers import Providers
 from controlplane.state import ClusterState
 from controlplane.store.history import History
 from controlplane.store.port import Room, Store
@@ -293,7 +294,7 @@ class Context(Struct, frozen=True):
     them, ``key_uses`` collects the API keys that clients use, and ``refusals`` the refused
     attempts. ``snapshots`` has what plans are made of, ``health`` the figures by which alerts are
     judged. ``receivers`` take messages about alerts. ``prometheus`` is set if one is configured.
-    ``vaults`` calls the machines that keep backups.
+    ``vaults`` calls the machines that keep backups, ``providers`` the identity providers.
     """
 
     state: ClusterState
@@ -324,6 +325,7 @@ class Context(Struct, frozen=True):
     key_uses: KeyUses
     refusals: Refusals
     snapshots: Snapshots
+    providers: Providers
     health: Callable[[], Mapping[str, FigureTable]] = dict
     prometheus: UsageArchive | None = None
     receivers: Receivers = NoReceivers()

@@ -24,6 +24,7 @@ from shared.migration import DrainJournal
 from shared.model import Node, NodeState, Operation, Record, Vm
 from shared.networks import Network
 from shared.quotas import COUNTED, amounts_of
+from shared.sign_on import IdentityProvider
 from shared.standbys import Standby
 from shared.vm_properties import images_of, is_deleted, is_watched, nodes_of, ports_of
 
@@ -64,6 +65,7 @@ class ObjectChanges:
             ObjectKind("tenant"): self._tenants,
             ObjectKind("user"): lambda: self._accounts(User),
             ObjectKind("service-account"): lambda: self._accounts(ServiceAccount),
+            ObjectKind("identity-provider"): self._providers,
         }
 
     def objects(self, kind: ObjectKind) -> Before:
@@ -204,15 +206,29 @@ class ObjectChanges:
                     yield from (each.tenant for each in (before, now) if each is not None)
 
     def _accounts(self, kind: type[User] | type[ServiceAccount]) -> Iterator[str]:
-        """Yield the accounts with a role in a tenant that is new or deleted."""
-        tenants = {
+        """Yield the accounts that show something of a changed provider, or of a tenant that is new
+        or deleted.
+        """
+        tenants, providers = self._come_or_gone(), self.records(IdentityProvider)
+        for versioned in self._state.all_of(kind) if tenants or providers else ():
+            account = versioned.record
+            has_provider = account.logins if isinstance(account, User) else account.trusts
+            if has_provider or not tenants.isdisjoint(account.roles):
+                yield account.id
+
+    def _providers(self) -> Iterator[str]:
+        """Yield all if a tenant of their rules may be gone, or the public URL have changed."""
+        is_set = any(each.revision > self._revision for each in self._state.clusters.values())
+        if is_set or self._come_or_gone():
+            yield from (each.record.id for each in self._state.all_of(IdentityProvider))
+
+    def _come_or_gone(self) -> set[str]:
+        """Return the tenants that are new or deleted."""
+        return {
             tenant_id
             for tenant_id, before in self.records(Tenant).items()
             if (before is None) != (self._state.get(Tenant, tenant_id) is None)
         }
-        for versioned in self._state.all_of(kind) if tenants else ():
-            if not tenants.isdisjoint(versioned.record.roles):
-                yield versioned.record.id
 
 
 def _shown_by_vms(node: Node | None) -> object:

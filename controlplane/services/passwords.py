@@ -7,7 +7,8 @@ limits are refused before any hashing.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from ipaddress import IPv4Address, IPv6Network, ip_address
 from typing import TypeVar
 
@@ -32,6 +33,8 @@ HASHES_MAX = 20
 PER_ACCOUNT, ACCOUNT_PERIOD_S = 10, 30.0
 # Many people may share an address.
 PER_ADDRESS, ADDRESS_PERIOD_S = 30, 2.0
+# How often a terminal asks whether its person has signed on.
+POLLS, POLL_PERIOD_S = 3, 1.0
 # A network gives each of its machines addresses of one /64 at will.
 IPV6_PREFIX = 64
 # Accounts and addresses that are remembered at a time.
@@ -53,6 +56,23 @@ class Passwords:
         self._accounts = Attempts(clock, PER_ACCOUNT, ACCOUNT_PERIOD_S)
         self._addresses = Attempts(clock, PER_ADDRESS, ADDRESS_PERIOD_S)
         self._proven: dict[tuple[str, str], None] = {}
+        self.polls = Attempts(clock, POLLS, POLL_PERIOD_S)
+
+    def count_attempt(self, address: str) -> None:
+        """Count something that a stranger makes an identity provider do. Raises TooManyAttempts."""
+        self._addresses.take(network_of(address))
+
+    @contextmanager
+    def attempt(self, address: str, *, is_known: bool = False) -> Iterator[None]:
+        """Count a login that others check, if it fails. Raises TooManyAttempts.
+
+        ``is_known``: its person has logged in there, and others' guesses keep them not out.
+        """
+        if not is_known:
+            self.count_attempt(address)
+        yield
+        if not is_known:
+            self._addresses.give_back(network_of(address))
 
     async def hashed(self, password: str, pointer: str = "/password") -> str:
         """Return the hash of a new password; ``pointer`` is its field in the request.
@@ -72,7 +92,7 @@ class Passwords:
 
         An unknown user (None) takes as long as a known one. Raises TooManyAttempts.
         """
-        account, place = name if user is None else user.id, _network_of(address)
+        account, place = name if user is None else user.id, network_of(address)
         is_proven = (account, place) in self._proven
         if is_proven:
             # Others' wrong guesses, there or elsewhere, keep no user out where they have logged in.
@@ -147,7 +167,7 @@ def _is_too_long(password: str) -> bool:
     return len(password.encode("utf-8", "surrogatepass")) > PASSWORD_BYTES_MAX
 
 
-def _network_of(address: str) -> str:
+def network_of(address: str) -> str:
     """Return what an address counts as: an IPv6 address stands for its whole network."""
     try:
         found = ip_address(address)

@@ -20,6 +20,7 @@ from controlplane.services.resources.networks import NETWORKS
 from controlplane.services.resources.placement_rules import PLACEMENT_RULES
 from controlplane.services.resources.ssh_keys import SSH_KEYS
 from controlplane.services.resources.templates import TEMPLATES
+from controlplane.services.sign_on.providers import IDENTITY_PROVIDERS
 from controlplane.services.standby.standbys import STANDBYS
 from controlplane.services.vm.volumes import VOLUMES
 
@@ -35,6 +36,7 @@ RESOURCE_KINDS: tuple[ResourceKind[Any, Any, Any], ...] = (
     TENANTS,
     USERS,
     SERVICE_ACCOUNTS,
+    IDENTITY_PROVIDERS,
     PLACEMENT_RULES,
     SILENCES,
     ALERT_ROUTES,

@@ -5,10 +5,7 @@ from __future__ import annotations
 from controlplane.record_kinds import REGISTERED
 from controlplane.services.context import Permission, Principal
 from shared.errors import Forbidden
-from shared.identity import WHOLE_CLUSTER, Role
-
-# From the least role to the one that may do everything.
-_RANKS = (Role.VIEWER, Role.OPERATOR, Role.TENANT_ADMIN, Role.CLUSTER_ADMIN)
+from shared.identity import RANKS, WHOLE_CLUSTER, Role
 
 
 def _can(access: str, *objects: str) -> frozenset[Permission]:
@@ -17,7 +14,7 @@ def _can(access: str, *objects: str) -> frozenset[Permission]:
 
 def _resources(role: Role, where: str) -> frozenset[Permission]:
     """Return what a role may do with resources, as each kind declares it; ``where`` it is held."""
-    held = _RANKS[: _RANKS.index(role) + 1]
+    held = RANKS[: RANKS.index(role) + 1]
     return frozenset(
         Permission(f"{kind.word}s:{name}")
         for kind in REGISTERED.values()

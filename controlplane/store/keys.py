@@ -11,6 +11,7 @@ from shared.errors import RecordUnreadable
 from shared.idempotency import IdempotencyRecord
 from shared.identity import LoginLink, Preferences, Session, Share, SigningKey
 from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
+from shared.sign_on import Guesses
 from shared.standbys import StandbySeries
 
 ROOT = "/novacron/"
@@ -42,6 +43,7 @@ _FOLDERS: dict[type[Record], str] = {
     SealedSeed: f"{LIBRARY}seeds/",
     Session: f"{IDENTITY}sessions/",
     LoginLink: f"{IDENTITY}login-links/",
+    Guesses: f"{IDENTITY}guesses/",
     Preferences: f"{IDENTITY}preferences/",
     SigningKey: f"{IDENTITY}signing-keys/",
     Share: f"{IDENTITY}shares/",

@@ -38,12 +38,14 @@ MODULES: dict[str, tuple[str, ...]] = {
     "imports": ("HostKeyView", "ImportPlanView", "ImportSourceView", "ImportView"),
     "login": (
         *("LoginLinkView", "MeView", "SessionTokens", "SessionView"),
-        *("RecoveryCodes", "SecondFactorSecret"),
+        *("RecoveryCodes", "SecondFactorSecret", "SignOnView", "ProviderLogOutView"),
+        "LoginOptions",
     ),
     "account": (
         *("ApiKeyView", "NewApiKeyView", "ServiceAccountView", "UserView"),
         *("ShareView", "TenantMemberView", "TenantView"),
     ),
+    "provider": ("IdentityProviderView", "ProviderTestView"),
     "audit": ("AuditVerification", "AuditView"),
     "resource": (
         *("FlavorView", "ImageView", "NetworkView", "SshKeyView", "TemplateView", "VolumeView"),

@@ -35,6 +35,7 @@ from controlplane.services.key_uses import KeyUses
 from controlplane.services.passwords import Passwords
 from controlplane.services.refusals import Refusals
 from controlplane.sessions.console_streams import ConsoleStreams
+from controlplane.sign_on.providers import Providers
 from controlplane.state import ClusterState
 from controlplane.store import keys
 from controlplane.store.applier import take_writes
@@ -59,6 +60,7 @@ from shared.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
 from shared.model import ApiKey, Cluster, NodeState, ObservedPower
 from shared.protocol import Query, QueryKind, VmReport
 from shared.version import VERSION
+from tests.sign_on.own_provider import OwnProvider
 from tests.sim.image_disk import ImageDisk
 from tests.sim.web import Web
 from tests.unit.lone_replica import NO_TICKETS, own_reads
@@ -164,6 +166,7 @@ class World:
         self.images = ImageDisk()
         self.web = Web()
         self.vaults = SimulatedVaults(self.clock)
+        self.provider = OwnProvider(self.clock)
         self.console = b"guest says hello\n"
         self.foreign_domains: tuple[ForeignDomain, ...] = ()
         self.asked: list[tuple[str, Query]] = []
@@ -210,6 +213,7 @@ class World:
             key_uses=KeyUses(),
             refusals=Refusals(),
             snapshots=Snapshots(self.state, SchedulerSettings()),
+            providers=Providers(self.provider, self.clock, KeyRing([bytes(KEY_BYTES)])),
             vaults=self.vaults,
         )
 

@@ -10,6 +10,8 @@ from typing import Any
 
 from msgspec import Struct
 
+from controlplane.cli.answers.login import ProviderLoginView
+
 
 class ApiKeyView(Struct, frozen=True):
     id: str = ""
@@ -23,6 +25,7 @@ class ApiKeyView(Struct, frozen=True):
     created_at: datetime | None = None
     expires_at: datetime | None = None
     used_at: datetime | None = None
+    stops_at: datetime | None = None
 
 
 class NewApiKeyView(Struct, frozen=True):
@@ -37,6 +40,7 @@ class NewApiKeyView(Struct, frozen=True):
     created_at: datetime | None = None
     expires_at: datetime | None = None
     used_at: datetime | None = None
+    stops_at: datetime | None = None
     token: str = ""
 
     def __repr__(self) -> str:
@@ -49,6 +53,15 @@ class RoleView(Struct, frozen=True):
     tenant_name: str | None = None
 
 
+class TrustView(Struct, frozen=True):
+    provider: str = ""
+    provider_name: str = ""
+    claims: dict[str, str] = {}
+    tenant: str | None = None
+    tenant_name: str | None = None
+    scopes: tuple[str, ...] | None = None
+
+
 class ServiceAccountView(Struct, frozen=True):
     id: str = ""
     name: str = ""
@@ -58,6 +71,17 @@ class ServiceAccountView(Struct, frozen=True):
     updated_at: datetime | None = None
     disabled: bool = False
     roles: tuple[RoleView, ...] = ()
+    trusts: tuple[TrustView, ...] = ()
+
+
+class GroupRoleView(Struct, frozen=True):
+    provider: str = ""
+    provider_name: str = ""
+    group: str = ""
+    label: str = ""
+    role: str = ""
+    tenant: str | None = None
+    tenant_name: str | None = None
 
 
 class UserView(Struct, frozen=True):
@@ -70,6 +94,8 @@ class UserView(Struct, frozen=True):
     roles: tuple[RoleView, ...] = ()
     has_password: bool = False
     second_factor: bool = False
+    logins: tuple[ProviderLoginView, ...] = ()
+    group_roles: tuple[GroupRoleView, ...] = ()
 
 
 class ShareView(Struct, frozen=True):
@@ -85,6 +111,7 @@ class TenantMemberView(Struct, frozen=True):
     kind: str = ""
     role: str = ""
     disabled: bool = False
+    by_group: bool = False
 
 
 class TenantView(Struct, frozen=True):

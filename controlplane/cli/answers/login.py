@@ -24,6 +24,13 @@ class TenantRole(Struct, frozen=True):
     role: str = ""
 
 
+class ProviderLoginView(Struct, frozen=True):
+    provider: str = ""
+    provider_name: str | None = None
+    subject: str = ""
+    signed_on_at: datetime | None = None
+
+
 class MeView(Struct, frozen=True):
     id: str | None = None
     name: str = ""
@@ -35,6 +42,9 @@ class MeView(Struct, frozen=True):
     permissions: tuple[str, ...] = ()
     expires_at: datetime | None = None
     second_factor: bool = False
+    has_password: bool = False
+    provider: str | None = None
+    logins: tuple[ProviderLoginView, ...] = ()
 
 
 class SessionTokens(Struct, frozen=True):
@@ -74,3 +84,30 @@ class SecondFactorSecret(Struct, frozen=True):
 
     def __repr__(self) -> str:
         return "SecondFactorSecret(…)"
+
+
+class SignOnView(Struct, frozen=True):
+    handle: str = ""
+    kind: str = ""
+    expires_at: datetime | None = None
+    url: str | None = None
+    redirect_uri: str | None = None
+    state: str | None = None
+    user_code: str | None = None
+    interval_s: int | None = None
+
+    def __repr__(self) -> str:
+        return "SignOnView(…)"
+
+
+class ProviderLogOutView(Struct, frozen=True):
+    url: str | None = None
+
+
+class LoginOption(Struct, frozen=True):
+    name: str = ""
+    kind: str = ""
+
+
+class LoginOptions(Struct, frozen=True):
+    providers: tuple[LoginOption, ...] = ()

@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct, UnsetType, to_builtins
 from msgspec.structs import asdict, replace
 
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
 from controlplane.commands.vm.cpu import changed_cpu
 from controlplane.commands.vm.migrations import MigrationLimits
 from shared.cluster_settings import (
@@ -18,6 +18,8 @@ from shared.cluster_settings import (
     MigrationSlotsPatch,
     NodeLossPatch,
     PlacementLimitsPatch,
+    RequestLimitsPatch,
+    SignOnPatch,
 )
 from shared.cpu_models import CpuGroup, CpuModel
 from shared.errors import FieldError, Unavailable, ValidationFailed
@@ -27,7 +29,9 @@ from shared.spec_patch import merged
 # Settings have no id; this stands for them in an idempotency record.
 SETTINGS = "settings"
 # The parts of the cluster's record that a patch of the same name changes.
-_LIMITS = ("node_loss", "scheduler", "migrations", "audit", "backups")
+_LIMITS = ("node_loss", "scheduler", "migrations", "audit", "backups", "requests", "sign_on")
+# Those that the previous release would drop.
+_NEW = ("requests", "sign_on")
 
 
 class SettingsPatch(Struct, frozen=True, kw_only=True):
@@ -45,6 +49,8 @@ class SettingsPatch(Struct, frozen=True, kw_only=True):
     migrations: MigrationSlotsPatch | UnsetType | None = UNSET
     audit: AuditPatch | UnsetType | None = UNSET
     backups: BackupSlotsPatch | UnsetType | None = UNSET
+    requests: RequestLimitsPatch | UnsetType | None = UNSET
+    sign_on: SignOnPatch | UnsetType | None = UNSET
 
 
 class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
@@ -61,6 +67,8 @@ class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
         if cluster is None:
             raise Unavailable("the cluster's record does not exist yet: try again in a few seconds")
         require_level(transaction, HARDWARE_LEVEL, "a change of the cluster's settings")
+        for part in (each for each in _NEW if getattr(self.patch, each) is not UNSET):
+            require_level(transaction, STORAGE_LEVEL, f"the settings {part}.…")
         cpu = changed_cpu(transaction, cluster.cpu, self.patch.cpu_model, self.patch.cpu_groups)
         changed = merged(replace(cluster, cpu=cpu), _limits_of(self.patch))
         if faults := tuple(_group_faults(changed.scheduler.groups)):
@@ -84,6 +92,8 @@ class _LimitsPatch(Struct, frozen=True, kw_only=True):
     migrations: MigrationSlotsPatch | UnsetType | None = UNSET
     audit: AuditPatch | UnsetType | None = UNSET
     backups: BackupSlotsPatch | UnsetType | None = UNSET
+    requests: RequestLimitsPatch | UnsetType | None = UNSET
+    sign_on: SignOnPatch | UnsetType | None = UNSET
 
 
 def _limits_of(patch: SettingsPatch) -> _LimitsPatch:

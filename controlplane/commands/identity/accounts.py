@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.identity.held_roles import is_place, needs_provider
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
-from shared.errors import NotFound, StateConflict
-from shared.identity import WHOLE_CLUSTER, Role, ServiceAccount, Tenant, User
-from shared.model import DEFAULT_TENANT, ApiKey
+from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
+from shared.errors import NameTaken, NotFound, StateConflict
+from shared.identity import WHOLE_CLUSTER, Role, ServiceAccount, User
+from shared.model import ApiKey
 
 Account = User | ServiceAccount
 _WHAT = "users and service accounts"
@@ -33,6 +34,10 @@ class CreateAccount(Struct, frozen=True, kw_only=True, tag="create_account"):
         require_level(transaction, HARDWARE_LEVEL, _WHAT)
         account = self.user or self.program
         assert account is not None, "the caller sets one of them"
+        for login in () if self.user is None else self.user.logins:
+            require_level(transaction, STORAGE_LEVEL, "logins at identity providers")
+            if known := user_with(transaction.all_of(User), login.provider, login.subject):
+                raise NameTaken(f"this login belongs to the user {known.name}: give them a role")
         return make_named(transaction, account, self.by)
 
 
@@ -55,7 +60,7 @@ class ChangeAccount(Struct, frozen=True, kw_only=True, tag="change_account"):
             disabled=account.disabled if self.disabled is None else self.disabled,
             updated_at=transaction.now,
         )
-        return _put_changed(transaction, changed, "change", "changed", self.by)
+        return put_changed(transaction, changed, "change", "changed", self.by)
 
 
 class SetRole(Struct, frozen=True, kw_only=True, tag="set_role"):
@@ -73,15 +78,14 @@ class SetRole(Struct, frozen=True, kw_only=True, tag="set_role"):
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, _WHAT)
         account = find_account(transaction, self.account_id)
-        exists = self.tenant in (WHOLE_CLUSTER, DEFAULT_TENANT)
-        if not exists and transaction.find(Tenant, self.tenant) is None:
+        if not is_place(transaction, self.tenant):
             raise NotFound(f"there is no tenant {self.tenant}")
         roles = {tenant: role for tenant, role in account.roles.items() if tenant != self.tenant}
         if self.role is not None:
             roles[self.tenant] = self.role
         changed = replace(account, roles=roles, updated_at=transaction.now)
         verb, past = ("revoke", "revoked") if self.role is None else ("grant", "granted")
-        return _put_changed(transaction, changed, f"{verb}_role", f"role_{past}", self.by)
+        return put_changed(transaction, changed, f"{verb}_role", f"role_{past}", self.by)
 
 
 class DeleteAccount(Struct, frozen=True, kw_only=True, tag="delete_account"):
@@ -108,13 +112,25 @@ def find_account(transaction: Transaction, account_id: str) -> Account:
     return found
 
 
+def user_with(users: Iterable[User], provider_id: str, subject: str) -> User | None:
+    """Return the user who is somebody at a provider."""
+    wanted = (provider_id, subject)
+    having = (user for user in users for it in user.logins if (it.provider, it.subject) == wanted)
+    return next(having, None)
+
+
+def has_administrator(transaction: Transaction) -> bool:
+    """Return whether somebody can administer the cluster while all providers are away."""
+    return any(_administrators(transaction))
+
+
 def check_administrator(transaction: Transaction) -> None:
     """Raise StateConflict if a change leaves nobody who can log in and administer the cluster."""
-    if not any(_administrators(transaction)):
+    if not has_administrator(transaction):
         raise StateConflict(
-            "afterwards nobody could administer the cluster: first give another user who can log "
-            "in the role cluster-admin, or make a token on the first machine (novacron init "
-            "--new-admin-token)"
+            "afterwards nobody could administer the cluster: first give another user with a "
+            "password the role cluster-admin, or make a token on the first machine (novacron "
+            "init --new-admin-token)"
         )
 
 
@@ -123,7 +139,8 @@ def _administrators(transaction: Transaction) -> Iterator[bool]:
     admins = set()
     for user in transaction.all_of(User):
         if user.roles.get(WHOLE_CLUSTER) is Role.CLUSTER_ADMIN and not user.disabled:
-            admins.add(user.id)
+            if not needs_provider(user):
+                admins.add(user.id)
             if user.password:
                 yield True
     for key in transaction.all_of(ApiKey):
@@ -132,9 +149,10 @@ def _administrators(transaction: Transaction) -> Iterator[bool]:
             yield True
 
 
-def _put_changed(
+def put_changed(
     transaction: Transaction, account: Account, verb: str, past: str, by: Author
 ) -> str:
+    """Store a changed account, with its audit record and its event; return its id."""
     word = _WORDS[type(account)].replace("-", "_")
     transaction.put(account)
     check_administrator(transaction)

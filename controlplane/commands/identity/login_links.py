@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.identity.logins import store_session
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
 from shared.errors import Unauthenticated
 from shared.identity import LoginLink, Session
 from shared.model import ApiKey
@@ -34,6 +34,8 @@ class CreateLoginLink(Struct, frozen=True, kw_only=True, tag="create_login_link"
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, "links for browsers")
+        if self.link.for_terminal:
+            require_level(transaction, STORAGE_LEVEL, "codes for terminals")
         mine = sorted(
             (each.created_at, each.id)
             for each in transaction.all_of(LoginLink)
@@ -48,7 +50,7 @@ class CreateLoginLink(Struct, frozen=True, kw_only=True, tag="create_login_link"
 
 
 class UseLoginLink(Struct, frozen=True, kw_only=True, tag="use_login_link"):
-    """Uses up a link whose secret was checked, and stores a browser's session; returns its id.
+    """Uses up a link whose secret was checked, and stores its session; returns that one's id.
 
     The ``session`` is complete except for its owner and its times. Raises Unauthenticated.
     """
@@ -65,7 +67,14 @@ class UseLoginLink(Struct, frozen=True, kw_only=True, tag="use_login_link"):
         asked = transaction.find(Session, link.credential)
         key = transaction.find(ApiKey, link.credential)
         if asked is not None:
-            session = replace(self.session, user=asked.user, api_key=asked.api_key)
+            session = replace(
+                self.session,
+                user=asked.user,
+                api_key=asked.api_key,
+                signed_on=asked.signed_on,
+                trust=asked.trust,
+                ends_at=asked.expires_at if link.for_terminal else None,
+            )
         elif key is not None:
             session = replace(self.session, api_key=key.id)
         else:
@@ -79,10 +88,18 @@ class UseLoginLink(Struct, frozen=True, kw_only=True, tag="use_login_link"):
 
 def check_unused(link: LoginLink, now: datetime) -> None:
     """Raise Unauthenticated, with the reason, for a link that no longer works."""
+    what, another = words_for(for_terminal=link.for_terminal)
     if link.used_at is not None:
         raise Unauthenticated(
-            f"the login link was already used, and works only once: {ANOTHER}. If you did not use "
+            f"the {what} was already used, and works only once: {another}. If you did not use "
             "it, end that session (novacron me sessions)"
         )
     if link.expires_at <= now:
-        raise Unauthenticated(f"the login link has expired: {ANOTHER}")
+        raise Unauthenticated(f"the {what} has expired: {another}")
+
+
+def words_for(*, for_terminal: bool) -> tuple[str, str]:
+    """Return what people call a link, and where they get another one."""
+    if for_terminal:
+        return "code", "the console's account menu gives another one"
+    return "login link", ANOTHER

@@ -7,12 +7,16 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.identity.held_roles import believed_until
 from controlplane.commands.identity.second_factor import Proof, with_code_used
+from controlplane.commands.object_names import Records
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, KnowsCluster, require_level
+from shared.cluster_settings import SignOnSettings
 from shared.errors import NotFound, Unauthenticated
-from shared.identity import LoginLink, Preferences, ServiceAccount, Session, Tenant, User
+from shared.identity import LoginLink, Preferences, ServiceAccount, Session, Tenant, Trust, User
 from shared.model import DEFAULT_TENANT, ApiKey, Record
+from shared.sign_on import Guesses, IdentityProvider
 
 # A user's oldest session ends when there are more.
 SESSIONS_MAX = 50
@@ -65,22 +69,45 @@ def store_session(
 ) -> str:
     """Store a session that is complete except for its times, and return its id.
 
-    It ends at ``ends_at`` at the latest.
+    It ends at ``ends_at`` at the latest, and at its own.
     """
     mine = sorted(
         (each.created_at, each.id)
         for each in transaction.all_of(Session)
         if (each.user, each.api_key) == (session.user, session.api_key)
+        # Those of running jobs have a limit of their own.
+        if not each.trust or (each.browser and session.browser)
     )
     for _, session_id in mine[: max(0, len(mine) + 1 - SESSIONS_MAX)]:
         transaction.delete(Session, session_id)
     now = transaction.now
-    expires_at = now + (LONGEST_IN_BROWSER if session.browser else LONGEST_UNUSED)
-    if ends_at is not None:
-        expires_at = min(expires_at, ends_at)
+    lasts = LONGEST_IN_BROWSER if session.browser and not session.signed_on else LONGEST_UNUSED
+    expires_at = min(filter(None, (now + lasts, ends_at, session.ends_at)))
     transaction.put(replace(session, created_at=now, renewed_at=now, expires_at=expires_at))
     transaction.audit("session.open", session.id, by)
     return session.id
+
+
+def sign_on_settings(records: KnowsCluster) -> SignOnSettings:
+    cluster = records.cluster()
+    return SignOnSettings() if cluster is None else cluster.sign_on
+
+
+def trust_of(records: Records, session: Session) -> Trust | None:
+    """Return the trust that a program's session came from, unless that or its provider is gone."""
+    account = records.find(ServiceAccount, session.user)
+    for trust in () if account is None else account.trusts:
+        if trust.id == session.trust and records.find(IdentityProvider, trust.provider):
+            return trust
+    return None
+
+
+def has_lost_provider(records: Records, session: Session) -> bool:
+    """Return whether the provider or the trust is gone that a session came from."""
+    if session.trust:
+        return trust_of(records, session) is None
+    signed_on = session.signed_on
+    return signed_on is not None and records.find(IdentityProvider, signed_on.provider) is None
 
 
 class RenewSession(Struct, frozen=True, kw_only=True, tag="renew_session"):
@@ -104,7 +131,7 @@ class RenewSession(Struct, frozen=True, kw_only=True, tag="renew_session"):
         if session is None or session.browser or session.expires_at <= now:
             raise Unauthenticated(ENDED)
         if session.secret == self.shown:
-            until = min(session.created_at + LONGEST, now + LONGEST_UNUSED)
+            until = min(session.ends_at or session.created_at + LONGEST, now + LONGEST_UNUSED)
             transaction.put(
                 replace(
                     session,
@@ -168,10 +195,11 @@ class SetPassword(Struct, frozen=True, kw_only=True, tag="set_password"):
 
 
 class ForgetLogins(Struct, frozen=True, kw_only=True):
-    """Deletes sessions and login links that are over, API keys whose account or tenant is gone, and
-    the preferences of deleted accounts and keys.
+    """Deletes sessions, login links and guesses that are over, API keys whose account or tenant is
+    gone, and the preferences of deleted accounts and keys.
 
-    Returns whether there may be more.
+    Users who have kept a password lose the groups of a sign-on that is too old. Returns whether
+    there may be more.
     """
 
     def decide(self, transaction: Transaction) -> bool:
@@ -180,11 +208,9 @@ class ForgetLogins(Struct, frozen=True, kw_only=True):
             for each in transaction.all_of(Session)
             if _is_over(transaction, each)
         ]
-        over += [
-            (LoginLink, each.id)
-            for each in transaction.all_of(LoginLink)
-            if each.expires_at <= transaction.now
-        ]
+        ending: list[LoginLink | Guesses] = [*transaction.all_of(LoginLink)]
+        ending += transaction.all_of(Guesses)
+        over += [(type(each), each.id) for each in ending if each.expires_at <= transaction.now]
         over += [
             (Preferences, each.id)
             for each in transaction.all_of(Preferences)
@@ -195,14 +221,31 @@ class ForgetLogins(Struct, frozen=True, kw_only=True):
         ]
         for kind, record_id in over[:FORGET_MAX]:
             transaction.delete(kind, record_id)
-        return len(over) > FORGET_MAX
+        # Both together might be too many writes.
+        return bool(over) or _forget_groups(transaction)
+
+
+def _forget_groups(transaction: Transaction) -> bool:
+    """Otherwise a password would keep the roles of groups that its user has long left."""
+    settings, now = sign_on_settings(transaction), transaction.now
+    changed = []
+    for user in (each for each in transaction.all_of(User) if each.password and each.logins):
+        logins = tuple(
+            login if (believed_until(login, settings) or now) > now else replace(login, groups=())
+            for login in user.logins
+        )
+        if logins != user.logins:
+            changed.append(replace(user, logins=logins))
+    for user in changed[:FORGET_MAX]:
+        transaction.put(user)
+    return len(changed) > FORGET_MAX
 
 
 def _is_over(transaction: Transaction, session: Session) -> bool:
-    if session.expires_at <= transaction.now:
+    if session.expires_at <= transaction.now or has_lost_provider(transaction, session):
         return True
     if session.user:
-        return transaction.find(User, session.user) is None
+        return not session.trust and transaction.find(User, session.user) is None
     return transaction.find(ApiKey, session.api_key) is None
 
 

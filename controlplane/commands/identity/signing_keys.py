@@ -15,8 +15,8 @@ from shared.identity import SigningKey
 SIGNS_FOR = timedelta(days=30)
 # A new key does not sign until every replica, and every reader of /jwks.json, may have read it.
 PUBLISHED_BEFORE = timedelta(minutes=10)
-# The last token of an old key is valid for ten minutes after that.
-KEPT_AFTER = timedelta(hours=1)
+# The last token of an old key is valid for up to an hour after that.
+KEPT_AFTER = timedelta(hours=2)
 
 
 class RotateSigningKey(Struct, frozen=True, kw_only=True):

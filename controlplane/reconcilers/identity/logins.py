@@ -8,6 +8,7 @@ from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.identity.signing import PRIVATE_BYTES, new_signing_key
 from shared.identity import LoginLink, Preferences, Session, SigningKey
+from shared.sign_on import Guesses, IdentityProvider
 
 
 class RotateSigningKeys:
@@ -38,7 +39,8 @@ class ForgetOldLogins:
 
     async def reconcile(self) -> None:
         state = self._term.state
-        counts = state.count(Session), state.count(LoginLink), state.count(Preferences)
+        kinds = (Session, LoginLink, Preferences, Guesses, IdentityProvider)
+        counts = [state.count(kind) for kind in kinds]
         more = any(counts) or any(key.record.owner for key in state.api_keys.values())
         while more:
             more = await self._term.applier.submit(ForgetLogins())

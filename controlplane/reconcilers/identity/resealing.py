@@ -16,12 +16,14 @@ from controlplane.power.passwords import password_of, with_password
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.identity.second_factor import secret_of, with_secret
 from controlplane.services.identity.signing import owner_of_signing_key
+from controlplane.sign_on.client_secret import client_secret, sealed_secret
 from controlplane.state import ClusterState
 from shared.alerts import AlertRoute
 from shared.cloud_init import SealedSeed, owner_of
 from shared.errors import NovacronError
 from shared.identity import SigningKey, User
 from shared.model import Node, Record
+from shared.sign_on import IdentityProvider
 
 log = logging.getLogger(__name__)
 
@@ -106,10 +108,16 @@ def _reseal_route(encryptor: Encryptor, route: AlertRoute) -> AlertRoute:
     return with_key(encryptor, route, key_of(encryptor, route))
 
 
+def _reseal_provider(encryptor: Encryptor, provider: IdentityProvider) -> IdentityProvider:
+    sealed = sealed_secret(encryptor, provider.issuer, client_secret(encryptor, provider))
+    return replace(provider, key_id=sealed.key_id, secret=sealed.data)
+
+
 ALL = (
     Secrets(SealedSeed, lambda seed: (seed.key_id,), _reseal_seed),
     Secrets(Node, _keys_of_node, _reseal_node),
     Secrets(SigningKey, lambda key: (key.key_id,), _reseal_signing_key),
     Secrets(User, lambda user: () if user.totp is None else (user.totp.key_id,), _reseal_user),
     Secrets(AlertRoute, lambda route: (route.key_id,) if route.secret else (), _reseal_route),
+    Secrets(IdentityProvider, lambda it: (it.key_id,) if it.secret else (), _reseal_provider),
 )

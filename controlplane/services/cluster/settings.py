@@ -14,7 +14,13 @@ from controlplane.commands.vm.cpu import model_here, node_cpu, ungrouped_cpus
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.scope import needs
-from shared.cluster_settings import AuditSettings, BackupSlots, LimitGroup
+from shared.cluster_settings import (
+    AuditSettings,
+    BackupSlots,
+    LimitGroup,
+    RequestLimits,
+    SignOnSettings,
+)
 from shared.cpu_models import QEMU64, CpuGroup, CpuSettings, baseline, lowering
 from shared.errors import Unavailable
 from shared.model import Cluster, Node, Vm
@@ -115,6 +121,8 @@ def _limits(context: Context, cluster: Cluster) -> tuple[LimitView, ...]:
         "migrations": asdict(context.file_migrations),
         "audit": asdict(AuditSettings()),
         "backups": asdict(BackupSlots()),
+        "requests": asdict(RequestLimits()),
+        "sign_on": asdict(SignOnSettings()),
     }
     found = []
     for part, of_part in defaults.items():

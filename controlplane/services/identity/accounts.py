@@ -15,6 +15,8 @@ from controlplane.commands.identity.accounts import (
     DeleteAccount,
     SetRole,
 )
+from controlplane.commands.identity.held_roles import roles_of, rules_of, strongest
+from controlplane.commands.sign_on.providers import require_sign_on
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.record_kinds import RESOURCES
 from controlplane.services.context import (
@@ -24,6 +26,7 @@ from controlplane.services.context import (
     read_permission,
     write_permission,
 )
+from controlplane.services.identity.provider_views import login_views, rule_view, trust_views
 from controlplane.services.identity.tenants import TENANTS
 from controlplane.services.pages import cut, records, walk
 from controlplane.services.resources.named_resources import (
@@ -34,24 +37,34 @@ from controlplane.services.resources.named_resources import (
 )
 from controlplane.services.revisions import ClusterRevision
 from controlplane.services.roles import IN_CLUSTER, IN_TENANT, check_not_above
-from controlplane.services.schemas.login_views import Password
+from controlplane.services.schemas.login_views import Password, ProviderLoginView
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import PageQuery
+from controlplane.services.schemas.sign_on import GroupRoleView, Text, TrustView
 from controlplane.services.scope import authorize, find_named, needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import ClusterState, RecordsAt, Versioned
 from shared.errors import FieldError, Forbidden, ValidationFailed
-from shared.identity import WHOLE_CLUSTER, Role, ServiceAccount, Tenant, User
+from shared.identity import WHOLE_CLUSTER, ProviderLogin, Role, ServiceAccount, Tenant, User
 from shared.model import DEFAULT_TENANT
 from shared.names import Name, OneLine, Reference
+from shared.sign_on import IdentityProvider, ProviderKind
+
+
+class LoginOrder(Struct, frozen=True, kw_only=True):
+    """Who somebody is at an identity provider; a sign-on without a role names the ``subject``."""
+
+    provider: Reference
+    subject: Text
 
 
 class NewUser(Struct, frozen=True, kw_only=True):
-    """A user to create; without a ``password`` only API keys work for them."""
+    """A user to create; without a ``password`` or a ``login`` only API keys work for them."""
 
     name: Name
     description: OneLine = ""
     password: Password | None = None
+    login: LoginOrder | None = None
 
     def __repr__(self) -> str:
         return f"NewUser(name={self.name!r}, …)"  # the password stays out of logs
@@ -91,7 +104,11 @@ class RoleView(Struct, frozen=True, kw_only=True):
 
 
 class UserView(Struct, frozen=True, kw_only=True):
-    """``second_factor``: a one-time password is needed besides the password."""
+    """``second_factor``: a one-time password is needed besides the password.
+
+    ``roles`` were given by hand, ``group_roles`` follow from the groups of the last sign-ons. Where
+    there are several, the strongest counts.
+    """
 
     id: str
     name: str
@@ -102,6 +119,8 @@ class UserView(Struct, frozen=True, kw_only=True):
     roles: tuple[RoleView, ...]
     has_password: bool
     second_factor: bool
+    logins: tuple[ProviderLoginView, ...]
+    group_roles: tuple[GroupRoleView, ...]
 
 
 class UserList(Struct, frozen=True, kw_only=True):
@@ -121,6 +140,7 @@ class ServiceAccountView(Struct, frozen=True, kw_only=True):
     updated_at: datetime
     disabled: bool
     roles: tuple[RoleView, ...]
+    trusts: tuple[TrustView, ...]
 
 
 class ServiceAccountList(Struct, frozen=True, kw_only=True):
@@ -130,13 +150,17 @@ class ServiceAccountList(Struct, frozen=True, kw_only=True):
 
 
 class TenantMemberView(Struct, frozen=True, kw_only=True):
-    """An account with a role in a tenant; ``kind`` is ``user`` or ``service-account``."""
+    """An account with a role in a tenant; ``kind`` is ``user`` or ``service-account``.
+
+    ``by_group``: the role is that of a provider's group, and was not given by hand.
+    """
 
     id: str
     name: str
     kind: str
     role: Role
     disabled: bool
+    by_group: bool
 
 
 class TenantMemberList(Struct, frozen=True, kw_only=True):
@@ -156,6 +180,7 @@ async def create_user(context: Context, principal: Principal, new: NewUser) -> U
     """
     require_level(context.state, HARDWARE_LEVEL, "users")
     check_name(new.name)
+    logins = () if new.login is None else (_login_of(context, principal, new.login),)
     hashed = "" if new.password is None else await context.passwords.hashed(new.password)
     now = context.clock.now()
     user = User(
@@ -166,6 +191,7 @@ async def create_user(context: Context, principal: Principal, new: NewUser) -> U
         updated_at=now,
         roles={},
         password=hashed,
+        logins=logins,
     )
     user_id = await context.execute(CreateAccount(user=user, by=principal.author))
     return item_after(context, USERS, user_id)
@@ -222,7 +248,7 @@ async def set_user_role(
 
     Raises Forbidden, NotFound, ValidationFailed, StateConflict, and what committing raises.
     """
-    tenant = _tenant_to_change(context, principal, order.tenant)
+    tenant = tenant_to_change(context, principal, order.tenant)
     # A tenant's administrator adds people by name, and cannot list them.
     user = find_named(context, User, "user", reference).record
     done = await _set_role(context, principal, user.id, tenant, order)
@@ -237,7 +263,7 @@ async def set_service_account_role(
 
     Raises Forbidden, NotFound, ValidationFailed, StateConflict, and what committing raises.
     """
-    tenant = _tenant_to_change(context, principal, order.tenant)
+    tenant = tenant_to_change(context, principal, order.tenant)
     program = find_item(context, principal, SERVICE_ACCOUNTS, reference).record
     done = await _set_role(context, principal, program.id, tenant, order)
     return _narrowed(context, principal, item_after(context, SERVICE_ACCOUNTS, done))
@@ -261,12 +287,13 @@ async def list_members(
             id=account.id,
             name=account.name,
             kind=RESOURCES[kind],
-            role=account.roles[tenant],
+            role=role,
             disabled=account.disabled,
+            by_group=role is not account.roles.get(tenant),
         )
         for kind in (User, ServiceAccount)
         for account in _accounts_at(context, kind, here.at)
-        if tenant in account.roles
+        if (role := roles_of(context.state, account).get(tenant)) is not None
     ]
     found.sort(key=lambda member: member.id)
     page, next_cursor = cut(here, found, query.limit, lambda member: member.id)
@@ -300,19 +327,36 @@ async def _set_role(
     order: RoleOrder | RoleEnd,
 ) -> str:
     role = order.role if isinstance(order, RoleOrder) else None
-    known = IN_CLUSTER if tenant == WHOLE_CLUSTER else IN_TENANT
-    if role is not None and role not in known:
-        names = ", ".join(each.value for each in known)
-        where = "the whole cluster" if tenant == WHOLE_CLUSTER else "a tenant"
-        fault = FieldError("/role", "not_allowed", f"must be one of these for {where}: {names}")
-        raise ValidationFailed((fault,))
     if role is not None:
-        check_not_above(principal, {tenant: role})
+        check_role(principal, tenant, role)
     command = SetRole(account_id=account_id, tenant=tenant, role=role, by=principal.author)
     return await context.execute(command)
 
 
-def _tenant_to_change(context: Context, principal: Principal, reference: str | None) -> str:
+def check_role(principal: Principal, tenant: str, role: Role) -> None:
+    """Raise ValidationFailed, Forbidden unless the caller may give a role there."""
+    known = IN_CLUSTER if tenant == WHOLE_CLUSTER else IN_TENANT
+    if role not in known:
+        names = ", ".join(each.value for each in known)
+        where = "the whole cluster" if tenant == WHOLE_CLUSTER else "a tenant"
+        fault = FieldError("/role", "not_allowed", f"must be one of these for {where}: {names}")
+        raise ValidationFailed((fault,))
+    check_not_above(principal, {tenant: role})
+
+
+def _login_of(context: Context, principal: Principal, order: LoginOrder) -> ProviderLogin:
+    """Return a new user's login. Raises Forbidden, NotFound, ValidationFailed."""
+    require_sign_on(context.state)
+    provider = find_named(context, IdentityProvider, "identity provider", order.provider).record
+    if provider.kind is ProviderKind.PROGRAMS:
+        fault = FieldError("/login/provider", "not_allowed", "serves programs only")
+        raise ValidationFailed((fault,))
+    # Whoever sets this user's password has the roles of their groups after the first sign-on.
+    check_not_above(principal, strongest({}, provider.rules))
+    return ProviderLogin(provider=provider.id, subject=order.subject)
+
+
+def tenant_to_change(context: Context, principal: Principal, reference: str | None) -> str:
     """Return the tenant whose roles the caller may change. Raises Forbidden, NotFound.
 
     Roles in the whole cluster are for who administers it; those in a tenant also for its own
@@ -345,27 +389,43 @@ def roles_view(state: ClusterState, roles: dict[str, Role]) -> tuple[RoleView, .
 
 
 def _view_user(context: Context, versioned: Versioned[User]) -> UserView:
-    user = versioned.record
+    user, state = versioned.record, context.state
     return view_from(
         UserView,
         user,
-        roles=roles_view(context.state, user.roles),
+        roles=roles_view(state, user.roles),
         has_password=bool(user.password),
         second_factor=user.second_factor is not None,
+        logins=tuple(login_views(state, user)),
+        group_roles=tuple(rule_view(state, *each) for each in rules_of(state, user)),
     )
 
 
 def _view_program(context: Context, versioned: Versioned[ServiceAccount]) -> ServiceAccountView:
     program = versioned.record
-    return view_from(ServiceAccountView, program, roles=roles_view(context.state, program.roles))
+    return view_from(
+        ServiceAccountView,
+        program,
+        roles=roles_view(context.state, program.roles),
+        trusts=tuple(trust_views(context.state, program)),
+    )
 
 
 def _narrowed(_: Context, principal: Principal, view: AccountView) -> AccountView:
     """Leave out the roles in other tenants, for who does not see the cell."""
     if principal.sees_cell:
         return view
-    roles = tuple(role for role in view.roles if role.tenant == principal.scope.tenant)
-    return replace(view, roles=roles)
+    here = principal.scope.tenant
+    roles = tuple(role for role in view.roles if role.tenant == here)
+    if isinstance(view, UserView):
+        of_groups = tuple(role for role in view.group_roles if role.tenant == here)
+        return replace(view, roles=roles, group_roles=of_groups, logins=())
+    # Whoever manages the account sees all that can log in as it, but no other tenant's name.
+    trusts = (
+        each if each.tenant == here else replace(each, tenant=None, tenant_name=None)
+        for each in view.trusts
+    )
+    return replace(view, roles=roles, trusts=tuple(trusts))
 
 
 USERS = ResourceKind(

@@ -12,6 +12,8 @@ from ipaddress import ip_network
 from msgspec.structs import asdict
 
 from controlplane.commands.identity.api_keys import CreateApiKey, DeleteApiKey
+from controlplane.commands.identity.held_roles import keys_stop_at, roles_of
+from controlplane.commands.identity.logins import sign_on_settings
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.services.authentication import account_of, tenant_name
 from controlplane.services.context import Context, Permission, Principal
@@ -57,14 +59,8 @@ async def create_api_key(context: Context, principal: Principal, new: NewApiKey)
     require_level(context.state, HARDWARE_LEVEL, "API keys of accounts")
     check_name(new.name)
     account = _account(context, principal, new.service_account)
-    tenant = _tenant(context, principal, account, new.tenant)
-    reach = dict(_reach(account.roles, tenant))
-    faults = _unknown_scopes(new.scopes, frozenset[Permission]().union(*reach.values()))
-    addresses, not_subnets = _subnets(new.addresses)
-    if faults or not_subnets:
-        raise ValidationFailed((*faults, *not_subnets))
-    if new.service_account is not None:
-        _check_grant(context, principal, reach, new.scopes)
+    addresses, faults = _subnets(new.addresses)
+    tenant = checked_tenant(context, principal, account, new.tenant, new.scopes, faults)
     token = new_token(context.new_id("key"))
     now = context.clock.now()
     lifetime = None if new.lifetime_s is None else timedelta(seconds=new.lifetime_s)
@@ -125,6 +121,30 @@ async def delete_api_key(context: Context, principal: Principal, reference: str)
     return _view(context, key)
 
 
+def checked_tenant(
+    context: Context,
+    principal: Principal,
+    account: Account,
+    wanted: str | None,
+    scopes: tuple[str, ...] | None,
+    faults: list[FieldError],
+) -> str:
+    """Return the tenant in which a new key or trust of an account holds; empty for all.
+
+    Raises Forbidden if it could do more than the caller, NotFound; ValidationFailed, also with
+    other ``faults`` of the request.
+    """
+    roles = roles_of(context.state, account)
+    tenant = _tenant(context, principal, account, roles, wanted)
+    reach = dict(_reach(roles, tenant))
+    unknown = _unknown_scopes(scopes, frozenset[Permission]().union(*reach.values()))
+    if unknown or faults:
+        raise ValidationFailed((*unknown, *faults))
+    if account.id != principal.account:
+        _check_grant(context, principal, reach, scopes)
+    return tenant
+
+
 def _account(context: Context, principal: Principal, service_account: str | None) -> Account:
     """Return whose key it will be. Raises Forbidden, NotFound, ValidationFailed."""
     if service_account is not None:
@@ -137,24 +157,30 @@ def _account(context: Context, principal: Principal, service_account: str | None
     return own
 
 
-def _tenant(context: Context, principal: Principal, account: Account, wanted: str | None) -> str:
+def _tenant(
+    context: Context,
+    principal: Principal,
+    account: Account,
+    roles: dict[str, Role],
+    wanted: str | None,
+) -> str:
     """Return the tenant in which a key will hold, and count; empty for the whole cluster.
 
     Without a wanted one that is the request's. Raises NotFound, ValidationFailed.
     """
     if wanted is not None:
         found = context.state.named(Tenant, wanted)
-        if found is None or not {found.id, WHOLE_CLUSTER} & account.roles.keys():
+        if found is None or not {found.id, WHOLE_CLUSTER} & roles.keys():
             # The same for a tenant of others and for none.
             raise NotFound(f"{account.name} has no role in a tenant {shown(wanted)}")
         return found.id
-    if WHOLE_CLUSTER in account.roles:
+    if WHOLE_CLUSTER in roles:
         return ""
-    if principal.scope.tenant in account.roles:
+    if principal.scope.tenant in roles:
         return principal.scope.tenant
-    if len(account.roles) == 1:
-        return next(iter(account.roles))
-    if not account.roles and isinstance(account, ServiceAccount):
+    if len(roles) == 1:
+        return next(iter(roles))
+    if not roles and isinstance(account, ServiceAccount):
         return account.tenant
     message = "is required: name a tenant in which you have a role"
     raise ValidationFailed((FieldError("/tenant", "missing", message),))
@@ -179,7 +205,7 @@ def _check_grant(
     own = account_of(context.state, principal.account)
     if own is None:
         return
-    mine = dict(_reach(own.roles, ""))
+    mine = dict(_reach(roles_of(context.state, own), ""))
     everywhere = mine.get(WHOLE_CLUSTER, frozenset())
     for where, allowed in reach.items():
         granted = allowed if scopes is None else allowed.intersection(scopes)
@@ -250,9 +276,12 @@ def _may(context: Context, principal: Principal, key: ApiKey, access: str) -> bo
 
 
 def _view(context: Context, key: ApiKey) -> ApiKeyView:
+    state = context.state
+    owner = account_of(state, key.owner)
     return view_from(
         ApiKeyView,
         key,
+        stops_at=None if owner is None else keys_stop_at(state, owner, sign_on_settings(state)),
         name=key.name or key.principal,
         owner=key.owner or None,
         owner_name=key.principal,

@@ -7,19 +7,23 @@ whoever asked for it; its secret is in the URL's fragment, which browsers send t
 
 from __future__ import annotations
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.identity.login_links import (
-    ANOTHER,
     LIFETIME,
     CreateLoginLink,
     UseLoginLink,
     check_unused,
+    words_for,
 )
-from controlplane.commands.identity.logins import ENDED, EndSession, OpenSession, RenewSession
-from controlplane.commands.identity.second_factor import NoteWrongCode, Proof, check_unlocked
-from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.identity.logins import (
+    ENDED,
+    EndSession,
+    OpenSession,
+    RenewSession,
+    has_lost_provider,
+)
+from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
 from controlplane.services.authentication import (
     SESSION_ID_PREFIX,
     account_of,
@@ -28,9 +32,15 @@ from controlplane.services.authentication import (
 )
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.identity.accounts import USERS
-from controlplane.services.identity.second_factor import proof_of, secret_of
+from controlplane.services.identity.sessions import (
+    Login,
+    login_of,
+    new_session,
+    second_factor_proof,
+)
 from controlplane.services.identity.signing import Signer, signer
 from controlplane.services.pages import cut, records, walk
+from controlplane.services.public_urls import LOGIN_PAGE, public_url, public_urls
 from controlplane.services.schemas.login_views import (
     LoginLinkView,
     NewSession,
@@ -38,6 +48,7 @@ from controlplane.services.schemas.login_views import (
     SessionList,
     SessionTokens,
     SessionView,
+    TerminalCodeView,
 )
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import PageQuery
@@ -55,9 +66,7 @@ from controlplane.tokens import (
 )
 from shared.errors import (
     FieldError,
-    Forbidden,
     NotFound,
-    SecondFactorNeeded,
     StateConflict,
     Unauthenticated,
     ValidationFailed,
@@ -66,33 +75,15 @@ from shared.identity import LoginLink, Session, User
 
 # What stands for the caller's own session in a path.
 CURRENT = "current"
-# The console's page that exchanges a link's secret for a session.
-LOGIN_PAGE = "/login"
 
 
-class Login(Struct, frozen=True):
-    """A login's answer, and the ``cookie`` of a browser; empty otherwise."""
+async def open_own_session(context: Context, principal: Principal, new: NewSession) -> Login:
+    """Log a user in with a password, or a browser with a link or the token of ``novacron init``.
 
-    tokens: SessionTokens
-    cookie: str = ""
-
-
-@open_to_everyone
-async def open_session(
-    context: Context, principal: Principal, new: NewSession, *, is_own_page: bool
-) -> Login:
-    """Log a user in, or a browser with the token of ``novacron init``.
-
-    ``is_own_page``: a page of this API sent the request. Raises Unauthenticated, with the same text
-    for an unknown name and a wrong password; SecondFactorNeeded, TooManyAttempts, Forbidden,
-    ValidationFailed, UpgradeUnfinished, Unavailable.
+    Raises Unauthenticated, with the same text for an unknown name and a wrong password;
+    SecondFactorNeeded, TooManyAttempts, ValidationFailed, UpgradeUnfinished, Unavailable.
     """
     require_level(context.state, HARDWARE_LEVEL, "sessions")
-    if new.browser and not is_own_page:
-        raise Forbidden(
-            "a browser can log in only from a page of this address, with the header "
-            "X-Novacron-Console"
-        )
     if new.link is not None:
         return await _open_with_link(context, principal, new, new.link)
     if new.token is not None:
@@ -110,8 +101,8 @@ async def open_session(
     if user.disabled:
         raise Unauthenticated("the account is disabled: ask an administrator")
     principal = replace(principal, name=user.name, account=user.id)
-    proof = await _proof(context, principal, user, new.code)
-    session, token = _new_session(context, principal, browser=new.browser)
+    proof = await second_factor_proof(context, principal, user, new.code)
+    session, token = new_session(context, principal.address, browser=new.browser)
     command = OpenSession(
         session=replace(session, user=user.id),
         password=user.password,
@@ -119,7 +110,7 @@ async def open_session(
         by=principal.author,
     )
     await context.execute(command)
-    return _login(context, session.id, user.name, token, signs)
+    return login_of(context, token, signs)
 
 
 @needs(Permission.ME_READ)
@@ -128,6 +119,40 @@ async def create_login_link(context: Context, principal: Principal) -> LoginLink
 
     Raises Forbidden, UpgradeUnfinished.
     """
+    token = await _new_link(context, principal, for_terminal=False)
+    url = f"{public_url(context)}{LOGIN_PAGE}#link={token}"
+    return LoginLinkView(url=url, expires_at=context.clock.now() + LIFETIME)
+
+
+@needs(Permission.ME_READ)
+async def create_terminal_code(context: Context, principal: Principal) -> TerminalCodeView:
+    """Return a code that logs a terminal in as the caller, once, until their session ends.
+
+    Raises Forbidden, StateConflict, UpgradeUnfinished.
+    """
+    require_level(context.state, STORAGE_LEVEL, "codes for terminals")
+    session = context.state.find(Session, principal.credential)
+    if session is None or context.state.find(User, session.user) is None:
+        raise StateConflict(
+            "only a person's login goes on in a terminal: log in there with the token itself "
+            "(novacron login --token-file FILE)"
+        )
+    code = str(await _new_link(context, principal, for_terminal=True))
+    endpoints = "".join(f" --endpoint {url}" for url in public_urls(context))
+    return TerminalCodeView(
+        code=code,
+        command=f"novacron login{endpoints} --terminal-code {code}",
+        expires_at=context.clock.now() + LIFETIME,
+    )
+
+
+async def open_with_terminal_code(context: Context, principal: Principal, code: str) -> Login:
+    """Open a terminal's session. Raises Unauthenticated, NotFound, UpgradeUnfinished."""
+    require_level(context.state, STORAGE_LEVEL, "codes for terminals")
+    return await _use_link(context, principal, code, signer(context))
+
+
+async def _new_link(context: Context, principal: Principal, *, for_terminal: bool) -> Token:
     token, now = new_token(context.new_id("login-link")), context.clock.now()
     link = LoginLink(
         id=token.id,
@@ -135,10 +160,10 @@ async def create_login_link(context: Context, principal: Principal) -> LoginLink
         secret=digest(token.secret),
         created_at=now,
         expires_at=now,
+        for_terminal=for_terminal,
     )
     await context.execute(CreateLoginLink(link=link, by=principal.author))
-    url = f"{context.consoles.url.rstrip('/')}{LOGIN_PAGE}#link={token}"
-    return LoginLinkView(url=url, expires_at=now + LIFETIME)
+    return token
 
 
 @open_to_everyone
@@ -155,6 +180,8 @@ async def renew_session(
     found = context.state.get(Session, token.id)
     user = None if found is None else account_of(context.state, found.record.user)
     if found is None or user is None or user.disabled or not matches(family, found.record.family):
+        raise Unauthenticated(ENDED)
+    if has_lost_provider(context.state, found.record):
         raise Unauthenticated(ENDED)
     signs = signer(context)
     principal = replace(principal, name=user.name, account=user.id)
@@ -174,7 +201,7 @@ async def renew_session(
             "was ended; log in again"
         )
     renewed = Token(token.id, family + next_secret(token.secret, salt))
-    return _login(context, token.id, user.name, renewed, signs).tokens
+    return login_of(context, renewed, signs).tokens
 
 
 @needs(Permission.ME_READ)
@@ -232,10 +259,10 @@ async def _open_with_token(
     rights = rights_of(context.state, key.id)
     rights.check(context.clock.now(), principal.address)
     principal = replace(principal, name=rights.name)
-    session, token = _new_session(context, principal, browser=True)
+    session, token = new_session(context, principal.address, browser=True)
     command = OpenSession(session=replace(session, api_key=key.id), by=principal.author)
     await context.execute(command)
-    return _login(context, session.id, rights.name, token, None)
+    return login_of(context, token, None)
 
 
 async def _open_with_link(
@@ -245,100 +272,46 @@ async def _open_with_link(
     if not new.browser or any((new.user, new.password, new.code, new.token)):
         message = "goes with browser: true alone"
         raise ValidationFailed((FieldError("/link", "not_allowed", message),))
-    link = _find_link(context.state, text)
+    return await _use_link(context, principal, text, None)
+
+
+async def _use_link(
+    context: Context, principal: Principal, text: str, signs: Signer | None
+) -> Login:
+    """Open the session of a link; that of a browser without ``signs``."""
+    link = _find_link(context.state, text, for_terminal=signs is not None)
     now = context.clock.now()
     check_unused(link, now)
     try:
         rights = rights_of(context.state, link.credential)
         rights.check(now, principal.address)
     except (Unauthenticated, NotFound) as ended:
-        raise Unauthenticated(f"the login link does not work: {ended}") from ended
+        what, _ = words_for(for_terminal=link.for_terminal)
+        raise Unauthenticated(f"the {what} does not work: {ended}") from ended
     principal = replace(principal, name=rights.name, account=rights.account)
-    session, token = _new_session(context, principal, browser=True)
+    session, token = new_session(context, principal.address, browser=signs is None)
     command = UseLoginLink(link_id=link.id, session=session, by=principal.author)
     await context.execute(command)
-    return _login(context, session.id, rights.name, token, None)
+    return login_of(context, token, signs)
 
 
-def _find_link(state: ClusterState, text: str) -> LoginLink:
+def _find_link(state: ClusterState, text: str, *, for_terminal: bool) -> LoginLink:
     """Return the link with a secret. Raises Unauthenticated, NotFound.
 
     It is "not found" and not "unauthenticated", since another replica may have stored it a moment
     ago: the API then looks again, in the latest records.
     """
+    what, another = words_for(for_terminal=for_terminal)
     try:
         given = parse_token(text)
     except Unauthenticated as error:
         raise Unauthenticated(
-            f"the login link is not complete: copy all of it, or {ANOTHER}"
+            f"the {what} is not complete: copy all of it, or {another}"
         ) from error
-    found = state.get(LoginLink, given.id)
-    if found is None or not matches(given.secret, found.record.secret):
-        raise NotFound(f"there is no such login link, or it has expired: {ANOTHER}")
-    return found.record
-
-
-async def _proof(
-    context: Context, principal: Principal, user: User, code: str | None
-) -> Proof | None:
-    """Return what the code of a second factor proves; None if the user has none.
-
-    Raises SecondFactorNeeded, Unauthenticated for a wrong code, TooManyAttempts.
-    """
-    totp = user.second_factor
-    if totp is None:
-        return None
-    if code is None:
-        raise SecondFactorNeeded("a one-time password of your app is needed, too")
-    now = context.clock.now()
-    check_unlocked(totp, now)
-    proof = proof_of(secret_of(context.encryptor, user.id, totp), totp, code, now)
-    if proof is None:
-        await context.execute(NoteWrongCode(user_id=user.id, by=principal.author))
-        raise Unauthenticated(
-            "the one-time password is wrong; if it is the app's present one, check the clocks of "
-            f"the device with the app, and of the replicas: here it is {now:%H:%M:%S} UTC"
-        )
-    return proof
-
-
-def _new_session(context: Context, principal: Principal, *, browser: bool) -> tuple[Session, Token]:
-    """Return a session without its owner, and the text that proves it."""
-    family = "" if browser else new_secret()
-    token = Token(context.new_id("session"), family + new_secret())
-    now = context.clock.now()
-    session = Session(
-        id=token.id,
-        secret=digest(token.secret),
-        family=digest(family) if family else "",
-        created_at=now,
-        renewed_at=now,
-        expires_at=now,
-        address=principal.address,
-        browser=browser,
-    )
-    return session, token
-
-
-def _login(
-    context: Context, session_id: str, name: str, token: Token, signs: Signer | None
-) -> Login:
-    found = context.state.get(Session, session_id)
-    if found is None:
-        raise Unauthenticated(ENDED)
-    session = found.record
-    access, access_expires_at = (None, None) if signs is None else signs(session)
-    tokens = SessionTokens(
-        id=session.id,
-        user=session.user or None,
-        user_name=name,
-        created_at=session.created_at,
-        expires_at=session.expires_at,
-        access_token=access,
-        access_expires_at=access_expires_at,
-        refresh_token=None if session.browser else str(token),
-    )
-    return Login(tokens, cookie=str(token) if session.browser else "")
+    link = state.find(LoginLink, given.id)
+    if link is None or not matches(given.secret, link.secret) or link.for_terminal != for_terminal:
+        raise NotFound(f"there is no such {what}, or it has expired: {another}")
+    return link
 
 
 def acts_as(state: ClusterState, account: str, credential: str) -> str:

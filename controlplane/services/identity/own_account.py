@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 
+from controlplane.commands.identity.held_roles import needs_provider, roles_of
 from controlplane.commands.identity.logins import SetPassword
 from controlplane.commands.identity.second_factor import (
     BeginSecondFactor,
@@ -14,6 +15,7 @@ from controlplane.commands.identity.second_factor import (
 from controlplane.services.authentication import account_of, tenant_name
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.identity.accounts import USERS, UserView
+from controlplane.services.identity.provider_views import login_views
 from controlplane.services.identity.second_factor import (
     new_recovery_codes,
     new_totp_secret,
@@ -40,6 +42,7 @@ from controlplane.state import ClusterState
 from shared.errors import FieldError, Forbidden, StateConflict, ValidationFailed
 from shared.identity import WHOLE_CLUSTER, Role, ServiceAccount, Session, Tenant, User
 from shared.model import DEFAULT_TENANT
+from shared.sign_on import IdentityProvider
 
 
 @needs(Permission.ME_READ)
@@ -48,18 +51,22 @@ async def show_me(context: Context, principal: Principal) -> MeView:
     state, tenant = context.state, principal.scope.tenant or None
     account = account_of(state, principal.account)
     # The keys of novacron init may do everything.
-    in_cluster = Role.CLUSTER_ADMIN if account is None else account.roles.get(WHOLE_CLUSTER)
+    roles = {WHOLE_CLUSTER: Role.CLUSTER_ADMIN} if account is None else roles_of(state, account)
+    in_cluster, user = roles.get(WHOLE_CLUSTER), account if isinstance(account, User) else None
     return MeView(
         id=principal.account or None,
         name=principal.name,
         kind=_kind(account),
         tenant=tenant,
         tenant_name=None if tenant is None else tenant_name(state, tenant),
-        tenants=() if account is None else tuple(_tenants(state, account.roles)),
+        tenants=tuple(_tenants(state, roles)),
         cluster_role=None if in_cluster is None else in_cluster.value,
         permissions=tuple(sorted(principal.permissions)),
         expires_at=_end_of(state, principal.credential),
-        second_factor=isinstance(account, User) and account.second_factor is not None,
+        second_factor=user is not None and user.second_factor is not None,
+        has_password=user is not None and bool(user.password),
+        provider=_provider_of(state, principal.credential),
+        logins=() if user is None else tuple(login_views(state, user)),
     )
 
 
@@ -71,7 +78,7 @@ async def change_password(
 
     Raises Forbidden for a wrong present password, TooManyAttempts, ValidationFailed.
     """
-    user = await _proven_user(context, principal, change.current)
+    user = await proven_user(context, principal, change.current)
     hashed = await context.passwords.hashed(change.new, "/new")
     command = SetPassword(
         user_id=user.id, password=hashed, kept=principal.credential, by=principal.author
@@ -88,7 +95,7 @@ async def set_password(
     Raises Forbidden, NotFound, TooManyAttempts, ValidationFailed, UpgradeUnfinished.
     """
     user = find_item(context, principal, USERS, reference).record
-    check_not_above(principal, user.roles)
+    check_not_above(principal, roles_of(context.state, user))
     hashed = await context.passwords.hashed(new.password)
     command = SetPassword(user_id=user.id, password=hashed, by=principal.author)
     return item_after(context, USERS, await context.execute(command))
@@ -100,7 +107,7 @@ async def begin_second_factor(context: Context, principal: Principal) -> SecondF
 
     Raises Forbidden, StateConflict if there is a second factor already, Unavailable.
     """
-    user = _own_user(context, principal)
+    user = own_user(context, principal)
     secret = new_totp_secret()
     totp = with_secret(context.encryptor, user.id, None, secret)
     await context.execute(BeginSecondFactor(user_id=user.id, totp=totp, by=principal.author))
@@ -115,7 +122,7 @@ async def confirm_second_factor(
 
     Raises Forbidden, StateConflict, ValidationFailed for a wrong code, Unavailable.
     """
-    user = _own_user(context, principal)
+    user = own_user(context, principal)
     totp = user.totp
     if totp is None or totp.confirmed:
         raise StateConflict("no second factor waits for its first code: begin with one first")
@@ -141,7 +148,7 @@ async def end_own_second_factor(
     context: Context, principal: Principal, check: PasswordCheck
 ) -> UserView:
     """Let the caller log in with the password alone. Raises Forbidden, TooManyAttempts."""
-    user = await _proven_user(context, principal, check.password)
+    user = await proven_user(context, principal, check.password)
     command = EndSecondFactor(user_id=user.id, by=principal.author)
     return item_after(context, USERS, await context.execute(command))
 
@@ -153,20 +160,25 @@ async def end_second_factor(context: Context, principal: Principal, reference: s
     Raises Forbidden, NotFound.
     """
     user = find_item(context, principal, USERS, reference).record
-    check_not_above(principal, user.roles)
+    check_not_above(principal, roles_of(context.state, user))
     command = EndSecondFactor(user_id=user.id, by=principal.author)
     return item_after(context, USERS, await context.execute(command))
 
 
-async def _proven_user(context: Context, principal: Principal, password: str) -> User:
+async def proven_user(context: Context, principal: Principal, password: str) -> User:
     """Return the caller, who has given their password again. Raises Forbidden, TooManyAttempts."""
-    user = _own_user(context, principal)
+    user = own_user(context, principal)
+    if needs_provider(user):
+        raise Forbidden(
+            f"{user.name} has no password here, only at an identity provider: ask an administrator"
+        )
     if not await context.passwords.check(user, user.name, principal.address, password):
         raise Forbidden("the present password is wrong")
     return user
 
 
-def _own_user(context: Context, principal: Principal) -> User:
+def own_user(context: Context, principal: Principal) -> User:
+    """Return the caller. Raises Forbidden for a program, or a token of ``novacron init``."""
     found = context.state.get(User, principal.account)
     if found is None:
         raise Forbidden(f"{principal.name} is no user: only users have a password")
@@ -183,6 +195,14 @@ def _tenants(state: ClusterState, roles: dict[str, Role]) -> Iterator[TenantRole
     for tenant, role in roles.items():
         if tenant == DEFAULT_TENANT or state.get(Tenant, tenant) is not None:
             yield TenantRole(id=tenant, name=tenant_name(state, tenant), role=role.value)
+
+
+def _provider_of(state: ClusterState, credential: str) -> str | None:
+    session = state.find(Session, credential)
+    if session is None or session.signed_on is None:
+        return None
+    provider = state.find(IdentityProvider, session.signed_on.provider)
+    return None if provider is None else provider.name
 
 
 def _end_of(state: ClusterState, credential: str) -> datetime | None:

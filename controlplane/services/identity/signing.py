@@ -91,7 +91,9 @@ def signer(context: Context) -> Signer:
 
     def signs(session: Session) -> tuple[str, datetime]:
         signed_at = context.clock.now()
-        expires_at = min(signed_at + LIFETIME, session.expires_at)
+        # A program's session has one token, and is not renewed.
+        lasts = session.expires_at - signed_at if session.trust else LIFETIME
+        expires_at = min(signed_at + lasts, session.expires_at)
         claims = Claims(session.id, session.user, expires_at)
         return sign(key_id, private, cell, claims, signed_at), expires_at
 

@@ -7,6 +7,7 @@ from datetime import datetime
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import asdict
 
+from controlplane.commands.identity.held_roles import roles_of
 from controlplane.commands.identity.tenants import (
     ChangeTenant,
     CreateTenant,
@@ -25,7 +26,7 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import Versioned
-from shared.identity import Tenant
+from shared.identity import Session, Tenant
 from shared.model import ApiKey
 from shared.names import Name, OneLine
 from shared.placement_policies import PlacementPolicy
@@ -122,9 +123,11 @@ def _seen(context: Context, principal: Principal) -> frozenset[str] | None:
         return None
     key = context.state.find(ApiKey, principal.credential)
     account = account_of(context.state, principal.account)
-    if account is None or (key is not None and key.tenant):
+    session = context.state.find(Session, principal.credential)
+    is_limited = (key is not None and key.tenant) or (session is not None and session.trust)
+    if account is None or is_limited:
         return frozenset({principal.scope.tenant})
-    return frozenset(account.roles)
+    return frozenset(roles_of(context.state, account))
 
 
 TENANTS = ResourceKind(

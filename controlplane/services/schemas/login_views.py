@@ -15,10 +15,24 @@ Password = Annotated[str, Meta(max_length=128)]
 # A one-time password or a recovery code, with spaces.
 Code = Annotated[str, Meta(min_length=1, max_length=32)]
 TokenText = Annotated[str, Meta(max_length=200)]
+# What an identity provider has made, or holds something of that kind.
+ForeignText = Annotated[str, Meta(min_length=1, max_length=32 * 1024)]
 LIFETIME_MIN_S, LIFETIME_MAX_S = 60, 10 * 366 * 24 * 3600
 Lifetime = Annotated[int, Meta(ge=LIFETIME_MIN_S, le=LIFETIME_MAX_S)]
 Subnet = Annotated[str, Meta(max_length=50, description="a subnet or an address")]
 ADDRESSES_MAX = 32
+
+
+class SignOnAnswer(Struct, frozen=True, kw_only=True):
+    """The ``handle`` of a sign-on and, in a browser, what the provider has put into the URL."""
+
+    handle: ForeignText
+    code: ForeignText | None = None
+    state: TokenText | None = None
+    iss: ForeignText | None = None
+
+    def __repr__(self) -> str:
+        return "SignOnAnswer(…)"
 
 
 class NewSession(Struct, frozen=True, kw_only=True):
@@ -26,6 +40,10 @@ class NewSession(Struct, frozen=True, kw_only=True):
 
     A ``browser`` gets a cookie; it may also log in with the ``token`` of ``novacron init``, or with
     the secret of a login ``link``, the part of its URL after ``#link=``.
+
+    With a ``provider``, name and password are those of this directory. ``sign_on`` ends what
+    ``POST /sign-ons`` has begun, and ``terminal_code`` comes from ``POST /terminal-codes``. A
+    program gives a ``service_account``, its ``tenant`` if that is needed, and an ``id_token``.
     """
 
     user: Reference | None = None
@@ -34,6 +52,12 @@ class NewSession(Struct, frozen=True, kw_only=True):
     token: TokenText | None = None
     link: TokenText | None = None
     browser: bool = False
+    provider: Reference | None = None
+    sign_on: SignOnAnswer | None = None
+    terminal_code: TokenText | None = None
+    service_account: Reference | None = None
+    tenant: Reference | None = None
+    id_token: ForeignText | None = None
 
     def __repr__(self) -> str:
         return f"NewSession(user={self.user!r}, …)"  # the rest stays out of logs
@@ -49,6 +73,17 @@ class LoginLinkView(Struct, frozen=True, kw_only=True):
         return "LoginLinkView(…)"
 
 
+class TerminalCodeView(Struct, frozen=True, kw_only=True):
+    """A code that logs a terminal in once, as whoever asked for it; ``command`` does that."""
+
+    code: str
+    command: str
+    expires_at: datetime
+
+    def __repr__(self) -> str:
+        return "TerminalCodeView(…)"
+
+
 class RefreshToken(Struct, frozen=True, kw_only=True):
     refresh_token: TokenText
 
@@ -57,7 +92,7 @@ class RefreshToken(Struct, frozen=True, kw_only=True):
 
 
 class SessionTokens(Struct, frozen=True, kw_only=True):
-    """A new or renewed login. A browser's tokens are null: it has a cookie."""
+    """A new or renewed login. A browser has a cookie for tokens, a program no refresh token."""
 
     id: str
     user: str | None
@@ -96,9 +131,19 @@ class TenantRole(Struct, frozen=True, kw_only=True):
     role: str
 
 
+class ProviderLoginView(Struct, frozen=True, kw_only=True):
+    """Who a user is at an identity provider; ``provider_name`` is null once that is deleted."""
+
+    provider: str
+    provider_name: str | None
+    subject: str
+    signed_on_at: datetime | None
+
+
 class MeView(Struct, frozen=True, kw_only=True):
     """The caller. ``kind`` is user, service-account or token; a token of ``novacron init`` has no
-    ``id``. ``permissions`` are those in ``tenant``.
+    ``id``. ``permissions`` are those in ``tenant``. ``provider`` is the name of the identity
+    provider at which this session began.
     """
 
     id: str | None
@@ -111,6 +156,9 @@ class MeView(Struct, frozen=True, kw_only=True):
     permissions: tuple[str, ...]
     expires_at: datetime | None
     second_factor: bool
+    has_password: bool
+    provider: str | None
+    logins: tuple[ProviderLoginView, ...]
 
 
 class PasswordChange(Struct, frozen=True, kw_only=True):
@@ -178,7 +226,10 @@ class NewApiKey(Struct, frozen=True, kw_only=True):
 
 
 class ApiKeyView(Struct, frozen=True, kw_only=True):
-    """An API key without its secret; ``owner`` is null for a key of ``novacron init``."""
+    """An API key without its secret; ``owner`` is null for a key of ``novacron init``.
+
+    From ``stops_at`` on it works only after another sign-on of its owner at an identity provider.
+    """
 
     id: str
     name: str
@@ -191,6 +242,7 @@ class ApiKeyView(Struct, frozen=True, kw_only=True):
     created_at: datetime
     expires_at: datetime | None
     used_at: datetime | None
+    stops_at: datetime | None
 
 
 class NewApiKeyView(ApiKeyView, frozen=True, kw_only=True):

@@ -103,6 +103,11 @@ export interface Answers {
   "GET /service-accounts/{}": ServiceAccountView;
   "DELETE /service-accounts/{}": ServiceAccountView;
   "PATCH /service-accounts/{}": ServiceAccountView;
+  "GET /identity-providers": IdentityProviderList;
+  "POST /identity-providers": IdentityProviderView;
+  "GET /identity-providers/{}": IdentityProviderView;
+  "DELETE /identity-providers/{}": IdentityProviderView;
+  "PATCH /identity-providers/{}": IdentityProviderView;
   "GET /placement-rules": PlacementRuleList;
   "POST /placement-rules": PlacementRuleView;
   "GET /placement-rules/{}": PlacementRuleView;
@@ -195,6 +200,7 @@ export interface Answers {
   "POST /sessions/actions/renew": SessionTokens;
   "DELETE /sessions/{}": SessionView;
   "POST /login-links": LoginLinkView;
+  "POST /terminal-codes": TerminalCodeView;
   "GET /me": MeView;
   "GET /me/preferences": Record<string, unknown>;
   "PUT /me/preferences": Record<string, unknown>;
@@ -208,6 +214,16 @@ export interface Answers {
   "POST /api-keys": NewApiKeyView;
   "GET /api-keys/{}": ApiKeyView;
   "DELETE /api-keys/{}": ApiKeyView;
+  "GET /login-options": LoginOptions;
+  "POST /sign-ons": SignOnView;
+  "POST /me/actions/add-login": SignOnView;
+  "GET /me/provider-logout": ProviderLogOutView;
+  "POST /identity-providers/{}/actions/test": ProviderTestView;
+  "POST /identity-providers/{}/actions/grant": IdentityProviderView;
+  "POST /identity-providers/{}/actions/revoke": IdentityProviderView;
+  "POST /identity-providers/{}/back-channel-logout": NoBody;
+  "POST /service-accounts/{}/actions/trust": ServiceAccountView;
+  "POST /service-accounts/{}/actions/untrust": ServiceAccountView;
   "GET /shares/{}/{}": ShareView;
   "PUT /shares/{}/{}": ShareView;
 }
@@ -249,6 +265,8 @@ export interface Bodies {
   "PATCH /users/{}": AccountPatchInput;
   "POST /service-accounts": NewServiceAccountInput;
   "PATCH /service-accounts/{}": AccountPatchInput;
+  "POST /identity-providers": NewProviderInput;
+  "PATCH /identity-providers/{}": ProviderPatchInput;
   "POST /placement-rules": NewPlacementRuleInput;
   "POST /silences": NewSilenceInput;
   "POST /alert-routes": NewAlertRouteInput;
@@ -288,6 +306,12 @@ export interface Bodies {
   "POST /me/actions/end-second-factor": PasswordCheckInput;
   "POST /users/{}/actions/set-password": NewPasswordInput;
   "POST /api-keys": NewApiKeyInput;
+  "POST /sign-ons": NewSignOnInput;
+  "POST /me/actions/add-login": NewLoginInput;
+  "POST /identity-providers/{}/actions/grant": GroupRoleOrderInput;
+  "POST /identity-providers/{}/actions/revoke": GroupRoleEndInput;
+  "POST /service-accounts/{}/actions/trust": TrustOrderInput;
+  "POST /service-accounts/{}/actions/untrust": TrustEndInput;
   "PUT /shares/{}/{}": ShareOrderInput;
 }
 
@@ -426,7 +450,10 @@ export interface ApiKeyList {
   revision: string;
 }
 
-/** An API key without its secret; `owner` is null for a key of `novacron init`. */
+/**
+ * An API key without its secret; `owner` is null for a key of `novacron init`. From `stops_at`
+ * on it works only after another sign-on of its owner at an identity provider.
+ */
 export interface ApiKeyView {
   id: string;
   name: string;
@@ -439,6 +466,7 @@ export interface ApiKeyView {
   created_at: string;
   expires_at: string | null;
   used_at: string | null;
+  stops_at: string | null;
 }
 
 /** `disk`: the volume's name among the VM's disks; by default the volume's own name. */
@@ -1282,6 +1310,31 @@ export interface ForeignLoad {
   memory_mib: number;
 }
 
+/** The end of a group's role in a `tenant` or, without one, in the whole cluster. */
+export interface GroupRoleEndInput {
+  group: string;
+  tenant?: string | null;
+}
+
+/** A role for a group's people, from their next sign-on; `label` says what the group is. */
+export interface GroupRoleOrderInput {
+  group: string;
+  tenant?: string | null;
+  role: RoleInput;
+  label?: string | null;
+}
+
+/** A role that a provider's group has; `tenant` is null for one in the whole cluster. */
+export interface GroupRoleView {
+  provider: string;
+  provider_name: string;
+  group: string;
+  label: string;
+  role: Role;
+  tenant: string | null;
+  tenant_name: string | null;
+}
+
 /**
  * A VM that names a group belongs to it; `hard` rules exclude nodes, soft ones only score them.
  * `label`: nodes with the same value of this label count as one, such as those of a rack.
@@ -1464,6 +1517,24 @@ export interface HugePageFacts {
   size_mib: number;
   total: number;
   free: number;
+}
+
+export interface IdentityProviderList {
+  items: IdentityProviderView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/** Who does not see the whole cluster gets no `setup`, and the `rules` of their tenant. */
+export interface IdentityProviderView {
+  id: string;
+  name: string;
+  description: string;
+  created_at: string;
+  updated_at: string;
+  kind: ProviderKind;
+  setup: ProviderSetup | null;
+  rules: GroupRoleView[];
 }
 
 /**
@@ -1847,10 +1918,31 @@ export interface LimitView {
 /** `row`: objects in short, for tables. */
 export type ListViewInput = "full" | "row";
 
+/** The form of OpenID Connect's back-channel log-out. */
+export interface LogOutTokenInput {
+  logout_token: string;
+}
+
 /** A link that logs a browser in once, as whoever asked for it. */
 export interface LoginLinkView {
   url: string;
   expires_at: string;
+}
+
+export interface LoginOption {
+  name: string;
+  kind: ProviderKind;
+}
+
+/** The providers at which people log in. */
+export interface LoginOptions {
+  providers: LoginOption[];
+}
+
+/** Who somebody is at an identity provider; a sign-on without a role names the `subject`. */
+export interface LoginOrderInput {
+  provider: string;
+  subject: string;
 }
 
 /** Something that does not come over, and what that means for the guest. */
@@ -1896,7 +1988,8 @@ export interface MachineSize {
 
 /**
  * The caller. `kind` is user, service-account or token; a token of `novacron init` has no `id`.
- * `permissions` are those in `tenant`.
+ * `permissions` are those in `tenant`. `provider` is the name of the identity provider at which
+ * this session began.
  */
 export interface MeView {
   id: string | null;
@@ -1909,6 +2002,9 @@ export interface MeView {
   permissions: string[];
   expires_at: string | null;
   second_factor: boolean;
+  has_password: boolean;
+  provider: string | null;
+  logins: ProviderLoginView[];
 }
 
 /**
@@ -2124,6 +2220,7 @@ export interface NewApiKeyView {
   created_at: string;
   expires_at: string | null;
   used_at: string | null;
+  stops_at: string | null;
   token: string;
 }
 
@@ -2255,6 +2352,18 @@ export interface NewJoinTokenView {
 }
 
 /**
+ * A sign-on that joins a provider's login to the caller's account. `password` is the present
+ * one, if the account has one. It ends, unless `keep_password`.
+ */
+export interface NewLoginInput {
+  provider: string;
+  browser?: boolean;
+  hint?: string | null;
+  password?: string | null;
+  keep_password?: boolean;
+}
+
+/**
  * A network to create. `bridge`: an existing bridge, on every node that has one of this name; by
  * default each node's configuration names the bridge. `nat`: each node creates its own bridge,
  * and translates addresses to the outside. With `subnet`, NovaCron assigns addresses from
@@ -2313,6 +2422,26 @@ export interface NewPowerDeviceInput {
   says_on?: boolean | null;
 }
 
+/**
+ * An `issuer` of OpenID Connect, or a directory (`ldap`). Without a `client_id` an issuer serves
+ * programs only. `subject_claim` names a person for ever; by default it is `sub`.
+ */
+export interface NewProviderInput {
+  description?: string | null;
+  client_secret?: string | null;
+  ca?: string | null;
+  keys?: string | null;
+  groups_claim?: string | null;
+  scopes?: string[] | null;
+  ldap?: string[] | null;
+  base?: string | null;
+  person?: string | null;
+  name: string;
+  issuer?: string | null;
+  client_id?: string | null;
+  subject_claim?: string | null;
+}
+
 export interface NewServiceAccountInput {
   name: string;
   description?: string;
@@ -2321,7 +2450,10 @@ export interface NewServiceAccountInput {
 /**
  * A login with a user's name and password, and a `code` of the second factor if there is one. A
  * `browser` gets a cookie; it may also log in with the `token` of `novacron init`, or with the
- * secret of a login `link`, the part of its URL after `#link=`.
+ * secret of a login `link`, the part of its URL after `#link=`. With a `provider`, name and
+ * password are those of this directory. `sign_on` ends what `POST /sign-ons` has begun, and
+ * `terminal_code` comes from `POST /terminal-codes`. A program gives a `service_account`, its
+ * `tenant` if that is needed, and an `id_token`.
  */
 export interface NewSessionInput {
   user?: string | null;
@@ -2330,6 +2462,22 @@ export interface NewSessionInput {
   token?: string | null;
   link?: string | null;
   browser?: boolean;
+  provider?: string | null;
+  sign_on?: SignOnAnswerInput | null;
+  terminal_code?: string | null;
+  service_account?: string | null;
+  tenant?: string | null;
+  id_token?: string | null;
+}
+
+/**
+ * A sign-on to begin: in a `browser`, or else by the device grant. `hint` is the person's name
+ * at the provider, if it is known.
+ */
+export interface NewSignOnInput {
+  provider: string;
+  browser?: boolean;
+  hint?: string | null;
 }
 
 /**
@@ -2393,11 +2541,12 @@ export interface NewTenantInput {
   placement_policy?: PlacementPolicyInput | null;
 }
 
-/** A user to create; without a `password` only API keys work for them. */
+/** A user to create; without a `password` or a `login` only API keys work for them. */
 export interface NewUserInput {
   name: string;
   description?: string;
   password?: string | null;
+  login?: LoginOrderInput | null;
 }
 
 /** A disk that outlives its VM. Its file is created on the node where it is first attached. */
@@ -2460,6 +2609,10 @@ export interface NicView {
   gateway: string | null;
   dhcp: boolean;
   slot: number | null;
+}
+
+/** The empty body of an action without parameters. */
+export interface NoBody {
 }
 
 /** Whether an expression is true for a node. One that fails has an `error`, and refuses. */
@@ -2660,7 +2813,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "flavor" | "image" | "import" | "import-source" | "network" | "node" | "operation" | "placement-rule" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "flavor" | "identity-provider" | "image" | "import" | "import-source" | "network" | "node" | "operation" | "placement-rule" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -3037,6 +3190,70 @@ export interface ProgressFrameView {
   progress: Progress;
 }
 
+/** OpenID Connect for people, an issuer of tokens for programs alone, or a directory (LDAP). */
+export type ProviderKind = "directory" | "oidc" | "programs" | "unknown";
+
+/** Where a browser logs out at the session's provider; null if there is no such page. */
+export interface ProviderLogOutView {
+  url: string | null;
+}
+
+/** Who a user is at an identity provider; `provider_name` is null once that is deleted. */
+export interface ProviderLoginView {
+  provider: string;
+  provider_name: string | null;
+  subject: string;
+  signed_on_at: string | null;
+}
+
+/**
+ * What can change of a provider; never its issuer, its client or how it names people. `ca` (PEM)
+ * is trusted instead of the system's CAs. `keys` is the text of a JSON Web Key Set, for an
+ * issuer of programs that replicas cannot reach. An empty text removes either. `groups_claim`
+ * may be a path, such as `realm_access.roles`. `ldap` are a directory's servers, which are tried
+ * in turn; `base` is where its people are, and `person` a DN with {} for the name, unless it is
+ * an Active Directory.
+ */
+export interface ProviderPatchInput {
+  description?: string | null;
+  client_secret?: string | null;
+  ca?: string | null;
+  keys?: string | null;
+  groups_claim?: string | null;
+  scopes?: string[] | null;
+  ldap?: string[] | null;
+  base?: string | null;
+  person?: string | null;
+}
+
+/**
+ * How a provider is asked; null or empty where its kind has no such thing. `redirect_uris` are
+ * to be registered there, for sign-ons and for the return after a log-out, and so is
+ * `back_channel_logout_uri`. Tokens of programs must be made for `audience`.
+ */
+export interface ProviderSetup {
+  issuer: string | null;
+  client_id: string | null;
+  has_secret: boolean;
+  has_ca: boolean;
+  has_keys: boolean;
+  subject_claim: string | null;
+  groups_claim: string | null;
+  scopes: string[];
+  ldap: string[];
+  base: string | null;
+  person: string | null;
+  redirect_uris: string[];
+  back_channel_logout_uri: string | null;
+  audience: string | null;
+}
+
+/** A test that has passed: what one `replica` has found, in words. */
+export interface ProviderTestView {
+  replica: string;
+  notes: string[];
+}
+
 /** A JSON Web Key of an Ed25519 key (RFC 8037). */
 export interface PublicKey {
   kid: string;
@@ -3112,6 +3329,11 @@ export interface ReplicaView {
   agent_address: string;
   version: string;
   has_ovn_copy: boolean;
+}
+
+export interface RequestLimitsPatchInput {
+  per_second?: number | null;
+  at_once?: number | null;
 }
 
 /** A VM that would get another CPU model, or KVM, if it were stopped and started. */
@@ -3337,6 +3559,7 @@ export interface ServiceAccountView {
   updated_at: string;
   disabled: boolean;
   roles: RoleView[];
+  trusts: TrustView[];
 }
 
 export interface SessionList {
@@ -3345,7 +3568,7 @@ export interface SessionList {
   revision: string;
 }
 
-/** A new or renewed login. A browser's tokens are null: it has a cookie. */
+/** A new or renewed login. A browser has a cookie for tokens, a program no refresh token. */
 export interface SessionTokens {
   id: string;
   user: string | null;
@@ -3382,6 +3605,8 @@ export interface SettingsPatchInput {
   migrations?: MigrationSlotsPatchInput | null;
   audit?: AuditPatchInput | null;
   backups?: BackupSlotsPatchInput | null;
+  requests?: RequestLimitsPatchInput | null;
+  sign_on?: SignOnPatchInput | null;
 }
 
 /**
@@ -3433,6 +3658,38 @@ export interface ShareView {
 /** `deadline_s`: the VM is stopped if its guest has not shut down after this time. */
 export interface ShutdownOrderInput {
   deadline_s?: number;
+}
+
+/** The `handle` of a sign-on and, in a browser, what the provider has put into the URL. */
+export interface SignOnAnswerInput {
+  handle: string;
+  code?: string | null;
+  state?: string | null;
+  iss?: string | null;
+}
+
+export interface SignOnPatchInput {
+  hours?: number | null;
+  key_days?: number | null;
+  wrong_passwords?: number | null;
+  pause_minutes?: number | null;
+}
+
+/**
+ * A sign-on that has begun. `POST /sessions` ends it, with the secret `handle`. A browser keeps
+ * the handle, goes to `url`, and comes back to `redirect_uri` with `state` and a code. With the
+ * device grant a person confirms `user_code` at `url`, while the client asks every `interval_s`.
+ * A directory has none of these: it needs a name and a password.
+ */
+export interface SignOnView {
+  handle: string;
+  kind: ProviderKind;
+  expires_at: string;
+  url: string | null;
+  redirect_uri: string | null;
+  state: string | null;
+  user_code: string | null;
+  interval_s: number | null;
 }
 
 export interface SilenceList {
@@ -3785,13 +4042,17 @@ export interface TenantMemberList {
   revision: string;
 }
 
-/** An account with a role in a tenant; `kind` is `user` or `service-account`. */
+/**
+ * An account with a role in a tenant; `kind` is `user` or `service-account`. `by_group`: the
+ * role is that of a provider's group, and was not given by hand.
+ */
 export interface TenantMemberView {
   id: string;
   name: string;
   kind: string;
   role: Role;
   disabled: boolean;
+  by_group: boolean;
 }
 
 /**
@@ -3822,6 +4083,13 @@ export interface TenantView {
   usage: Record<string, number>;
 }
 
+/** A code that logs a terminal in once, as whoever asked for it; `command` does that. */
+export interface TerminalCodeView {
+  code: string;
+  command: string;
+  expires_at: string;
+}
+
 /** `value` null tolerates the taint whatever its value is. */
 export interface Toleration {
   key: string;
@@ -3839,6 +4107,33 @@ export type Topology = "node" | "unknown";
 
 /** The failure domain of an affinity rule. */
 export type TopologyInput = "node";
+
+/** The end of the trust with exactly these `claims`, or of all trusts in a provider. */
+export interface TrustEndInput {
+  provider: string;
+  claims?: Record<string, string> | null;
+}
+
+/**
+ * A provider's tokens with all these `claims` log in as a service account. `tenant` and `scopes`
+ * limit them as those of an API key do.
+ */
+export interface TrustOrderInput {
+  provider: string;
+  claims?: Record<string, string>;
+  tenant?: string | null;
+  scopes?: string[] | null;
+}
+
+/** `tenant` is null for a trust that holds in all of them. */
+export interface TrustView {
+  provider: string;
+  provider_name: string;
+  claims: Record<string, string>;
+  tenant: string | null;
+  tenant_name: string | null;
+  scopes: string[] | null;
+}
 
 /** A node that has not answered a drain's question, and since when. */
 export interface Unanswered {
@@ -3878,7 +4173,11 @@ export interface UserList {
   revision: string;
 }
 
-/** `second_factor`: a one-time password is needed besides the password. */
+/**
+ * `second_factor`: a one-time password is needed besides the password. `roles` were given by
+ * hand, `group_roles` follow from the groups of the last sign-ons. Where there are several, the
+ * strongest counts.
+ */
 export interface UserView {
   id: string;
   name: string;
@@ -3889,6 +4188,8 @@ export interface UserView {
   roles: RoleView[];
   has_password: boolean;
   second_factor: boolean;
+  logins: ProviderLoginView[];
+  group_roles: GroupRoleView[];
 }
 
 /**

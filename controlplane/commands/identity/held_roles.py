@@ -1,0 +1,77 @@
+"""Finds the roles that an account has: those given by hand, and those of a provider's groups.
+
+The latter are derived whenever rights are read, so a rule ends for all its people at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime, timedelta
+
+from controlplane.commands.object_names import Records
+from shared.cluster_settings import SignOnSettings
+from shared.identity import RANKS, WHOLE_CLUSTER, Account, ProviderLogin, Role, Tenant, User
+from shared.model import DEFAULT_TENANT
+from shared.sign_on import GroupRule, IdentityProvider
+
+
+def roles_of(records: Records, account: Account) -> dict[str, Role]:
+    """Return an account's strongest role in each tenant, and in the whole cluster."""
+    if not isinstance(account, User) or not account.logins:
+        return account.roles
+    return strongest(account.roles, (rule for _, rule in rules_of(records, account)))
+
+
+def strongest(roles: dict[str, Role], rules: Iterable[GroupRule]) -> dict[str, Role]:
+    """Return roles by tenant, with those of rules where they are stronger."""
+    found = dict(roles)
+    for rule in rules:
+        if _rank(rule.role) > _rank(found.get(rule.tenant)):
+            found[rule.tenant] = rule.role
+    return found
+
+
+def rules_of(records: Records, user: User) -> Iterator[tuple[IdentityProvider, GroupRule]]:
+    """Yield the rules that give a user a role."""
+    for login in user.logins:
+        provider = records.find(IdentityProvider, login.provider)
+        if provider is not None and login.groups:
+            groups = frozenset(login.groups)
+            for rule in provider.rules:
+                if provider.group_key(rule.group) in groups and is_place(records, rule.tenant):
+                    yield provider, rule
+
+
+def is_place(records: Records, tenant: str) -> bool:
+    """Return whether a role in a tenant, or in the whole cluster, can still be held."""
+    return tenant in (WHOLE_CLUSTER, DEFAULT_TENANT) or records.find(Tenant, tenant) is not None
+
+
+def needs_provider(account: Account) -> bool:
+    """Return whether an account is that of a person who has only providers to log in with."""
+    return isinstance(account, User) and bool(account.logins) and not account.password
+
+
+def keys_stop_at(records: Records, account: Account, settings: SignOnSettings) -> datetime | None:
+    """Return when an account's API keys stop, unless its person signs on again; None for never.
+
+    A sign-on at a provider that was deleted counts for nothing.
+    """
+    if not isinstance(account, User) or not needs_provider(account):
+        return None
+    ends = (
+        believed_until(login, settings)
+        for login in account.logins
+        if records.find(IdentityProvider, login.provider) is not None
+    )
+    return max(filter(None, ends), default=account.created_at)
+
+
+def believed_until(login: ProviderLogin, settings: SignOnSettings) -> datetime | None:
+    """Return until when a sign-on shows that a person is still with the company."""
+    at = login.signed_on_at
+    return None if at is None else at + timedelta(days=settings.key_days)
+
+
+def _rank(role: Role | None) -> int:
+    return RANKS.index(role) if role in RANKS else -1

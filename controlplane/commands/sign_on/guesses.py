@@ -1,0 +1,98 @@
+"""Counts the passwords that go to a directory, so that none of its accounts gets locked by them.
+
+Each is counted before it is sent, and the next one waits for its answer. So the directory never
+sees more wrong ones in a row than are counted here, whichever replica sends them or dies.
+"""
+
+from __future__ import annotations
+
+import math
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.identity.logins import sign_on_settings
+from controlplane.commands.transaction import Transaction
+from shared.cluster_settings import SignOnSettings
+from shared.errors import TooManyAttempts
+from shared.sign_on import Guesses
+
+# Of names without an account. None is dropped early: that would allow more guesses for it.
+STRANGERS_MAX = 5000
+# Longer than a replica waits for a directory.
+ANSWER_WITHIN = timedelta(seconds=30)
+
+
+class Guess(Struct, frozen=True, kw_only=True):
+    """A password for one person; ``is_at_home``: from where they have logged in before."""
+
+    id: str
+    is_known: bool
+    is_at_home: bool
+
+    def counted(self, known: Guesses | None, settings: SignOnSettings, now: datetime) -> Guesses:
+        """Return the record with this guess. Raises TooManyAttempts if it must not be sent."""
+        if known is None or known.expires_at <= now:
+            known = Guesses(id=self.id, count=0, expires_at=now)
+        if known.waits_until is not None and known.waits_until > now:
+            raise TooManyAttempts("another login of this name is under way: try again soon", 1)
+        is_spare = known.count >= settings.wrong_passwords
+        if is_spare and (known.spare_used or not self.is_at_home):
+            left_s = (known.expires_at - now).total_seconds()
+            raise TooManyAttempts(
+                "too many wrong passwords in a row: so that the directory does not lock the "
+                f"account, try again in {math.ceil(left_s / 60)} min",
+                left_s,
+            )
+        return replace(
+            known,
+            count=known.count + 1,
+            spare_used=is_spare,
+            waits_until=now + ANSWER_WITHIN,
+            # The directory counts its time from the moment that the password arrives.
+            expires_at=now + ANSWER_WITHIN + timedelta(minutes=settings.pause_minutes),
+        )
+
+
+class CountGuess(Struct, frozen=True, kw_only=True, tag="count_guess"):
+    """Returns the guess's mark, once it may be sent. Raises TooManyAttempts."""
+
+    guess: Guess
+
+    def decide(self, transaction: Transaction) -> str:
+        known = transaction.find(Guesses, self.guess.id)
+        is_new_stranger = known is None and not self.guess.is_known
+        if is_new_stranger and transaction.count(Guesses) >= STRANGERS_MAX:
+            raise TooManyAttempts(
+                "passwords are being guessed for thousands of names: people who log in for the "
+                "first time have to try again later"
+            )
+        counted = self.guess.counted(known, sign_on_settings(transaction), transaction.now)
+        transaction.put(counted)
+        return _mark(counted)
+
+
+class SettleGuess(Struct, frozen=True, kw_only=True, tag="settle_guess"):
+    """Records the directory's answer, unless a later guess has been counted; returns nothing."""
+
+    id: str
+    mark: str
+    was_right: bool
+
+    def decide(self, transaction: Transaction) -> str:
+        known = transaction.find(Guesses, self.id)
+        if known is None or known.waits_until is None or _mark(known) != self.mark:
+            return ""
+        if self.was_right:
+            transaction.delete(Guesses, known.id)
+        else:
+            expires_at = min(transaction.now, known.waits_until) + (
+                known.expires_at - known.waits_until
+            )
+            transaction.put(replace(known, waits_until=None, expires_at=expires_at))
+        return ""
+
+
+def _mark(guesses: Guesses) -> str:
+    return f"{guesses.count} {guesses.expires_at.timestamp():.3f}"

@@ -1,0 +1,208 @@
+"""Records the sign-ons of a provider's people, makes their accounts, and ends their sessions.
+
+An account belongs to a provider and a subject. A name or a mail address finds none: at many
+providers people choose these themselves.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+import unicodedata
+from collections.abc import Iterable
+from datetime import timedelta
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.identity.accounts import has_administrator, user_with
+from controlplane.commands.identity.held_roles import is_place, roles_of
+from controlplane.commands.identity.logins import FORGET_MAX, sign_on_settings, store_session
+from controlplane.commands.identity.second_factor import Proof, with_code_used
+from controlplane.commands.resources.library import make_named
+from controlplane.commands.transaction import Author, Transaction
+from shared.errors import SignOnRefused
+from shared.identity import ProviderLogin, Session, SignedOn, User
+from shared.ids import looks_like_id
+from shared.model import ApiKey
+from shared.sign_on import IdentityProvider, Person
+
+# Where a person of a directory has logged in last.
+PLACES_MAX = 10
+# Leaves room for the provider's name and a number.
+_NAME_PART_MAX = 28
+# Authors of audit records that have no account.
+_OURS = frozenset({"leader", "system", "anonymous"})
+
+
+class Joining(Struct, frozen=True, kw_only=True):
+    """The wish of a user, in one of their sessions, to log in at a provider from now on."""
+
+    user: str
+    session: str
+    keeps_password: bool
+
+
+class SignOn(Struct, frozen=True, kw_only=True, tag="sign_on"):
+    """Stores the session of a person whom a provider has proved, and returns its id.
+
+    The ``session`` is complete except for its owner and its times. For a person without a role it
+    returns nothing: no account is made, and a known one only loses its groups. For a directory,
+    ``proof`` is that of the second factor, and ``place`` the client's network. Raises
+    SignOnRefused, SecondFactorNeeded, Unauthenticated, TooManyAttempts.
+    """
+
+    provider_id: str
+    person: Person
+    session: Session
+    joining: Joining | None = None
+    proof: Proof | None = None
+    place: str = ""
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        provider = transaction.find(IdentityProvider, self.provider_id)
+        if provider is None:
+            raise SignOnRefused("the provider was deleted at this moment")
+        known = self._account(transaction, provider)
+        if known is not None and known.disabled:
+            raise SignOnRefused("the account is disabled: ask an administrator")
+        user = known or self._new_user(transaction, provider)
+        login = self._login(user, provider)
+        user = _with_login(user, login)
+        if not any(is_place(transaction, each) for each in roles_of(transaction, user)):
+            if known is not None and self.joining is None and user != known:
+                transaction.put(user)
+                by = replace(self.by, principal=user.name, account=user.id)
+                transaction.audit("user.lose_groups", user.id, by)
+            return ""
+        if provider.directory is not None:
+            user = with_code_used(transaction, user, self.proof)
+            places = (self.place, *(each for each in login.places if each != self.place))
+            login = replace(login, places=places[:PLACES_MAX])
+        user = _with_login(user, replace(login, signed_on_at=transaction.now))
+        by = replace(self.by, principal=user.name, account=user.id)
+        if known is None:
+            make_named(transaction, user, by)
+        else:
+            transaction.put(user)
+        if self.joining is not None:
+            _join(transaction, user, provider, self.joining, by)
+        return self._open(transaction, user, by)
+
+    def _account(self, transaction: Transaction, provider: IdentityProvider) -> User | None:
+        known = user_with(transaction.all_of(User), provider.id, self.person.subject)
+        if self.joining is None:
+            return known
+        user = transaction.find(User, self.joining.user)
+        if user is None or transaction.find(Session, self.joining.session) is None:
+            raise SignOnRefused("the login that began this has ended: log in, and begin again")
+        if known is not None and known.id != user.id:
+            raise SignOnRefused(
+                f"this login of {provider.name} already belongs to the user {known.name}: an "
+                f"administrator can delete that one (novacron user rm {known.name})"
+            )
+        if known is None and user.login_at(provider.id) is not None:
+            raise SignOnRefused(f"{user.name} already has another login of {provider.name}")
+        return user
+
+    def _new_user(self, transaction: Transaction, provider: IdentityProvider) -> User:
+        return User(
+            id=transaction.new_id("user"),
+            name=_free_name(transaction, self.person.name, provider.name),
+            description=self.person.full_name,
+            created_at=transaction.now,
+            updated_at=transaction.now,
+            roles={},
+        )
+
+    def _login(self, user: User, provider: IdentityProvider) -> ProviderLogin:
+        """Return the user's login with the groups that some rule names."""
+        person, key = self.person, provider.group_key
+        named = {key(rule.group) for rule in provider.rules}.intersection(map(key, person.groups))
+        login = user.login_at(provider.id)
+        login = login or ProviderLogin(provider=provider.id, subject=person.subject)
+        return replace(login, groups=tuple(sorted(named)), names=person.names)
+
+    def _open(self, transaction: Transaction, user: User, by: Author) -> str:
+        person = self.person
+        signed_on = SignedOn(
+            provider=self.provider_id, sub=person.sub, sid=person.sid, issued_at=person.issued_at
+        )
+        ends_at = transaction.now + timedelta(hours=sign_on_settings(transaction).hours)
+        session = replace(self.session, user=user.id, signed_on=signed_on, ends_at=ends_at)
+        return store_session(transaction, session, by)
+
+
+class LogOut(Struct, frozen=True, kw_only=True):
+    """What a provider's log-out names: its session, a person, or both; and when it was issued."""
+
+    provider: str
+    sub: str
+    sid: str
+    issued_at: int
+
+    def ends(self, sessions: Iterable[Session]) -> list[Session]:
+        """Return the sessions that it ends. Those that began later go on, should it come again."""
+        return [each for each in sessions if each.signed_on and self._ends(each.signed_on)]
+
+    def _ends(self, signed_on: SignedOn) -> bool:
+        if signed_on.provider != self.provider or signed_on.issued_at > self.issued_at:
+            return False
+        if self.sid and signed_on.sid:
+            return self.sid == signed_on.sid and self.sub in ("", signed_on.sub)
+        # Without the provider's session in both, any of the person's may be meant.
+        return bool(self.sub) and self.sub == signed_on.sub
+
+
+class EndSignOns(Struct, frozen=True, kw_only=True, tag="end_sign_ons"):
+    """Ends the sessions that a provider's log-out names; returns the provider's id."""
+
+    log_out: LogOut
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        # They are those of one person, who has fewer than that.
+        ended = self.log_out.ends(transaction.all_of(Session))[:FORGET_MAX]
+        for session in ended:
+            transaction.delete(Session, session.id)
+        if ended:
+            transaction.audit("user.log_out_at_provider", ended[0].user, self.by)
+        return self.log_out.provider
+
+
+def _with_login(user: User, login: ProviderLogin) -> User:
+    others = (each for each in user.logins if each.provider != login.provider)
+    return replace(user, logins=tuple(sorted((*others, login), key=lambda each: each.provider)))
+
+
+def _join(
+    transaction: Transaction, user: User, provider: IdentityProvider, joining: Joining, by: Author
+) -> None:
+    """Record a new login, and end the password with its sessions, unless it is kept or needed."""
+    transaction.audit("user.add_login", user.id, by)
+    transaction.event("user.login_added", user.id, by, name=user.name, provider=provider.name)
+    if joining.keeps_password or not user.password:
+        return
+    transaction.put(replace(user, password="", updated_at=transaction.now))
+    if not has_administrator(transaction):
+        transaction.put(user)
+        return
+    for session in list(transaction.all_of(Session)):
+        if session.user == user.id and session.signed_on is None:
+            transaction.delete(Session, session.id)
+
+
+def _free_name(transaction: Transaction, wanted: str, provider: str) -> str:
+    """Return a name for a new user: ada for Ada@example.com, or else ada.company."""
+    plain = unicodedata.normalize("NFKD", wanted.partition("@")[0].casefold())
+    letters = "".join(each for each in plain if not unicodedata.combining(each))
+    name = re.sub(r"[^a-z0-9.]+", "-", letters)[:_NAME_PART_MAX].strip(".-") or "person"
+    longer = f"{name}.{provider[:_NAME_PART_MAX].rstrip('.-')}"
+    ours = _OURS | {key.principal for key in transaction.all_of(ApiKey) if not key.owner}
+    names = itertools.chain((name, longer), (f"{longer}-{each}" for each in itertools.count(2)))
+    return next(
+        each
+        for each in names
+        if each not in ours and not looks_like_id(each) and not transaction.by_name(User, each)
+    )

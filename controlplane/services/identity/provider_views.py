@@ -1,0 +1,44 @@
+"""Shows the rules of identity providers, and what accounts have of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from controlplane.commands.identity.held_roles import is_place
+from controlplane.services.authentication import tenant_name
+from controlplane.services.schemas.login_views import ProviderLoginView
+from controlplane.services.schemas.record_views import view_from
+from controlplane.services.schemas.sign_on import GroupRoleView, TrustView
+from controlplane.state import ClusterState
+from shared.identity import ServiceAccount, User
+from shared.sign_on import GroupRule, IdentityProvider
+
+
+def rule_view(state: ClusterState, provider: IdentityProvider, rule: GroupRule) -> GroupRoleView:
+    return view_from(
+        GroupRoleView,
+        rule,
+        provider=provider.id,
+        provider_name=provider.name,
+        **_place(state, rule.tenant),
+    )
+
+
+def login_views(state: ClusterState, user: User) -> Iterator[ProviderLoginView]:
+    for login in user.logins:
+        provider = state.find(IdentityProvider, login.provider)
+        name = None if provider is None else provider.name
+        yield view_from(ProviderLoginView, login, provider_name=name)
+
+
+def trust_views(state: ClusterState, account: ServiceAccount) -> Iterator[TrustView]:
+    """Yield the trusts whose provider and tenant still exist."""
+    for trust in account.trusts:
+        provider = state.find(IdentityProvider, trust.provider)
+        if provider is not None and is_place(state, trust.tenant):
+            place = _place(state, trust.tenant)
+            yield view_from(TrustView, trust, provider_name=provider.name, **place)
+
+
+def _place(state: ClusterState, tenant: str) -> dict[str, str | None]:
+    return {"tenant": tenant or None, "tenant_name": tenant_name(state, tenant) if tenant else None}

@@ -1,0 +1,1 @@
+"""Serves identity providers, and logs their people and programs in."""

@@ -1,0 +1,1 @@
+"""Speaks to identity providers: those of OpenID Connect, and directories."""

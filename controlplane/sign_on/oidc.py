@@ -1,0 +1,260 @@
+"""Signs people on at a provider of OpenID Connect: by a code in a browser, or by the device grant.
+
+Nothing that the provider issues is kept: its tokens only prove who has signed on.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Any
+from urllib.parse import quote
+
+from msgspec import Struct
+
+from controlplane.encryption import Encryptor
+from controlplane.sign_on import id_tokens
+from controlplane.sign_on.breaker import Breaker
+from controlplane.sign_on.client_secret import client_secret
+from controlplane.sign_on.id_tokens import BadToken, Claims, printable
+from controlplane.sign_on.issuer import Issuer, decoded, unexpected
+from controlplane.sign_on.port import HttpCall, Wire
+from controlplane.sign_on.urls import parse_url, with_query
+from shared.clock import Clock
+from shared.errors import ProviderFailed, SignOnPending, SignOnRefused, SlowDown
+from shared.sign_on import IdentityProvider, Person
+
+DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
+# No browser is sent to a provider that has not answered for longer: it could not say why.
+SEEN_WITHIN_S = 5.0
+PASTE = (
+    "log in to the web console instead, choose 'Log in from a terminal' in the account menu, and "
+    "paste its command here"
+)
+_WRONG_CLIENT = frozenset({"invalid_client", "unauthorized_client"})
+
+
+class Secrets(Struct, frozen=True):
+    """What ties a provider's answer to the sign-on that has asked for it."""
+
+    state: str
+    nonce: str
+    verifier: str
+
+    def __repr__(self) -> str:
+        return "Secrets(…)"
+
+
+class DeviceCode(Struct, frozen=True):
+    """The beginning of a device grant (RFC 8628); Google says ``verification_url``."""
+
+    device_code: str
+    user_code: str
+    expires_in: int
+    interval: int = 5
+    verification_uri: str = ""
+    verification_url: str = ""
+    verification_uri_complete: str = ""
+
+    @property
+    def url(self) -> str:
+        return self.verification_uri_complete or self.verification_uri or self.verification_url
+
+
+class _Tokens(Struct, frozen=True):
+    id_token: str | None = None
+    access_token: str | None = None
+
+
+class _Refusal(Struct, frozen=True):
+    error: str
+    error_description: str | None = None
+
+    def __str__(self) -> str:
+        return printable(f"{self.error}: {self.error_description or ''}").removesuffix(":")
+
+
+class OidcClient:
+    """NovaCron as the client of one provider. All methods raise ProviderFailed."""
+
+    def __init__(
+        self,
+        provider: IdentityProvider,
+        issuer: Issuer,
+        wire: Wire,
+        breaker: Breaker,
+        clock: Clock,
+        encryptor: Encryptor | None,
+    ) -> None:
+        self._provider = provider
+        self._issuer = issuer
+        self._wire = wire
+        self._breaker = breaker
+        self._clock = clock
+        self._encryptor = encryptor
+
+    async def authorization_url(self, secrets: Secrets, redirect_uri: str, hint: str) -> str:
+        """Return where a browser signs on; ``hint`` is the person's name there, if it is known."""
+        self._breaker.check()
+        endpoints = await self._issuer.endpoints(SEEN_WITHIN_S)
+        query = {
+            "response_type": "code",
+            "redirect_uri": redirect_uri,
+            "state": secrets.state,
+            "nonce": secrets.nonce,
+            **self._asking(secrets),
+            **({"login_hint": hint} if hint else {}),
+        }
+        return with_query(_offered(endpoints.authorization_endpoint), query)
+
+    async def redeem(self, secrets: Secrets, redirect_uri: str, code: str, iss: str) -> Person:
+        """Return who has signed on; ``code`` and ``iss`` are what the browser has brought back.
+
+        Raises SignOnRefused, too.
+        """
+        endpoints = await self._issuer.endpoints()
+        names_itself = iss or endpoints.authorization_response_iss_parameter_supported
+        if names_itself and iss != self._provider.issuer:
+            raise SignOnRefused(f"the answer is not from {self._provider.name}: begin again")
+        form = {"grant_type": "authorization_code", "code": code, "redirect_uri": redirect_uri}
+        with self._breaker.step("token"):
+            answer = await self._tokens({**form, "code_verifier": secrets.verifier})
+            if isinstance(answer, _Refusal):
+                self._check_client(answer)
+                raise SignOnRefused(
+                    f"{self._provider.name} does not take its code, which works once and for a "
+                    f"short time ({answer}): begin again"
+                )
+            return await self._person(answer, secrets.nonce)
+
+    async def begin_device(self, secrets: Secrets) -> DeviceCode:
+        """Return the code that a person confirms in a browser. Raises SignOnRefused, too."""
+        url = (await self._issuer.endpoints()).device_authorization_endpoint
+        if url is None:
+            raise SignOnRefused(f"{self._provider.name} has no sign-on for terminals: {PASTE}")
+        with self._breaker.step("device"):
+            answer = await self._post(url, self._asking(secrets))
+            if isinstance(answer, _Refusal):
+                raise self._no_device_grant(answer)
+            code = decoded(answer, DeviceCode, url)
+            try:
+                parse_url(code.url)
+            except ValueError as error:
+                raise ProviderFailed(f"the address of its page for the code {error}") from error
+        return code
+
+    async def poll(self, secrets: Secrets, device_code: str) -> Person:
+        """Return who has confirmed a device's code. Raises SignOnPending, SignOnRefused, too."""
+        form = {"grant_type": DEVICE_GRANT, "device_code": device_code}
+        await self._issuer.endpoints()
+        with self._breaker.step("token"):
+            answer = await self._tokens({**form, "code_verifier": secrets.verifier})
+            if isinstance(answer, _Tokens):
+                return await self._person(answer, None)
+        if answer.error in ("authorization_pending", "slow_down"):
+            kind = SlowDown if answer.error == "slow_down" else SignOnPending
+            raise kind(f"nobody has confirmed the code at {self._provider.name} yet")
+        if answer.error in ("expired_token", "invalid_grant"):
+            raise SignOnRefused(f"the code has expired, or was used ({answer}): begin again")
+        raise self._no_device_grant(answer)
+
+    async def log_out_url(self, back_to: str) -> str | None:
+        """Return where a browser logs out at the provider; None if that has no such page."""
+        url = (await self._issuer.endpoints(SEEN_WITHIN_S)).end_session_endpoint
+        query = {"client_id": self._provider.client_id, "post_logout_redirect_uri": back_to}
+        return None if url is None else with_query(url, query)
+
+    async def check_secret(self, redirect_uri: str) -> None:
+        """Try the client's id and secret with a code that the provider never gave out."""
+        _offered((await self._issuer.endpoints()).authorization_endpoint)
+        form = {"grant_type": "authorization_code", "code": "test", "redirect_uri": redirect_uri}
+        answer = await self._tokens({**form, "code_verifier": "0" * 43})
+        if isinstance(answer, _Refusal):
+            self._check_client(answer)
+
+    def _asking(self, secrets: Secrets) -> dict[str, str]:
+        challenge = base64.urlsafe_b64encode(hashlib.sha256(secrets.verifier.encode()).digest())
+        return {
+            "client_id": self._provider.client_id,
+            "scope": " ".join(self._provider.scopes),
+            "code_challenge": challenge.rstrip(b"=").decode(),
+            "code_challenge_method": "S256",
+        }
+
+    async def _tokens(self, form: dict[str, str]) -> _Tokens | _Refusal:
+        url = _offered((await self._issuer.endpoints()).token_endpoint)
+        answer = await self._post(url, form)
+        return answer if isinstance(answer, _Refusal) else decoded(answer, _Tokens, url)
+
+    async def _post(self, url: str, form: dict[str, str]) -> bytes | _Refusal:
+        provider, authorization = self._provider, ""
+        form = {**form, "client_id": provider.client_id}
+        if secret := client_secret(self._encryptor, provider):
+            methods = (await self._issuer.endpoints()).token_endpoint_auth_methods_supported
+            if not methods or "client_secret_basic" in methods:
+                both = f"{quote(provider.client_id, safe='')}:{quote(secret, safe='')}"
+                authorization = f"Basic {base64.b64encode(both.encode()).decode()}"
+            else:
+                form["client_secret"] = secret
+        reply = await self._wire.fetch(HttpCall(url, provider.ca, form, authorization))
+        if reply.status == HTTPStatus.OK:
+            return reply.body
+        if HTTPStatus(400) <= reply.status < HTTPStatus.TOO_MANY_REQUESTS:
+            with suppress(ProviderFailed):
+                return decoded(reply.body, _Refusal, url)
+        raise unexpected(reply, url)
+
+    async def _person(self, tokens: _Tokens, nonce: str | None) -> Person:
+        provider = self._provider
+        if not tokens.id_token:
+            raise ProviderFailed("it sends no ID token: allow the client the scope openid")
+        try:
+            claims = await self._issuer.claims(tokens.id_token, provider.client_id)
+            id_tokens.check_current(claims, self._clock.now())
+            if claims.get("azp", provider.client_id) != provider.client_id:
+                raise BadToken("was issued to another client")
+            stated = id_tokens.text_of(claims, "nonce")
+            if nonce is not None and not hmac.compare_digest(stated.encode(), nonce.encode()):
+                # Whoever has a code of their own may cause this.
+                raise SignOnRefused("the ID token has the nonce of another sign-on: begin again")
+            return id_tokens.person_in(await self._with_groups(claims, tokens), provider)
+        except BadToken as bad:
+            raise ProviderFailed(f"its ID token {bad}") from bad
+
+    async def _with_groups(self, claims: Claims, tokens: _Tokens) -> Claims:
+        """Return the claims with those of the userinfo, where some providers have the groups."""
+        provider, url = self._provider, (await self._issuer.endpoints()).userinfo_endpoint
+        has_them = id_tokens.claim_at(claims, provider.groups_claim) is not None
+        is_needed = provider.rules and not id_tokens.are_groups_left_out(claims, provider)
+        if has_them or not is_needed or url is None or not tokens.access_token:
+            return claims
+        if not (tokens.access_token.isascii() and tokens.access_token.isprintable()):
+            raise ProviderFailed("its access token is not fit for a header")
+        bearer = f"Bearer {tokens.access_token}"
+        reply = await self._wire.fetch(HttpCall(url, provider.ca, authorization=bearer))
+        if reply.status != HTTPStatus.OK:
+            raise unexpected(reply, url)
+        more = decoded(reply.body, dict[str, Any], url)
+        if more.get("sub") != claims.get("sub"):
+            raise ProviderFailed(f"{url} speaks of another person than the ID token")
+        return {**more, **claims}
+
+    def _check_client(self, refusal: _Refusal) -> None:
+        if refusal.error in _WRONG_CLIENT:
+            raise ProviderFailed(
+                f"it refuses the client's id or secret ({refusal}); secrets expire: novacron "
+                f"identity-provider set {self._provider.name} --client-secret-file FILE"
+            )
+
+    def _no_device_grant(self, refusal: _Refusal) -> SignOnRefused:
+        name = self._provider.name
+        return SignOnRefused(f"{name} refuses this sign-on of a terminal ({refusal}): {PASTE}")
+
+
+def _offered(url: str | None) -> str:
+    if url is None:
+        raise ProviderFailed("it signs no people on: create it without a client, for programs")
+    return url

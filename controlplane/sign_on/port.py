@@ -1,0 +1,65 @@
+"""Defines the interface by which a replica reaches identity providers."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from msgspec import Struct
+
+from shared.errors import ProviderFailed
+from shared.sign_on import Directory, Person
+
+
+class HttpCall(Struct, frozen=True):
+    """A GET, or the POST of a ``form``. ``ca`` is trusted instead of the system's CAs."""
+
+    url: str
+    ca: str = ""
+    form: dict[str, str] | None = None
+    authorization: str = ""
+
+    def __repr__(self) -> str:
+        return f"HttpCall({self.url!r}, …)"  # secrets stay out of logs
+
+
+class HttpReply(Struct, frozen=True):
+    status: int
+    body: bytes
+
+
+class Wire(Protocol):
+    """Each call ends within seconds. All raise ProviderFailed, whose text says what to do."""
+
+    async def fetch(self, call: HttpCall) -> HttpReply:
+        """Return an answer of any status; redirects are not followed."""
+        ...
+
+    async def reach(self, directory: Directory, ca: str) -> str:
+        """Return the URL of the first server that answers. No password is sent."""
+        ...
+
+    async def bind(
+        self, directory: Directory, ca: str, url: str, name: str, password: str
+    ) -> Person:
+        """Return whose password it is, with all their groups, as one server says.
+
+        ``name`` is one that ``directory_names.plain_name`` has returned. A wrong password is sent
+        once. Raises WrongPassword; SignOnRefused for an account that is disabled, expired or
+        locked.
+        """
+        ...
+
+
+class NoWire:
+    """Implements ``Wire`` for a simulated replica, which reaches nothing."""
+
+    async def fetch(self, call: HttpCall) -> HttpReply:
+        raise ProviderFailed("a simulated cluster reaches no provider")
+
+    async def reach(self, directory: Directory, ca: str) -> str:
+        raise ProviderFailed("a simulated cluster reaches no directory")
+
+    async def bind(
+        self, directory: Directory, ca: str, url: str, name: str, password: str
+    ) -> Person:
+        raise ProviderFailed("a simulated cluster reaches no directory")

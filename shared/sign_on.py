@@ -1,0 +1,111 @@
+"""Records identity providers: who else may say who a person or a program is."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from msgspec import Struct
+
+from shared.identity import Role
+from shared.model import Record
+from shared.open_enum import OpenEnum
+
+SUBJECT_CLAIM = "sub"
+GROUPS_CLAIM = "groups"
+SCOPES = ("openid", "profile", "email")
+
+
+class ProviderKind(OpenEnum):
+    """OpenID Connect for people, an issuer of tokens for programs alone, or a directory (LDAP)."""
+
+    OIDC = "oidc"
+    PROGRAMS = "programs"
+    DIRECTORY = "directory"
+    UNKNOWN = "unknown"
+
+
+class GroupRule(Struct, frozen=True, kw_only=True, gc=False):
+    """The role of a group's people in a ``tenant``, or in the whole cluster (WHOLE_CLUSTER).
+
+    ``label`` is for groups whose names are numbers.
+    """
+
+    group: str
+    tenant: str
+    role: Role
+    label: str = ""
+
+
+class Directory(Struct, frozen=True, kw_only=True, gc=False):
+    """The servers of a directory. ``person`` is a DN with {} for the name; without one it is an
+    Active Directory, whose domain follows from ``base``.
+    """
+
+    urls: tuple[str, ...]
+    base: str
+    person: str = ""
+
+
+class IdentityProvider(Record, frozen=True, kw_only=True):
+    """Has an ``issuer`` or a ``directory``. The client's ``secret`` is encrypted with ``key_id``.
+
+    ``ca`` is trusted instead of the system's CAs. ``keys`` is a JSON Web Key Set, for an issuer
+    that replicas cannot reach.
+    """
+
+    name: str
+    description: str = ""
+    created_at: datetime
+    updated_at: datetime
+    issuer: str = ""
+    client_id: str = ""
+    secret: bytes = b""
+    key_id: str = ""
+    ca: str = ""
+    keys: str = ""
+    subject_claim: str = SUBJECT_CLAIM
+    groups_claim: str = GROUPS_CLAIM
+    scopes: tuple[str, ...] = SCOPES
+    directory: Directory | None = None
+    rules: tuple[GroupRule, ...] = ()
+
+    @property
+    def kind(self) -> ProviderKind:
+        if self.directory is not None:
+            return ProviderKind.DIRECTORY
+        return ProviderKind.OIDC if self.client_id else ProviderKind.PROGRAMS
+
+    def group_key(self, group: str) -> str:
+        """Return the form in which names of groups are compared: directories ignore case."""
+        return group if self.directory is None else group.casefold()
+
+
+class Person(Struct, frozen=True, kw_only=True, gc=False):
+    """What a provider has proved of somebody; ``subject`` never changes, and ``name`` may.
+
+    Of an ID token: its own ``sub``, the provider's session ``sid``, and ``issued_at`` by the
+    provider's clock. Of a directory: ``names``, by which it takes the person's password.
+    """
+
+    subject: str
+    name: str
+    full_name: str = ""
+    groups: tuple[str, ...] = ()
+    sub: str = ""
+    sid: str = ""
+    issued_at: int = 0
+    names: tuple[str, ...] = ()
+
+
+class Guesses(Record, frozen=True, kw_only=True):
+    """The passwords for one person that went to a directory since the last right one.
+
+    Each is counted before it is sent. ``spare_used``: one more went, from a known address.
+    ``waits_until`` is set while the answer to the last is awaited.
+    The record counts until ``expires_at``.
+    """
+
+    count: int
+    spare_used: bool = False
+    waits_until: datetime | None = None
+    expires_at: datetime
