@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from controlplane.api.route import BASE, Route
 from shared.identity import WHOLE_CLUSTER, Role
+from tests.sign_on.own_provider import ISSUER
 from tests.unit.api_world import new_vm
 from tests.unit.import_samples import URL
 
@@ -198,6 +199,17 @@ RULES: dict[str, Needs] = {
     "DELETE /service-accounts/{service_account}": SET_MEMBERS,
     "POST /service-accounts/{service_account}/actions/grant": SET_MEMBERS,
     "POST /service-accounts/{service_account}/actions/revoke": SET_MEMBERS,
+    "POST /service-accounts/{service_account}/actions/trust": OWN_BY_LOGIN,
+    "POST /service-accounts/{service_account}/actions/untrust": SET_MEMBERS,
+    "GET /identity-providers": SEE_MEMBERS,
+    "POST /identity-providers": RULE_CELL,
+    "GET /identity-providers/{identity_provider}": SEE_MEMBERS,
+    "PATCH /identity-providers/{identity_provider}": RULE_CELL,
+    "DELETE /identity-providers/{identity_provider}": RULE_CELL,
+    "POST /identity-providers/{identity_provider}/actions/test": RULE_CELL,
+    "POST /identity-providers/{identity_provider}/actions/grant": SET_MEMBERS,
+    "POST /identity-providers/{identity_provider}/actions/revoke": SET_MEMBERS,
+    "POST /identity-providers/{identity_provider}/back-channel-logout": OPEN,
     "GET /nodes": SEE_CELL,
     "GET /nodes/{node}": SEE_CELL,
     "GET /nodes/{node}/metrics": SEE_CELL,
@@ -240,6 +252,11 @@ RULES: dict[str, Needs] = {
     "POST /me/actions/begin-second-factor": OWN_BY_LOGIN,
     "POST /me/actions/confirm-second-factor": OWN_BY_LOGIN,
     "POST /me/actions/end-second-factor": OWN_BY_LOGIN,
+    "POST /me/actions/add-login": OWN_BY_LOGIN,
+    "GET /me/provider-logout": OWN,
+    "POST /terminal-codes": OWN,
+    "GET /login-options": OPEN,
+    "POST /sign-ons": OPEN,
     "GET /sessions": OWN,
     "DELETE /sessions/{session}": OWN,
     "POST /login-links": OWN,
@@ -306,6 +323,21 @@ BODIES: dict[str, dict[str, Any]] = {
     "POST /users/{user}/actions/revoke": {"tenant": "red"},
     "POST /service-accounts/{service_account}/actions/grant": {"role": "viewer", "tenant": "red"},
     "POST /service-accounts/{service_account}/actions/revoke": {"tenant": "red"},
+    "POST /service-accounts/{service_account}/actions/trust": {
+        "provider": "company",
+        "claims": {"sub": "job"},
+    },
+    "POST /service-accounts/{service_account}/actions/untrust": {"provider": "company"},
+    "POST /identity-providers": {"name": "new", "issuer": ISSUER},
+    "POST /identity-providers/{identity_provider}/actions/grant": {
+        "group": "ops",
+        "role": "viewer",
+        "tenant": "red",
+    },
+    "POST /identity-providers/{identity_provider}/actions/revoke": {
+        "group": "viewer",
+        "tenant": "red",
+    },
     "POST /users/{user}/actions/set-password": {"password": "correct horse battery staple"},
     "PUT /shares/{kind}/{name}": {"tenants": ["red"]},
     "POST /nodes/{node}/actions/adopt": {"domain": "old"},

@@ -28,6 +28,9 @@ from shared.cluster_settings import (
     LimitGroup,
     MigrationSlots,
     PlacementLimits,
+    ProxySettings,
+    RequestLimits,
+    SignOnSettings,
 )
 from shared.cpu_models import CpuSettings
 from shared.errors import FieldError
@@ -38,6 +41,7 @@ from shared.placement_policies import PlacementPolicy, SpareNodes
 from shared.protocol import FilesKept, FilesToDelete
 from shared.quotas import Quota
 from shared.restores import Restored
+from shared.sign_on import Directory, GroupRule, Guesses, IdentityProvider
 from shared.taints import Taint, TaintEffect
 from tests.unit.import_samples import IMPORTS
 from tests.unit.standby_samples import SALVAGE, STANDBYS
@@ -92,9 +96,53 @@ LIBRARY: tuple[Struct, ...] = (
             failures=5,
             locked_until=AT,
         ),
+        logins=(
+            identity.ProviderLogin(
+                provider="identity-provider-1",
+                subject="a1",
+                groups=("ops",),
+                signed_on_at=AT,
+                names=("ada",),
+                places=("10.0.0.7",),
+            ),
+        ),
         **ACCOUNT,
     ),
-    identity.ServiceAccount(id="service-account-1", tenant="tenant-1", **ACCOUNT),
+    identity.ServiceAccount(
+        id="service-account-1",
+        tenant="tenant-1",
+        trusts=(
+            identity.Trust(
+                id="trust-1",
+                provider="identity-provider-1",
+                claims={"repository": "acme/infra"},
+                tenant="tenant-1",
+                scopes=("vms:read",),
+            ),
+        ),
+        **ACCOUNT,
+    ),
+    IdentityProvider(
+        id="identity-provider-1",
+        name="company",
+        description="Everybody",
+        created_at=AT,
+        updated_at=AT,
+        issuer="https://login.example.com",
+        client_id="novacron",
+        secret=b"sealed",
+        key_id="k",
+        ca="-----BEGIN CERTIFICATE-----",
+        keys='{"keys": []}',
+        subject_claim="oid",
+        groups_claim="roles",
+        scopes=("openid", "groups"),
+        directory=Directory(urls=("ldaps://dc1",), base="dc=example", person="uid={},dc=example"),
+        rules=(
+            GroupRule(group="ops", tenant="tenant-1", role=identity.Role.OPERATOR, label="Ops"),
+        ),
+    ),
+    Guesses(id="guesses-1", count=4, spare_used=True, waits_until=AT, expires_at=AT),
     identity.Session(
         id="session-1",
         user="user-1",
@@ -109,6 +157,9 @@ LIBRARY: tuple[Struct, ...] = (
         expires_at=AT,
         address="10.0.0.7",
         browser=True,
+        ends_at=AT,
+        signed_on=identity.SignedOn(provider="identity-provider-1", sub="a1", sid="s", issued_at=7),
+        trust="trust-1",
     ),
     identity.LoginLink(
         id="login-link-1",
@@ -117,6 +168,7 @@ LIBRARY: tuple[Struct, ...] = (
         created_at=AT,
         expires_at=AT,
         used_at=AT,
+        for_terminal=True,
     ),
     identity.Preferences(id="user-1", text='{"theme": "dark"}'),
     identity.SigningKey(
@@ -305,5 +357,8 @@ CLUSTER = Cluster(
     audit=AuditSettings(keep_days=4000),
     backups=BackupSlots(from_node=3, into_vault=4),
     backed_up_at=AT,
+    proxy=ProxySettings(public_url="https://cloud.example.com", trusted_proxies=("10.0.0.5/32",)),
+    requests=RequestLimits(per_second=50, at_once=500),
+    sign_on=SignOnSettings(hours=8, key_days=10, wrong_passwords=2, pause_minutes=15),
     ovn=OvnService(state=OvnState.FAILED, replica="r1", release="23.03.1", why="hangs", since=AT),
 )

@@ -41,6 +41,7 @@ from shared import (
 )
 from shared.codec import pack
 from shared.errors import FieldError
+from shared.idempotency import IdempotencyRecord
 from shared.samples import Sample
 from shared.version import VERSION
 from tests.source_tree import ROOT
@@ -384,7 +385,7 @@ SAMPLES: tuple[Struct, ...] = (
         left_at=AT,
         **NODE_FIELDS,
     ),
-    model.IdempotencyRecord(
+    IdempotencyRecord(
         id="4f" * 16, principal="user-1", fingerprint="5e" * 16, result="op-1", created_at=AT
     ),
     CLUSTER,

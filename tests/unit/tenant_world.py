@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from datetime import timedelta
 from typing import Any
 
 import httpx2
@@ -26,6 +27,7 @@ from controlplane.commands.resources.placement_rules import AddPlacementRule
 from controlplane.commands.resources.ssh_keys import AddSshKey
 from controlplane.commands.resources.templates import CreateTemplate
 from controlplane.commands.resources.volumes import CreateVolume
+from controlplane.commands.sign_on.providers import CreateProvider
 from controlplane.commands.standby.standbys import CreateStandby
 from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.migrations import RequestMigration
@@ -33,7 +35,7 @@ from controlplane.commands.vm.vms import CreateVm
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.services.context import ConsoleLine
 from controlplane.services.dry_run import dry_run
-from controlplane.tokens import Token, parse_token
+from controlplane.tokens import Token, digest, parse_token
 from shared.admission import Admission
 from shared.alerts import Alert, AlertRoute, Severity, Silence
 from shared.attachments import VmSnapshot
@@ -42,14 +44,25 @@ from shared.cloud_init import SshKey
 from shared.errors import NodeUnreachable, StateConflict
 from shared.flavors import Flavor
 from shared.foreign_domains import ForeignDomain
-from shared.identity import WHOLE_CLUSTER, Role, ServiceAccount, Tenant, User
+from shared.identity import (
+    WHOLE_CLUSTER,
+    ProviderLogin,
+    Role,
+    ServiceAccount,
+    Session,
+    Tenant,
+    Trust,
+    User,
+)
 from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower, VmSpec
 from shared.networks import Network
 from shared.ovn import OvnFacts
 from shared.placement_rules import PlacementRule
+from shared.sign_on import GroupRule, IdentityProvider
 from shared.spec_patch import SpecParts
 from shared.standbys import Standby
 from shared.templates import Template
+from tests.sign_on.own_provider import CLIENT_ID, ISSUER
 from tests.unit.api_world import BORN, SECRET, SYSTEM, World
 from tests.unit.archived import TARGET, VAULT, archive
 from tests.unit.authorization_rules import USERS
@@ -70,9 +83,12 @@ MACS = {"red": "52:54:00:00:00:01", "blue": "52:54:00:00:00:02"}
 
 
 class Cluster:
-    """Two tenants with one thing of each kind, and the users; ``reached`` are decided changes."""
+    """Two tenants with one thing of each kind, and the users; ``reached`` are decided changes.
 
-    def __init__(self) -> None:
+    The users have their roles ``by`` hand or by a provider's group, or are programs of a trust.
+    """
+
+    def __init__(self, by: str = "hand") -> None:
         self.world = World()
         self.reached: list[object] = []
         refused = "it has no disk in a pool"
@@ -82,11 +98,14 @@ class Cluster:
         self.world.foreign_domains = (old,)
         self.nodes = [self.world.join(name, ovn=OVN) for name in ("n1", "n2")]
         self.tenants = {name: self._tenant(name) for name in ("red", "blue")}
+        self.provider = self._provider()
         self.ids = {name: self._furnish(name) for name in self.tenants}
-        self.tokens = {
-            name: token_of(self.world, make_user(self.world, name, self._roles(roles)))
-            for name, roles in USERS.items()
-        }
+        make = {"hand": self._user, "group": self._person, "trust": self._program}[by]
+        accounts = {name: make(name, self._roles(roles)) for name, roles in USERS.items()}
+        self.keys = {name: token_of(self.world, each) for name, each in accounts.items()}
+        self.tokens = self.keys
+        if by == "trust":
+            self.tokens = {name: self._session(each) for name, each in accounts.items()}
         self.ids["cell"] = self._cell()
         before = self.world.context
         consoles = replace(before.consoles, open=self._no_console)
@@ -116,6 +135,54 @@ class Cluster:
     def _tenant(self, name: str) -> str:
         tenant = Tenant(id="", name=name, created_at=BORN, updated_at=BORN)
         return self.world.apply(CreateTenant(tenant=tenant, by=SYSTEM))
+
+    def _provider(self) -> str:
+        """Make a provider with a group for each user, and one of the other tenant."""
+        rules = tuple(
+            GroupRule(group=name, tenant=tenant, role=role)
+            for name, roles in {**USERS, "blue-group": {"blue": Role.VIEWER}}.items()
+            for tenant, role in self._roles(roles).items()
+        )
+        named: dict[str, Any] = {"id": "", "created_at": BORN, "updated_at": BORN}
+        provider = IdentityProvider(
+            name="company", issuer=ISSUER, client_id=CLIENT_ID, rules=rules, **named
+        )
+        return self.world.apply(CreateProvider(provider=provider, by=SYSTEM))
+
+    def _user(self, name: str, roles: dict[str, Role]) -> str:
+        return make_user(self.world, name, roles)
+
+    def _person(self, name: str, _: dict[str, Role], group: str = "") -> str:
+        login = ProviderLogin(
+            provider=self.provider, subject=name, groups=(group or name,), signed_on_at=BORN
+        )
+        user = User(id="", name=name, created_at=BORN, updated_at=BORN, roles={}, logins=(login,))
+        return self.world.apply(CreateAccount(user=user, by=SYSTEM))
+
+    def _program(self, name: str, roles: dict[str, Role]) -> str:
+        named: dict[str, Any] = {"id": "", "created_at": BORN, "updated_at": BORN}
+        program = ServiceAccount(
+            name=name, tenant="default", roles=roles, trusts=(self._trust(""),), **named
+        )
+        return self.world.apply(CreateAccount(program=program, by=SYSTEM))
+
+    def _trust(self, tenant: str) -> Trust:
+        return Trust(id="trust-1", provider=self.provider, claims={"sub": "job"}, tenant=tenant)
+
+    def _session(self, account_id: str) -> str:
+        token = Token(self.world.ids.new("session"), SECRET)
+        session = Session(
+            id=token.id,
+            user=account_id,
+            trust="trust-1",
+            secret=digest(SECRET),
+            browser=True,
+            created_at=BORN,
+            renewed_at=BORN,
+            expires_at=BORN + timedelta(hours=1),
+        )
+        self.world.state.put(session, self.world.state.revision)
+        return str(token)
 
     def _furnish(self, name: str) -> dict[str, str]:
         """Give a tenant one thing of each kind, named after it; return their ids."""
@@ -167,6 +234,7 @@ class Cluster:
             name=f"{name}-service-account",
             updated_at=BORN,
             roles=dict.fromkeys(self.tenants.values(), Role.VIEWER),
+            trusts=tuple(map(self._trust, self.tenants.values())),
             **named,
         )
         program_id = world.apply(CreateAccount(program=program, by=by))
@@ -211,6 +279,9 @@ class Cluster:
         )
         world.state.put(VAULT, world.state.revision)
         add_import(world)
+        somebody = self._person("somebody", {}, "blue-group")
+        for tenant in self.tenants.values():
+            world.apply(SetRole(account_id=somebody, tenant=tenant, role=Role.VIEWER, by=SYSTEM))
         plan = BackupPlan(id="", name="all", created_at=BORN, targets=(TARGET.id,))
         return {
             "vault": VAULT.id,
@@ -225,9 +296,8 @@ class Cluster:
             "silence": world.apply(AddSilence(silence=silence, by=SYSTEM)),
             "alert": ALERT.id,
             "alert_route": world.apply(CreateAlertRoute(route=route, by=SYSTEM)),
-            "user": make_user(
-                world, "somebody", self._roles({"blue": Role.VIEWER, "red": Role.VIEWER})
-            ),
+            "user": somebody,
+            "identity_provider": self.provider,
             "token": "join-1",
             "name": "n2",
             "kind": "node",

@@ -45,8 +45,8 @@ from tests.unit.tenant_world import MACS, Cluster, key_id_of, make_user, token_o
 
 
 @functools.cache
-def cluster() -> Cluster:
-    return Cluster()
+def cluster(by: str = "hand") -> Cluster:
+    return Cluster(by)
 
 
 async def send(
@@ -71,9 +71,10 @@ def test_every_route_has_a_rule() -> None:
 
 
 @pytest.mark.parametrize("user", USERS)
-async def test_a_role_allows_what_the_rules_say(user: str) -> None:
-    here = cluster()
-    own_key = {"api_key": key_id_of(here.tokens[user])}
+@pytest.mark.parametrize("by", ["hand", "group", "trust"])
+async def test_a_role_allows_what_the_rules_say(user: str, by: str) -> None:
+    here = cluster(by)
+    own_key = {"api_key": key_id_of(here.keys[user])}
     names = {**here.ids["cell"], **here.ids["red"], **own_key}
     wrong: list[str] = []
     async with here.client(user) as client:
