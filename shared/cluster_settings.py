@@ -89,6 +89,10 @@ class BackupSlots(Struct, frozen=True, kw_only=True, gc=False):
     into_vault: BackupsInto = 2
 
 
+# A request through a proxy is compared with each of them; a subnet stands for many.
+TrustedProxies = Annotated[tuple[Annotated[str, Meta(max_length=64)], ...], Meta(max_length=32)]
+
+
 class ProxySettings(Struct, frozen=True, kw_only=True, gc=False):
     """The one URL at which people reach the cell, and the subnets of the proxies before it."""
 
@@ -222,6 +226,13 @@ class AuditPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class BackupSlotsPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     from_node: BackupsFrom | UnsetType | None = UNSET
     into_vault: BackupsInto | UnsetType | None = UNSET
+
+
+class ProxyPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """``public_url`` is an https URL without a path; ``trusted_proxies`` replaces all of them."""
+
+    public_url: Annotated[str, Meta(max_length=300)] | UnsetType | None = UNSET
+    trusted_proxies: TrustedProxies | UnsetType | None = UNSET
 
 
 class RequestLimitsPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

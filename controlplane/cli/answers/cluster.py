@@ -146,4 +146,6 @@ class SettingsView(Struct, frozen=True):
     restart_count: int = 0
     limits: tuple[LimitView, ...] = ()
     limit_groups: tuple[LimitGroup, ...] = ()
+    public_url: str = ""
+    trusted_proxies: tuple[str, ...] = ()
     revision: str = ""

@@ -109,6 +109,22 @@ def _number_or_text(text: str) -> float | str:
     "all existing groups.",
 )
 @click.option("--no-limit-groups", is_flag=True, help="Use the same limits on all nodes.")
+@click.option(
+    "--public-url",
+    metavar="URL",
+    help="The one URL at which people reach the cell, such as https://cloud.example.com: for "
+    "links, consoles, sign-on and alerts.",
+)
+@click.option("--no-public-url", is_flag=True, help="Use each replica's own URL again.")
+@click.option(
+    "--trusted-proxy",
+    "proxies",
+    metavar="ADDRESS",
+    multiple=True,
+    help="Take the client's address from X-Forwarded-For in requests from this address or subnet; "
+    "replaces all existing ones.",
+)
+@click.option("--no-trusted-proxies", is_flag=True, help="Ignore X-Forwarded-For in all requests.")
 @output_option
 @pass_invocation
 def settings(
@@ -119,6 +135,10 @@ def settings(
     no_cpu_groups: bool,
     limit_groups: tuple[dict[str, Any], ...],
     no_limit_groups: bool,
+    public_url: str | None,
+    no_public_url: bool,
+    proxies: tuple[str, ...],
+    no_trusted_proxies: bool,
     form: str | None,
 ) -> None:
     """Show or change the cluster's settings. Running guests are not affected."""
@@ -130,6 +150,14 @@ def settings(
         changes.setdefault(part, {})[name] = value
     if limit_groups or no_limit_groups:
         changes.setdefault("scheduler", {})["groups"] = list(limit_groups)
+    if public_url is not None and no_public_url:
+        raise click.UsageError("give either --public-url or --no-public-url")
+    if proxies and no_trusted_proxies:
+        raise click.UsageError("give either --trusted-proxy or --no-trusted-proxies")
+    if public_url is not None or no_public_url:
+        changes.setdefault("proxy", {})["public_url"] = public_url
+    if proxies or no_trusted_proxies:
+        changes.setdefault("proxy", {})["trusted_proxies"] = list(proxies)
     client = invocation.client
     answer = client.patch(PATH, changes) if changes else client.get(PATH)
     if output.form is Format.JSON:
@@ -149,6 +177,8 @@ def _fields(seen: SettingsView) -> list[tuple[str, str]]:
         ("All nodes have", seen.cpu_baseline),
         ("Nodes without it", ", ".join(seen.cpu_lacking) or out.NOTHING),
         ("After a restart", "\n".join(restarts) or out.NOTHING),
+        ("Public URL", seen.public_url or out.NOTHING),
+        ("Trusted proxies", ", ".join(seen.trusted_proxies) or out.NOTHING),
         *((each.name, _limit(each)) for each in seen.limits),
         ("scheduler.groups", "\n".join(map(_limit_group, seen.limit_groups)) or out.NOTHING),
     ]

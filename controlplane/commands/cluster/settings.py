@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from msgspec import UNSET, Struct, UnsetType, to_builtins
 from msgspec.structs import asdict, replace
 
+from controlplane.commands.cluster.proxy import normalized, proxy_faults
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
 from controlplane.commands.vm.cpu import changed_cpu
@@ -18,6 +19,7 @@ from shared.cluster_settings import (
     MigrationSlotsPatch,
     NodeLossPatch,
     PlacementLimitsPatch,
+    ProxyPatch,
     RequestLimitsPatch,
     SignOnPatch,
 )
@@ -28,10 +30,10 @@ from shared.spec_patch import merged
 
 # Settings have no id; this stands for them in an idempotency record.
 SETTINGS = "settings"
+# The parts of the cluster's record that the previous release would drop.
+_NEW = ("requests", "sign_on", "proxy")
 # The parts of the cluster's record that a patch of the same name changes.
-_LIMITS = ("node_loss", "scheduler", "migrations", "audit", "backups", "requests", "sign_on")
-# Those that the previous release would drop.
-_NEW = ("requests", "sign_on")
+_LIMITS = ("node_loss", "scheduler", "migrations", "audit", "backups", *_NEW)
 
 
 class SettingsPatch(Struct, frozen=True, kw_only=True):
@@ -39,7 +41,7 @@ class SettingsPatch(Struct, frozen=True, kw_only=True):
 
     ``cpu_model``: the CPU of guests from their next start on; ``auto`` takes the best model that
     all nodes have at present. ``cpu_groups``: other models on nodes with certain labels; the first
-    match counts. The limits apply at once, on all replicas.
+    match counts. The limits and ``proxy`` apply at once, on all replicas.
     """
 
     cpu_model: CpuModel | UnsetType = UNSET
@@ -51,6 +53,7 @@ class SettingsPatch(Struct, frozen=True, kw_only=True):
     backups: BackupSlotsPatch | UnsetType | None = UNSET
     requests: RequestLimitsPatch | UnsetType | None = UNSET
     sign_on: SignOnPatch | UnsetType | None = UNSET
+    proxy: ProxyPatch | UnsetType | None = UNSET
 
 
 class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
@@ -67,12 +70,13 @@ class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
         if cluster is None:
             raise Unavailable("the cluster's record does not exist yet: try again in a few seconds")
         require_level(transaction, HARDWARE_LEVEL, "a change of the cluster's settings")
-        for part in (each for each in _NEW if getattr(self.patch, each) is not UNSET):
-            require_level(transaction, STORAGE_LEVEL, f"the settings {part}.…")
+        for part in new_parts(self.patch):
+            require_level(transaction, STORAGE_LEVEL, part)
         cpu = changed_cpu(transaction, cluster.cpu, self.patch.cpu_model, self.patch.cpu_groups)
         changed = merged(replace(cluster, cpu=cpu), _limits_of(self.patch))
-        if faults := tuple(_group_faults(changed.scheduler.groups)):
+        if faults := (*_group_faults(changed.scheduler.groups), *proxy_faults(changed.proxy)):
             raise ValidationFailed(faults)
+        changed = replace(changed, proxy=normalized(changed.proxy))
         if changed != cluster:
             transaction.audit("cluster.change_settings", cluster.id, self.by)
             transaction.event(
@@ -86,6 +90,11 @@ class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
         return SETTINGS
 
 
+def new_parts(patch: SettingsPatch) -> list[str]:
+    """Return what a patch changes of the settings that the previous release lacks, in words."""
+    return [f"the settings {part}.…" for part in _NEW if getattr(patch, part) is not UNSET]
+
+
 class _LimitsPatch(Struct, frozen=True, kw_only=True):
     node_loss: NodeLossPatch | UnsetType | None = UNSET
     scheduler: PlacementLimitsPatch | UnsetType | None = UNSET
@@ -94,6 +103,7 @@ class _LimitsPatch(Struct, frozen=True, kw_only=True):
     backups: BackupSlotsPatch | UnsetType | None = UNSET
     requests: RequestLimitsPatch | UnsetType | None = UNSET
     sign_on: SignOnPatch | UnsetType | None = UNSET
+    proxy: ProxyPatch | UnsetType | None = UNSET
 
 
 def _limits_of(patch: SettingsPatch) -> _LimitsPatch:

@@ -8,8 +8,8 @@ from typing import Any, get_args, get_type_hints
 from msgspec import Meta, Struct
 from msgspec.structs import asdict
 
-from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch
-from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
+from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch, new_parts
+from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_level, require_level
 from controlplane.commands.vm.cpu import model_here, node_cpu, ungrouped_cpus
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.revisions import cluster_revision
@@ -61,6 +61,8 @@ class SettingsView(Struct, frozen=True, kw_only=True):
     ``cpu_lowered_by`` it would be ``cpu_baseline_without``; ``cpu_lacking`` are the nodes that
     cannot offer ``cpu_model``. ``restarts`` lists the first of ``restart_count`` VMs.
     ``limit_groups``: other limits of ``scheduler`` on some nodes, where the first that fits counts.
+    ``public_url`` is the cell's one name, or empty. ``X-Forwarded-For`` counts from the addresses
+    and subnets in ``trusted_proxies``.
     """
 
     cpu_model: str
@@ -73,6 +75,8 @@ class SettingsView(Struct, frozen=True, kw_only=True):
     restart_count: int
     limits: tuple[LimitView, ...]
     limit_groups: tuple[LimitGroup, ...]
+    public_url: str
+    trusted_proxies: tuple[str, ...]
     revision: str
 
 
@@ -90,6 +94,9 @@ async def change_settings(
 
     Raises Forbidden, UpgradeUnfinished, ValidationFailed, Unavailable, what committing raises.
     """
+    # A leader of the previous release would pass over these parts without a word.
+    for part in new_parts(patch):
+        require_level(context.state, STORAGE_LEVEL, part)
     await context.execute(ChangeSettings(patch=patch, by=principal.author))
     return await _show(context, principal)
 
@@ -100,7 +107,7 @@ async def _show(context: Context, principal: Principal) -> SettingsView:
     if cluster is None:
         raise Unavailable("this replica has not read the cluster's record yet")
     settings, revision = cluster.cpu, cluster_revision(state)
-    limits, groups = _limits(context, cluster), cluster.scheduler.groups
+    limits = _limits(context, cluster)
     nodes = {stored.record.id: stored.record for stored in state.nodes.values()}
     vms = [stored.record for stored in state.vms.values()]
     new_models = has_level(state, HARDWARE_LEVEL)
@@ -108,7 +115,7 @@ async def _show(context: Context, principal: Principal) -> SettingsView:
     def work() -> SettingsView:
         ours = (vm for vm in vms if principal.scope.shows(vm.tenant))
         restarts = list(_restarts(ours, nodes, settings, new_models=new_models))
-        return _view(settings, nodes.values(), restarts, limits, groups, revision)
+        return _view(cluster, nodes.values(), restarts, limits, revision)
 
     return await context.offload(work)
 
@@ -159,13 +166,13 @@ def _reason(annotation: Any) -> str:
 
 
 def _view(
-    settings: CpuSettings,
+    cluster: Cluster,
     nodes: Iterable[Node],
     restarts: list[RestartView],
     limits: tuple[LimitView, ...],
-    limit_groups: tuple[LimitGroup, ...],
     revision: str,
 ) -> SettingsView:
+    settings = cluster.cpu
     cpus = ungrouped_cpus(nodes, settings)
     lowest, without = lowering(cpus)
     lacking = [cpu.name for cpu in cpus if not cpu.offers(settings.model)]
@@ -179,7 +186,9 @@ def _view(
         restarts=tuple(restarts[:NAMES_SHOWN_MAX]),
         restart_count=len(restarts),
         limits=limits,
-        limit_groups=limit_groups,
+        limit_groups=cluster.scheduler.groups,
+        public_url=cluster.proxy.public_url,
+        trusted_proxies=cluster.proxy.trusted_proxies,
         revision=revision,
     )
 

@@ -3254,6 +3254,12 @@ export interface ProviderTestView {
   notes: string[];
 }
 
+/** `public_url` is an https URL without a path; `trusted_proxies` replaces all of them. */
+export interface ProxyPatchInput {
+  public_url?: string | null;
+  trusted_proxies?: string[] | null;
+}
+
 /** A JSON Web Key of an Ed25519 key (RFC 8037). */
 export interface PublicKey {
   kid: string;
@@ -3595,7 +3601,7 @@ export interface SessionView {
  * Changes to the cluster's settings; null restores a default. `cpu_model`: the CPU of guests
  * from their next start on; `auto` takes the best model that all nodes have at present.
  * `cpu_groups`: other models on nodes with certain labels; the first match counts. The limits
- * apply at once, on all replicas.
+ * and `proxy` apply at once, on all replicas.
  */
 export interface SettingsPatchInput {
   cpu_model?: string;
@@ -3607,6 +3613,7 @@ export interface SettingsPatchInput {
   backups?: BackupSlotsPatchInput | null;
   requests?: RequestLimitsPatchInput | null;
   sign_on?: SignOnPatchInput | null;
+  proxy?: ProxyPatchInput | null;
 }
 
 /**
@@ -3614,7 +3621,9 @@ export interface SettingsPatchInput {
  * `cpu_baseline` is the best model that all nodes have at present. Without the nodes in
  * `cpu_lowered_by` it would be `cpu_baseline_without`; `cpu_lacking` are the nodes that cannot
  * offer `cpu_model`. `restarts` lists the first of `restart_count` VMs. `limit_groups`: other
- * limits of `scheduler` on some nodes, where the first that fits counts.
+ * limits of `scheduler` on some nodes, where the first that fits counts. `public_url` is the
+ * cell's one name, or empty. `X-Forwarded-For` counts from the addresses and subnets in
+ * `trusted_proxies`.
  */
 export interface SettingsView {
   cpu_model: string;
@@ -3627,6 +3636,8 @@ export interface SettingsView {
   restart_count: number;
   limits: LimitView[];
   limit_groups: LimitGroup[];
+  public_url: string;
+  trusted_proxies: string[];
   revision: string;
 }
 
