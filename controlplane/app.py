@@ -48,6 +48,7 @@ from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.node import admission
 from controlplane.services.passwords import Passwords
+from controlplane.services.public_urls import public_url_or
 from controlplane.services.refusals import Refusals
 from controlplane.services.vm.consoles import take_picture
 from controlplane.sessions import follower_sync
@@ -291,7 +292,9 @@ class ControlPlane:
             self.alert_watch.faults,
             lambda: str(self._election.leader_revision),
         )
-        composer = Composer(cell, self._settings.url, ports.clock)
+        composer = Composer(
+            cell, lambda: public_url_or(self.state, self._settings.url), ports.clock
+        )
         return Sender(news, ports.receivers, composer, ports.rng)
 
     def _leader_parts(self) -> LeaderDependencies:

@@ -60,6 +60,7 @@ from controlplane.reconcilers.cluster.deadlines import ExpireOperations
 from controlplane.reconcilers.cluster.history import TrimCopiedHistory
 from controlplane.reconcilers.cluster.idempotency import ForgetOldKeys
 from controlplane.reconcilers.cluster.recovery import Recover
+from controlplane.reconcilers.identity.key_ends import WatchKeyEnds
 from controlplane.reconcilers.identity.logins import ForgetOldLogins, RotateSigningKeys
 from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.reconcilers.imports.old_guests import WatchOldGuests
@@ -89,6 +90,7 @@ from controlplane.sagas.fence_facts import SilentNodes
 from controlplane.sagas.workflows import SAGAS
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.services.context import Result
+from controlplane.services.public_urls import public_url_or
 from controlplane.sessions.agent_sessions import AgentSessions, AgentSessionSettings
 from controlplane.state import ClusterState
 from controlplane.store import keys
@@ -340,7 +342,8 @@ class Leader:
 
     def _alert_sender(self, term: TermParts) -> Sender:
         parts = self._parts
-        composer = Composer(parts.bootstrap.cluster.cell, parts.url, parts.clock)
+        cell = parts.bootstrap.cluster.cell
+        composer = Composer(cell, lambda: public_url_or(parts.state, parts.url), parts.clock)
         return Sender(RecordedNews(term), parts.receivers, composer, parts.rng)
 
     def _reconcilers(
@@ -381,6 +384,7 @@ class Leader:
             ResealSecrets(term),
             RotateSigningKeys(term),
             ForgetOldLogins(term),
+            WatchKeyEnds(term),
             RecordAlerts(term, parts.alert_watch),
             ForgetReplaced(term),
             DropTemporarySnapshots(term),

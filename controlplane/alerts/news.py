@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Protocol
 
 from msgspec import Struct
@@ -62,9 +62,9 @@ class News(Protocol):
 
 
 class Composer:
-    """Makes the messages of one replica; ``console`` is its URL."""
+    """Makes the messages of one replica; ``console`` returns the URL for their links."""
 
-    def __init__(self, cell: str, console: str, clock: Clock) -> None:
+    def __init__(self, cell: str, console: Callable[[], str], clock: Clock) -> None:
         self._cell = cell
         self._console = console
         self._clock = clock
@@ -75,7 +75,7 @@ class Composer:
             type=notice.type,
             at=self._clock.now(),
             cell=self._cell,
-            console=self._console,
+            console=self._console(),
             route=notice.route.name,
             alerts=worst_first(notice.alerts.values()),
         )

@@ -10,12 +10,14 @@ import asyncio
 import itertools
 import logging
 from datetime import datetime
+from http import HTTPStatus
 
 from msgspec import Struct
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from controlplane.api.answer import EXCHANGE, Exchange, send_answer
-from controlplane.api.endpoint import client_address
+from controlplane.api.answer import EXCHANGE, Exchange, Response, send_answer
+from controlplane.api.client_address import client_address, resolve_client
+from controlplane.api.pacing import Pacer
 from controlplane.api.problems import answer_to_error
 from controlplane.services.authentication import TENANT_HEADER
 from controlplane.services.context import Context
@@ -23,7 +25,7 @@ from controlplane.services.refusals import Sender, is_refusal
 from controlplane.services.revisions import cluster_revision
 from controlplane.telemetry.exporter import Metrics
 from shared.codec import to_json
-from shared.errors import NovacronError
+from shared.errors import NovacronError, TooManyRequests
 from shared.tracing import TRACEPARENT, bound, trace, trace_in, traceparent
 
 access_log = logging.getLogger("access")
@@ -63,8 +65,11 @@ class AccessLine(Struct, frozen=True, kw_only=True):
 class AccessLayer:
     """Wraps the application. Raises only errors that occur after an answer has begun."""
 
-    def __init__(self, app: ASGIApp, *, context: Context, metrics: Metrics, id_prefix: str) -> None:
+    def __init__(
+        self, app: ASGIApp, *, context: Context, metrics: Metrics, pacer: Pacer, id_prefix: str
+    ) -> None:
         self._app = app
+        self._pacer = pacer
         self._context = context
         self._metrics = metrics
         self._ids = (f"{id_prefix}-{number}" for number in itertools.count(1))
@@ -75,6 +80,7 @@ class AccessLayer:
         if scope["type"] == "lifespan":
             await self._app(scope, receive, send)
             return
+        resolve_client(scope, self._context.state)
         request_id = next(self._ids)
         exchange = Exchange(request_id, traceparent(scope["headers"], request_id))
         with bound(trace=trace_in(exchange.traceparent), request_id=request_id):
@@ -113,10 +119,24 @@ class AccessLayer:
                     exc_info=error,
                 )
                 raise
-            answer = answer_to_error(error, exchange.request_id)
-            if isinstance(error, NovacronError):
-                self._note_refusal(scope, exchange, answer.status, error.code)
+            answer = await self._answer_to(error, scope, exchange)
             await send_answer(send_dressed, answer, with_body=scope["method"] != "HEAD")
+
+    async def _answer_to(self, error: Exception, scope: Scope, exchange: Exchange) -> Response:
+        """Return the answer for an error; a request that failed before it was paced is paced now.
+
+        A limit refuses no access: its refusals would push real ones out of the audit records.
+        """
+        answer = answer_to_error(error, exchange.request_id)
+        if isinstance(error, NovacronError) and not isinstance(error, TooManyRequests):
+            self._note_refusal(scope, exchange, answer.status, error.code)
+        # A replica that cannot serve says so at once, so that the client asks another.
+        if not exchange.is_counted and answer.status < HTTPStatus.INTERNAL_SERVER_ERROR:
+            try:
+                await self._pacer.admit(exchange, client_address(scope))
+            except TooManyRequests as refusal:
+                return answer_to_error(refusal, exchange.request_id)
+        return answer
 
     def _dressed(
         self, headers: list[tuple[bytes, bytes]], exchange: Exchange

@@ -20,6 +20,8 @@ JSON_LINES = "application/x-ndjson"
 EXCHANGE = "novacron.exchange"
 
 Headers = tuple[tuple[bytes, bytes], ...]
+# Without it nginx holds back the pieces of a stream until its buffer is full.
+UNBUFFERED = (b"x-accel-buffering", b"no")
 
 
 class Response(Struct, frozen=True):
@@ -33,7 +35,8 @@ class Exchange(Struct):
     """The data of one request that all layers share; ``route`` is the template of the path.
 
     ``account`` and ``tenant`` are the principal's. ``status`` is 0 until an answer has begun.
-    ``traceparent`` is the answered header of W3C Trace Context.
+    ``traceparent`` is the answered header of W3C Trace Context. ``is_counted``: the pacer has seen
+    the request.
     """
 
     request_id: str
@@ -44,6 +47,7 @@ class Exchange(Struct):
     tenant: str = ""
     status: int = 0
     sent_bytes: int = 0
+    is_counted: bool = False
 
 
 def json_answer(status: int, view: object, headers: Headers = ()) -> Response:
@@ -82,7 +86,7 @@ async def send_streamed(
     try:
         async with aclosing(answer) as pieces:
             piece = await anext(pieces, b"")
-            headers = [(b"content-type", content_type.encode())]
+            headers = [(b"content-type", content_type.encode()), UNBUFFERED]
             await send({"type": "http.response.start", "status": 200, "headers": headers})
             while piece and with_body and not gone.done():
                 async with asyncio.timeout(piece_limit_s):

@@ -18,6 +18,7 @@ from controlplane.api.problems import WrongMethod
 from controlplane.console.files import FILES_PATH, ConsoleFile, ConsoleFiles
 from controlplane.console.manual import MANUAL_PATH, Manual
 from controlplane.services.context import Context
+from controlplane.services.public_urls import page_origins
 from shared.errors import NotFound
 
 APP = "index.html"
@@ -39,6 +40,8 @@ _MANUAL_POLICY = (
 _FOREVER = (b"cache-control", b"public, max-age=31536000, immutable")
 # A browser asks each time whether its copy is the current one.
 _CHECKED = (b"cache-control", b"no-cache")
+# The login page's address has a provider's code, which the page's own requests would repeat.
+_NO_PATH = (b"referrer-policy", b"strict-origin")
 _ORIGIN = re.compile(r"https://([\w.:\[\]-]+)/?")
 
 
@@ -110,12 +113,12 @@ class ConsolePages:
         else:
             raise NotFound("the API has no such path: /openapi.json lists all paths")
         policy = self._policy(is_terminal=name == TERMINAL)
-        headers = (_CHECKED, (b"content-security-policy", policy))
+        headers = (_CHECKED, _NO_PATH, (b"content-security-policy", policy))
         return route, self.files.documents[name], headers
 
     def _policy(self, *, is_terminal: bool) -> bytes:
         """Return what a document may load: what this replica serves, and consoles of others."""
-        origins = [_ORIGIN.fullmatch(replica.url) for replica in self._context.replicas()]
+        origins = map(_ORIGIN.fullmatch, page_origins(self._context))
         sockets = sorted({f"wss://{found[1]}" for found in origins if found is not None})
         rules = {
             "default-src": "'none'",

@@ -15,9 +15,11 @@ from contextlib import contextmanager, suppress
 from msgspec import Struct
 from starlette.types import Receive, Scope, Send
 
+from controlplane.api.client_address import client_address
 from controlplane.api.endpoint import ABORT
 from controlplane.api.route import BASE
 from controlplane.services.context import ConsoleLine, Context
+from controlplane.services.public_urls import page_origins
 from controlplane.services.vm.consoles import after_its_end, reach, redeem, why_over
 from shared.consoles import CONSOLE_PROTOCOL, TICKET_PREFIX, ConsoleClose, ConsolePass
 from shared.errors import Disconnected, NovacronError, Unauthenticated
@@ -73,7 +75,9 @@ class ConsoleSocket:
             allowed = await self._let_in(scope)
             bind(vm=allowed.vm_id)
             with self._place(allowed):
-                await self._serve(allowed, _Client(receive, send, self._limits))
+                await self._serve(
+                    allowed, _Client(receive, send, self._limits), client_address(scope)
+                )
         except Ending as over:
             log.info("a console was closed (%d): %s", over.code, over)
             reason = str(over).encode()[:REASON_BYTES_MAX].decode(errors="ignore")
@@ -111,12 +115,11 @@ class ConsoleSocket:
         """Return whether pages of an origin may open consoles.
 
         These are pages of the address that the WebSocket was opened to, which may be a virtual IP
-        or a proxy, and pages of any replica's own URL.
+        or a proxy, and pages of the public URL or of any replica's own.
         """
         if host is not None and origin == b"https://" + host:
             return True
-        urls = {replica.url.rstrip("/") for replica in self._context.replicas()}
-        return origin.decode("latin-1") in urls
+        return origin.decode("latin-1") in page_origins(self._context)
 
     @contextmanager
     def _place(self, allowed: ConsolePass) -> Iterator[None]:
@@ -139,12 +142,12 @@ class ConsoleSocket:
             if not self._open[allowed.vm_id]:
                 del self._open[allowed.vm_id]
 
-    async def _serve(self, allowed: ConsolePass, client: _Client) -> None:
+    async def _serve(self, allowed: ConsolePass, client: _Client, address: str) -> None:
         try:
             line = await reach(self._context, allowed)
         except NovacronError as error:
             raise Ending(ConsoleClose.FAILED, str(error)) from error
-        logged = {"kind": allowed.kind.value, "by": allowed.principal}
+        logged = {"kind": allowed.kind.value, "by": allowed.principal, "client": address}
         log.info("a console was opened", extra=logged)
         try:
             await until_one_ends(

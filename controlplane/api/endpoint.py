@@ -1,7 +1,8 @@
 """Serves one path of the API: reads and checks a request, calls the handler and sends its answer.
 
-The order of the checks is part of the interface: method (405), token (401), permission (403), then
-the request's content (400, 413, 422), then the object's existence and state (404, 409).
+The order of the checks is part of the interface: method (405), token (401), permission (403), the
+sender's limit (429), then the request's content (400, 413, 422), then the object's existence and
+state (404, 409).
 """
 
 from __future__ import annotations
@@ -26,7 +27,9 @@ from controlplane.api.answer import (
 )
 from controlplane.api.auth import cell_of, is_own_page, shown_by
 from controlplane.api.body import Reader, body_pieces, read_body
+from controlplane.api.client_address import FROM_UNTRUSTED_PROXY, client_address
 from controlplane.api.compression import compressed, is_list
+from controlplane.api.pacing import Pace, Pacer
 from controlplane.api.preconditions import check_patch_type, preferred_wait_s, request_key
 from controlplane.api.problems import WrongMethod
 from controlplane.api.route import BASE, Call, Route
@@ -58,6 +61,7 @@ from shared.errors import (
     Overloaded,
     Unauthenticated,
     Unavailable,
+    ValidationFailed,
 )
 from shared.states import OPERATION_ENDS
 from shared.tracing import bind, fields_about
@@ -157,10 +161,12 @@ class Endpoint:
         metrics: Metrics,
         streams: EventStreams,
         authenticator: Authenticator,
+        pacer: Pacer,
     ) -> None:
         self._path = path
         self._context = context
         self._authenticator = authenticator
+        self._pacer = pacer
         self._metrics = metrics
         self._streams = streams
         self._streaming = 0
@@ -182,7 +188,11 @@ class Endpoint:
             raise WrongMethod(method, tuple(self._methods))
         route = prepared.route
         sent = _read_headers(scope)
+        exchange.is_counted = route.pace is Pace.FREE
         principal = self._principal(route, scope, sent, exchange)
+        if await self._pacer.admit(exchange, principal.address, route.pace):
+            # A right may have ended while the request waited.
+            principal = self._principal(route, scope, sent, exchange)
         query = prepared.query.query(scope["query_string"])
         if sent.min_revision is not None:
             await self._catch_up(sent.min_revision)
@@ -245,6 +255,9 @@ class Endpoint:
         if isinstance(request.query, WaitQuery):
             handling = self._streams.unless_closing(handling)
         result, etag = await handling
+        rows = getattr(result, "items", result)
+        if isinstance(rows, tuple | list):
+            self._pacer.count_rows(request.scope[EXCHANGE], request.principal.address, len(rows))
         if isinstance(request.query, WaitQuery) and request.query.wait:
             self._check_login(request)
         known = request.sent.if_none_match
@@ -307,7 +320,8 @@ class Endpoint:
         path = request.scope.get("path_params", {})
         sent = request.sent
         own_page = is_own_page(sent.origin, sent.host, sent.console)
-        return Call(context, self._metrics, request.principal, path, request.query, body, own_page)
+        principal, query = request.principal, request.query
+        return Call(context, self._metrics, principal, path, query, body, own_page, sent.host)
 
     def _key(self, request: _Request, raw: bytes) -> RequestKey | None:
         if not request.route.changes or request.route.answers_once:
@@ -351,13 +365,15 @@ class Endpoint:
             principal = self._authenticator.authenticate(
                 shown, address, exchange.request_id, route.permission
             )
-        except NotFound:
-            # The tenant is not the sender's; the audit record still says who asked for it.
+        except (NotFound, ValidationFailed):
+            # The tenant is not the sender's, or missing; audit and limit still know who asked.
             with suppress(NovacronError):
                 own, itself = Shown(shown.token), Permission.ME_READ
                 _identify(exchange, self._authenticator.authenticate(own, address, "", itself))
             raise
         _identify(exchange, principal)
+        if FROM_UNTRUSTED_PROXY in scope:
+            self._context.untrusted_proxies.note(address, self._context.clock.now())
         authorize(principal, route.permission, route.or_permission)
         return principal
 
@@ -377,12 +393,6 @@ class Endpoint:
 def _identify(exchange: Exchange, principal: Principal) -> None:
     exchange.principal, exchange.account = principal.name, principal.account
     exchange.tenant = "" if principal.scope.every else principal.scope.tenant
-
-
-def client_address(scope: Scope) -> str:
-    """Return the address of the client; empty if it is unknown."""
-    client = scope.get("client")
-    return str(client[0]) if client else ""
 
 
 def _read_headers(scope: Scope) -> _Sent:

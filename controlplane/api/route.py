@@ -15,7 +15,9 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
 
+from controlplane.api.pacing import Pace
 from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.public_urls import AskedHost
 from controlplane.services.schemas.requests import (
     Document,
     DryRunQuery,
@@ -34,7 +36,7 @@ BASE = "/api/v1"
 class Call(Struct, frozen=True):
     """An authorized and validated request; ``path`` has the values of the path's parameters.
 
-    ``is_own_page``: a page of this API's own address sent it.
+    ``is_own_page``: a page of this API's own address sent it. ``host`` is that header.
     """
 
     context: Context
@@ -44,6 +46,7 @@ class Call(Struct, frozen=True):
     query: Any
     body: Any
     is_own_page: bool = False
+    host: bytes | None = None
 
 
 Handler = Callable[[Call], Awaitable[object]]
@@ -64,7 +67,8 @@ class Route(Struct, frozen=True, kw_only=True):
     pointers to the object's fields that its patch must not contain. ``secrets``: fields of the body
     of which not even a hash is stored. ``answers_once``: an idempotency key is ignored, since the
     answer cannot be given again. ``or_permission`` is enough for some requests, as the handler
-    decides. ``form``: the body is a form, as a standard of others has it.
+    decides. ``form``: the body is a form, as a standard of others has it. ``pace``: how its
+    requests count against their sender's limit.
     """
 
     method: str
@@ -90,6 +94,7 @@ class Route(Struct, frozen=True, kw_only=True):
     answers_once: bool = False
     or_permission: Permission | None = None
     form: bool = False
+    pace: Pace = Pace.USUAL
 
     @property
     def changes(self) -> bool:
@@ -107,6 +112,7 @@ _PARTS: dict[Any, Callable[[Call], Any]] = {
     Context: attrgetter("context"),
     Principal: attrgetter("principal"),
     Metrics: attrgetter("metrics"),
+    AskedHost: lambda call: (call.host or b"").decode("latin-1"),
 }
 
 

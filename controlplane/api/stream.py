@@ -27,7 +27,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from starlette.types import Receive, Send
 
-from controlplane.api.answer import until_gone
+from controlplane.api.answer import UNBUFFERED, until_gone
 from controlplane.services.context import Context, Principal, ProgressReader
 from controlplane.services.events import (
     FOLLOW_STEP,
@@ -207,7 +207,7 @@ class _Follower:
 
     async def run(self, begin: Start, ends: set[asyncio.Future[Any]]) -> None:
         """Send until one of ``ends`` is done. Raises TimeoutError if the client does not read."""
-        headers = [(b"content-type", EVENT_STREAM.encode())]
+        headers = [(b"content-type", EVENT_STREAM.encode()), UNBUFFERED]
         await self._send({"type": "http.response.start", "status": 200, "headers": headers})
         # One piece for both, so that a client that is cut off here has read neither or both.
         first = self._place(b"resync", GAP) if begin.gap else self._position()

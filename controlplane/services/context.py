@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import Protocol, TypeVar
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from controlplane.alerts.port import NoReceivers, Receivers
 from controlplane.commands.transaction import Author, Command
@@ -23,6 +23,7 @@ from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.passwords import Passwords
 from controlplane.services.refusals import Refusals
+from controlplane.services.untrusted_proxies import UntrustedProxies
 from controlplane.sign_on.providers import Providers
 from controlplane.state import ClusterState
 from controlplane.store.history import History
@@ -330,6 +331,7 @@ class Context(Struct, frozen=True):
     prometheus: UsageArchive | None = None
     receivers: Receivers = NoReceivers()
     vaults: VaultCalls = no_vaults
+    untrusted_proxies: UntrustedProxies = field(default_factory=UntrustedProxies)
 
     @property
     def scheduler(self) -> SchedulerSettings:

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+from typing import NewType
+
 from controlplane.services.context import Context
+from controlplane.state import ClusterState
+
+# The header ``Host`` of a request: the name by which its client has reached this replica.
+AskedHost = NewType("AskedHost", str)
 
 # The console's page that exchanges a link's secret, or a provider's code, for a session.
 LOGIN_PAGE = "/login"
@@ -10,17 +16,38 @@ LOGIN_PAGE = "/login"
 
 def public_url(context: Context) -> str:
     """Return the cell's one name or, without one, the URL of this replica; no slash ends it."""
-    return _one_name(context) or context.consoles.url.rstrip("/")
+    return public_url_or(context.state, context.consoles.url)
+
+
+def public_url_or(state: ClusterState, replica_url: str) -> str:
+    """Return the cell's one name or, without one, a replica's URL; no slash ends it."""
+    return _one_name(state) or replica_url.rstrip("/")
+
+
+def url_for_client(context: Context, host: AskedHost) -> str:
+    """Return the cell's one name if a client came by it, or else the URL of this replica.
+
+    A client that comes directly may not trust the proxy's certificate, or the proxy may be down.
+    """
+    one = _one_name(context.state)
+    came_by_it = one == f"https://{host.lower().removesuffix(':443')}"
+    return one if came_by_it else context.consoles.url.rstrip("/")
+
+
+def page_origins(context: Context) -> set[str]:
+    """Return the origins at which the console is served: the one name, and each replica's own."""
+    urls = (_one_name(context.state), *(replica.url for replica in context.replicas()))
+    return {url.rstrip("/") for url in urls if url}
 
 
 def public_urls(context: Context) -> tuple[str, ...]:
     """Return what ``public_url`` is on any replica."""
-    if one := _one_name(context):
+    if one := _one_name(context.state):
         return (one,)
     urls = (context.consoles.url, *(replica.url for replica in context.replicas()))
     return tuple(sorted({url.rstrip("/") for url in urls}))
 
 
-def _one_name(context: Context) -> str:
-    cluster = context.state.cluster()
+def _one_name(state: ClusterState) -> str:
+    cluster = state.cluster()
     return "" if cluster is None else cluster.proxy.public_url

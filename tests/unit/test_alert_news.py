@@ -37,7 +37,7 @@ class Term:
         news = RecordedNews(
             term_parts(applier=cast(Applier, world), state=world.state, clock=world.clock)
         )
-        composer = Composer("abc123", "https://r1", world.clock)
+        composer = Composer("abc123", lambda: "https://r1", world.clock)
         self._sender = Sender(news, receivers, composer, random.Random(1))
 
     async def lasts(self, seconds: float) -> None:

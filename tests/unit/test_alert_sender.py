@@ -68,7 +68,7 @@ class Running:
 
     def __init__(self, news: News, receivers: HandReceivers) -> None:
         self._sender = Sender(
-            news, receivers, Composer("abc123", "https://r1", HandClock()), random.Random(1)
+            news, receivers, Composer("abc123", lambda: "https://r1", HandClock()), random.Random(1)
         )
         self._task: asyncio.Task[None] | None = None
 

@@ -58,7 +58,7 @@ class Replicas:
     def sender(self, number: int) -> Sender:
         world, faults = self.worlds[number], self.faults[number]
         news = AlertsWithoutStore(world.state, world.clock, CELL, lambda: faults, lambda: self.term)
-        composer = Composer(CELL, f"https://r{number}", world.clock)
+        composer = Composer(CELL, lambda: f"https://r{number}", world.clock)
         return Sender(news, self.receivers, composer, random.Random(number))
 
     async def pass_time(self, seconds: int) -> None:

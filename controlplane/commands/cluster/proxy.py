@@ -25,12 +25,12 @@ def proxy_faults(settings: ProxySettings) -> Iterator[FieldError]:
     try:
         _origin(settings.public_url)
     except ValueError as error:
-        yield FieldError("/proxy/public_url", "invalid", str(error))
+        yield FieldError("/proxy/public_url", "bad_format", str(error))
     for position, text in enumerate(settings.trusted_proxies):
         try:
             _subnet(text)
         except ValueError as error:
-            yield FieldError(f"/proxy/trusted_proxies/{position}", "invalid", str(error))
+            yield FieldError(f"/proxy/trusted_proxies/{position}", "bad_format", str(error))
 
 
 def normalized(settings: ProxySettings) -> ProxySettings:

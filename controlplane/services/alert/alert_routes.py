@@ -20,6 +20,7 @@ from controlplane.commands.alert.alert_routes import CreateAlertRoute, DeleteAle
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.services.alert.alert_match import Match, match_faults
 from controlplane.services.context import Context, Principal, write_permission
+from controlplane.services.public_urls import public_url
 from controlplane.services.resources.named_resources import (
     ResourceKind,
     find_item,
@@ -130,7 +131,7 @@ async def send_test_message(
         type=MessageType.TEST,
         at=now,
         cell="" if cluster is None else cluster.cell,
-        console=context.consoles.url,
+        console=public_url(context),
         route=route.name,
     )
     try:

@@ -16,6 +16,7 @@ from controlplane.services.context import (
     Permission,
     Principal,
 )
+from controlplane.services.public_urls import AskedHost, url_for_client
 from controlplane.services.schemas.guest_views import ConsoleTicketView
 from controlplane.services.schemas.requests import NewConsole
 from controlplane.services.scope import find_vm, needs
@@ -37,7 +38,12 @@ _AFTER_REPLICA = "."
 
 @needs(Permission.VMS_CONSOLE)
 async def open_console(
-    context: Context, principal: Principal, reference: str, order: NewConsole, path: str
+    context: Context,
+    principal: Principal,
+    reference: str,
+    order: NewConsole,
+    host: AskedHost,
+    path: str,
 ) -> ConsoleTicketView:
     """Return a ticket for a VM's console, and the URL under ``path`` that accepts it.
 
@@ -51,7 +57,7 @@ async def open_console(
     return ConsoleTicketView(
         kind=order.kind.value,
         ticket=f"{context.replica}{_AFTER_REPLICA}{ticket}",
-        url="wss://" + context.consoles.url.partition("://")[2] + path,
+        url="wss://" + url_for_client(context, host).partition("://")[2] + path,
         expires_at=context.clock.now() + timedelta(seconds=TICKET_LIFETIME_S),
     )
 
