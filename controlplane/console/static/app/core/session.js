@@ -4,6 +4,7 @@ import { computed, signal } from "../../vendor/ui.js";
 import { ApiProblem, loginsEnded, noteMoment, read, refusals, send, tenant } from "./api.js";
 
 /** @typedef {import("../api").MeView} Me */
+/** @typedef {import("../api").NewSessionInput} Proof */
 
 /** The caller; undefined until the first answer, null while nobody is logged in. */
 export const me = signal(/** @type {Me | null | undefined} */ (undefined));
@@ -56,9 +57,7 @@ export async function findMe() {
   }
 }
 
-/**
- * @param {{user?: string, password?: string, code?: string, token?: string, link?: string}} proof
- */
+/** @param {Proof} proof */
 export async function logIn(proof) {
   await send("POST", "/sessions", { ...proof, browser: true });
   loginNote.value = "";
