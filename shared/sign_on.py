@@ -24,7 +24,7 @@ class ProviderKind(OpenEnum):
     UNKNOWN = "unknown"
 
 
-class GroupRule(Struct, frozen=True, kw_only=True, gc=False):
+class GroupRole(Struct, frozen=True, kw_only=True, gc=False):
     """The role of a group's people in a ``tenant``, or in the whole cluster (WHOLE_CLUSTER).
 
     ``label`` is for groups whose names are numbers.
@@ -67,7 +67,7 @@ class IdentityProvider(Record, frozen=True, kw_only=True):
     groups_claim: str = GROUPS_CLAIM
     scopes: tuple[str, ...] = SCOPES
     directory: Directory | None = None
-    rules: tuple[GroupRule, ...] = ()
+    rules: tuple[GroupRole, ...] = ()
 
     @property
     def kind(self) -> ProviderKind:

@@ -41,7 +41,7 @@ from shared.placement_policies import PlacementPolicy, SpareNodes
 from shared.protocol import FilesKept, FilesToDelete
 from shared.quotas import Quota
 from shared.restores import Restored
-from shared.sign_on import Directory, GroupRule, Guesses, IdentityProvider
+from shared.sign_on import Directory, GroupRole, Guesses, IdentityProvider
 from shared.taints import Taint, TaintEffect
 from tests.unit.import_samples import IMPORTS
 from tests.unit.standby_samples import SALVAGE, STANDBYS
@@ -139,7 +139,7 @@ LIBRARY: tuple[Struct, ...] = (
         scopes=("openid", "groups"),
         directory=Directory(urls=("ldaps://dc1",), base="dc=example", person="uid={},dc=example"),
         rules=(
-            GroupRule(group="ops", tenant="tenant-1", role=identity.Role.OPERATOR, label="Ops"),
+            GroupRole(group="ops", tenant="tenant-1", role=identity.Role.OPERATOR, label="Ops"),
         ),
     ),
     Guesses(id="guesses-1", count=4, spare_used=True, waits_until=AT, expires_at=AT),

@@ -58,7 +58,7 @@ from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower, VmSpec
 from shared.networks import Network
 from shared.ovn import OvnFacts
 from shared.placement_rules import PlacementRule
-from shared.sign_on import GroupRule, IdentityProvider
+from shared.sign_on import GroupRole, IdentityProvider
 from shared.spec_patch import SpecParts
 from shared.standbys import Standby
 from shared.templates import Template
@@ -139,7 +139,7 @@ class Cluster:
     def _provider(self) -> str:
         """Make a provider with a group for each user, and one of the other tenant."""
         rules = tuple(
-            GroupRule(group=name, tenant=tenant, role=role)
+            GroupRole(group=name, tenant=tenant, role=role)
             for name, roles in {**USERS, "blue-group": {"blue": Role.VIEWER}}.items()
             for tenant, role in self._roles(roles).items()
         )

@@ -65,7 +65,7 @@ class Toleration(Struct, frozen=True):
     value: str | None = None
 
 
-class GroupRule(Struct, frozen=True):
+class GroupRole(Struct, frozen=True):
     group: str = ""
     topology: str = ""
     hard: bool = False
@@ -77,8 +77,8 @@ class PlacementSpec(Struct, frozen=True):
     node_labels: dict[str, str] = {}
     node_rules: tuple[NodeRule, ...] = ()
     tolerations: tuple[Toleration, ...] = ()
-    affinity: tuple[GroupRule, ...] = ()
-    anti_affinity: tuple[GroupRule, ...] = ()
+    affinity: tuple[GroupRole, ...] = ()
+    anti_affinity: tuple[GroupRole, ...] = ()
     policy: str | None = None
 
 

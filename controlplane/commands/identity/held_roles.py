@@ -12,7 +12,7 @@ from controlplane.commands.object_names import Records
 from shared.cluster_settings import SignOnSettings
 from shared.identity import RANKS, WHOLE_CLUSTER, Account, ProviderLogin, Role, Tenant, User
 from shared.model import DEFAULT_TENANT
-from shared.sign_on import GroupRule, IdentityProvider
+from shared.sign_on import GroupRole, IdentityProvider
 
 
 def roles_of(records: Records, account: Account) -> dict[str, Role]:
@@ -22,7 +22,7 @@ def roles_of(records: Records, account: Account) -> dict[str, Role]:
     return strongest(account.roles, (rule for _, rule in rules_of(records, account)))
 
 
-def strongest(roles: dict[str, Role], rules: Iterable[GroupRule]) -> dict[str, Role]:
+def strongest(roles: dict[str, Role], rules: Iterable[GroupRole]) -> dict[str, Role]:
     """Return roles by tenant, with those of rules where they are stronger."""
     found = dict(roles)
     for rule in rules:
@@ -31,7 +31,7 @@ def strongest(roles: dict[str, Role], rules: Iterable[GroupRule]) -> dict[str, R
     return found
 
 
-def rules_of(records: Records, user: User) -> Iterator[tuple[IdentityProvider, GroupRule]]:
+def rules_of(records: Records, user: User) -> Iterator[tuple[IdentityProvider, GroupRole]]:
     """Yield the rules that give a user a role."""
     for login in user.logins:
         provider = records.find(IdentityProvider, login.provider)

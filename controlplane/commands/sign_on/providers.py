@@ -11,7 +11,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, KnowsCluster, require_level
 from shared.errors import Conflict, NotFound
 from shared.identity import WHOLE_CLUSTER, Role
-from shared.sign_on import Directory, GroupRule, IdentityProvider
+from shared.sign_on import Directory, GroupRole, IdentityProvider
 
 # Each replica asks each of them once a minute.
 PROVIDERS_MAX = 50
@@ -115,7 +115,7 @@ class SetGroupRole(Struct, frozen=True, kw_only=True, tag="set_group_role"):
         if self.role is not None:
             self._check_room(provider, list(rules.values()))
             label = ("" if known is None else known.label) if self.label is None else self.label
-            rule = GroupRule(group=self.group, tenant=self.tenant, role=self.role, label=label)
+            rule = GroupRole(group=self.group, tenant=self.tenant, role=self.role, label=label)
             rules[key(self.group), self.tenant] = rule
         elif known is None:
             # A mistyped group must not look like a right that has ended.
@@ -127,7 +127,7 @@ class SetGroupRole(Struct, frozen=True, kw_only=True, tag="set_group_role"):
         transaction.event(kind, provider.id, self.by, name=provider.name, group=self.group)
         return provider.id
 
-    def _check_room(self, provider: IdentityProvider, others: list[GroupRule]) -> None:
+    def _check_room(self, provider: IdentityProvider, others: list[GroupRole]) -> None:
         here = sum(each.tenant == self.tenant for each in others)
         if self.tenant != WHOLE_CLUSTER and here >= RULES_OF_TENANT_MAX:
             raise Conflict(f"{here} groups of {provider.name} have a role there: revoke some first")

@@ -11,10 +11,10 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.sign_on import GroupRoleView, TrustView
 from controlplane.state import ClusterState
 from shared.identity import ServiceAccount, User
-from shared.sign_on import GroupRule, IdentityProvider
+from shared.sign_on import GroupRole, IdentityProvider
 
 
-def rule_view(state: ClusterState, provider: IdentityProvider, rule: GroupRule) -> GroupRoleView:
+def rule_view(state: ClusterState, provider: IdentityProvider, rule: GroupRole) -> GroupRoleView:
     return view_from(
         GroupRoleView,
         rule,
