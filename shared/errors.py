@@ -11,6 +11,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     │   ├── WrongPassword              as a directory says
     │   └── SignOnRefused              by an identity provider, or for lack of a role
     ├── TooManyAttempts           429  to log in: later attempts may succeed
+    ├── TooManyRequests           429  the sender is over its limit: retry later
     ├── Forbidden                 403
     ├── NotFound                  404
     │   └── DeletedSince               the change was made, and its object was deleted later
@@ -134,6 +135,8 @@ class SecondFactorNeeded(Unauthenticated):
 class WrongPassword(Unauthenticated):
     """A directory does not take a name with a password."""
 
+    code = "wrong_password"
+
 
 class SignOnRefused(Unauthenticated):
     code = "sign_on_refused"
@@ -151,6 +154,20 @@ class TooManyAttempts(NovacronError):
         super().__init__(message)
         if after_s is not None:
             self.after_s = max(1, math.ceil(after_s))
+
+
+class TooManyRequests(NovacronError):
+    """A request has not had its turn in time; nothing was done for it."""
+
+    code = "too_many_requests"
+    http_status = 429
+    retryable = True
+    # For an error that was made from a problem, which has only its text.
+    after_s = 1
+
+    def __init__(self, message: str, after_s: float = 1) -> None:
+        super().__init__(message)
+        self.after_s = max(1, math.ceil(after_s))
 
 
 class Forbidden(NovacronError):

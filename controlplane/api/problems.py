@@ -19,6 +19,7 @@ from shared.errors import (
     StoreCorrupt,
     StoreFull,
     TooManyAttempts,
+    TooManyRequests,
     Unauthenticated,
 )
 from shared.model import Problem
@@ -39,7 +40,7 @@ def answer_to_error(error: Exception, request_id: str) -> Response:
         headers.append((b"www-authenticate", b'Bearer realm="novacron"'))
     if isinstance(error, WrongMethod):
         headers.append((b"allow", ", ".join(error.allowed).encode()))
-    if isinstance(error, TooManyAttempts):
+    if isinstance(error, TooManyAttempts | TooManyRequests):
         headers.append((b"retry-after", str(error.after_s).encode()))
     if shown.status == HTTPStatus.SERVICE_UNAVAILABLE:
         headers.append((b"retry-after", str(RETRY_AFTER_S).encode()))

@@ -97,6 +97,10 @@ class Metrics:
         """Count one answered request; ``route`` is the route's template, never the path."""
         self._http.observe(route, method, status, duration_s)
 
+    def request_paced(self, *, is_refused: bool) -> None:
+        """Count a request over its sender's limit: it has waited for its turn, or was refused."""
+        (self._refused if is_refused else self._delayed).inc()
+
     def etcd_request(self, method: str, duration_s: float) -> None:
         """Count one call of etcd, such as ``txn``; failed ones too, with the time they took."""
         observe = self._etcd_children.get(method)
@@ -199,6 +203,13 @@ class Metrics:
             ("reason",),
             registry=registry,
         )
+        paced = Counter(
+            "novacron_http_paced_requests",
+            "Requests over their sender's limit: served after a wait (delayed), or not (refused).",
+            ("outcome",),
+            registry=registry,
+        )
+        self._delayed, self._refused = paced.labels("delayed"), paced.labels("refused")
         self._stalls = Histogram(
             "novacron_event_loop_stall_seconds",
             "Delay of the event loop, measured 20 times a second.",
