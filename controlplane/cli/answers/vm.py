@@ -65,7 +65,7 @@ class Toleration(Struct, frozen=True):
     value: str | None = None
 
 
-class GroupRole(Struct, frozen=True):
+class GroupRule(Struct, frozen=True):
     group: str = ""
     topology: str = ""
     hard: bool = False
@@ -77,8 +77,8 @@ class PlacementSpec(Struct, frozen=True):
     node_labels: dict[str, str] = {}
     node_rules: tuple[NodeRule, ...] = ()
     tolerations: tuple[Toleration, ...] = ()
-    affinity: tuple[GroupRole, ...] = ()
-    anti_affinity: tuple[GroupRole, ...] = ()
+    affinity: tuple[GroupRule, ...] = ()
+    anti_affinity: tuple[GroupRule, ...] = ()
     policy: str | None = None
 
 
