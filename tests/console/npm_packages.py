@@ -25,28 +25,31 @@ def run(
     program: str, *words: str, cwd: Path, text: str | None = None, captures: bool = False
 ) -> subprocess.CompletedProcess[str]:
     """Run a program of the packages, with ``text`` as its input, to its end."""
-    path = os.pathsep.join((os.environ["PATH"], str(_nodejs() / "bin")))
     command = [str(MODULES / ".bin" / program), *words]
-    environment = {**os.environ, "PATH": path}
     output = subprocess.PIPE if captures else None
     return subprocess.run(
-        command, input=text, text=True, cwd=cwd, env=environment, check=False, stdout=output
+        command, input=text, text=True, cwd=cwd, env=with_node(), check=False, stdout=output
     )
 
 
-def install() -> None:
-    """Install the packages unless they are there. Raises CalledProcessError when npm fails."""
-    stamp = INSTALLED / "novacron.stamp"
-    wanted = hashlib.sha256(b"".join((HERE / name).read_bytes() for name in FILES)).hexdigest()
+def with_node() -> dict[str, str]:
+    """Return an environment in which ``node`` is found."""
+    return {**os.environ, "PATH": os.pathsep.join((os.environ["PATH"], str(_nodejs() / "bin")))}
+
+
+def install(source: Path = HERE, place: Path = INSTALLED) -> None:
+    """Install the packages of a folder unless they are there. Raises CalledProcessError."""
+    stamp = place / "novacron.stamp"
+    wanted = hashlib.sha256(b"".join((source / name).read_bytes() for name in FILES)).hexdigest()
     if stamp.exists() and stamp.read_text() == wanted:
         return
-    INSTALLED.mkdir(parents=True, exist_ok=True)
+    place.mkdir(parents=True, exist_ok=True)
     for name in FILES:
-        shutil.copy(HERE / name, INSTALLED / name)
-    print("installing npm packages into .cache/node", flush=True)
+        shutil.copy(source / name, place / name)
+    print(f"installing npm packages into {place.relative_to(ROOT)}", flush=True)
     # No package needs a script of its own at its installation.
     options = ("--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error")
-    subprocess.run([*_npm(), "ci", *options], cwd=INSTALLED, check=True)
+    subprocess.run([*_npm(), "ci", *options], cwd=place, check=True)
     stamp.write_text(wanted)
 
 

@@ -17,6 +17,7 @@ from controlplane.commands.alert.alerts import FireAlerts
 from controlplane.services.schemas.requests import NoBody, NoQuery
 from shared.backups import BackupSeries, BackupTarget
 from shared.codec import to_json
+from tests.sign_on.own_provider import COMPANY
 from tests.unit.api_world import SYSTEM, World, new_vm
 from tests.unit.backup_samples import BACKUP
 from tests.unit.backup_world import world_with_vault
@@ -124,7 +125,8 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             ("backup-targets", {"name": "nightly", "vault": "cellar", "url": "/backup"}),
             ("backup-plans", {"name": "gold", "targets": ["nightly"]}),
             ("standbys", {"name": "web", "vm": "web-1"}),
-            ("users", {"name": "ada"}),
+            ("identity-providers", COMPANY),
+            ("users", {"name": "ada", "login": {"provider": "company", "subject": "a1"}}),
             ("service-accounts", {"name": "ci"}),
             ("api-keys", {"name": "nightly", "service_account": "ci"}),
         ):
@@ -154,6 +156,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             "template": "web",
             "tenant": "default",
             "user": "ada",
+            "identity_provider": "company",
             "service_account": "ci",
             "api_key": "nightly",
             "kind": "node",

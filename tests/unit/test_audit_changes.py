@@ -41,12 +41,15 @@ HARMLESS |= {"key"}
 HARMLESS |= {"uefi_variables"}
 # The public key of an import source.
 HARMLESS |= {"host_key"}
+# The public keys of an issuer, and two limits.
+HARMLESS |= {"keys", "key_days", "wrong_passwords"}
 # Here any text may be a secret, so each field is either listed as one or here.
 CREDENTIALS = (ApiKey, JoinToken, Admission, User, ServiceAccount, Session, LoginLink, SigningKey)
 OPEN = frozenset(
     {"id", "name", "description", "principal", "role", "roles", "owner", "tenant", "scopes"}
     | {"address", "addresses", "user", "api_key", "key_id", "credential"}
     | {"nodes", "vault", "reason", "serials", "created_by", "used_by"}
+    | {"provider", "subject", "groups", "names", "places", "sub", "sid", "trust", "claims"}
 )
 BY = Author("ann", "req-9", "user-ann", "192.0.2.7")
 

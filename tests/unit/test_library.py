@@ -19,6 +19,7 @@ BODIES: dict[str, dict[str, Any]] = {
     "placement-rules": {"expression": "vm.spec.vcpus < 9", "message": "too large"},
     "silences": {"match": {"rule": "node_silent"}, "lifetime_s": 60, "comment": "new switch"},
     "alert-routes": {"match": {"severity": "critical"}, "mail": ["ada@example.com"]},
+    "identity-providers": {"issuer": "https://login.example.com"},
     "standbys": {"labels": {"tier": "gold"}},
 }
 

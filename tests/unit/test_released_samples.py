@@ -14,7 +14,7 @@ from msgspec.structs import fields
 
 from controlplane.record_kinds import RESOURCES
 from controlplane.sessions import peer_messages
-from shared import consoles, coordination, guests, model, protocol
+from shared import consoles, coordination, guests, idempotency, model, protocol
 from shared.codec import pack, unpack
 from tests.unit.samples import SAMPLES
 
@@ -31,10 +31,11 @@ INSIDE_OTHERS = frozenset(
     | {"ImageOrder", "Seed"}
     | {"GuestFacts", "GuestInterface", "GuestFilesystem"}
     | {"Totp", "Account", "ConsolePass"}
+    | {"ProviderLogin", "SignedOn", "Trust", "Directory", "GroupRole", "Person"}
     | {"Backup", "BackupFailure", "Verification", "Keep", "Schedule"}
 )
 MODULES = (
-    *(model, coordination, protocol, consoles, guests, peer_messages),
+    *(model, idempotency, coordination, protocol, consoles, guests, peer_messages),
     *{sys.modules[kind.__module__] for kind in RESOURCES},
 )
 KINDS = {type(sample).__name__: type(sample) for sample in SAMPLES}

@@ -1,0 +1,124 @@
+"""Tests how identity providers are created and changed, and that an upgrade comes first."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.commands.sign_on.providers import RULES_OF_TENANT_MAX
+from controlplane.commands.upgrade import HARDWARE_LEVEL
+from controlplane.encryption import KeyRing
+from controlplane.reconcilers.identity.resealing import ALL
+from controlplane.sign_on.client_secret import client_secret
+from shared.codec import pack
+from shared.sign_on import IdentityProvider
+from tests.sign_on.own_provider import CLIENT_SECRET, COMPANY, ISSUER, OFFICE
+from tests.unit.api_world import CELL
+from tests.unit.sign_on_world import PROVIDER, Company, refusal
+from tests.unit.test_logins import PASSWORD
+
+
+@pytest.fixture
+async def world():
+    return await Company().begin()
+
+
+async def test_a_provider_names_what_to_register_and_keeps_its_secret_sealed(world):
+    setup = (await world.admin("GET", PROVIDER))["setup"]
+    assert "https://r1:8443/login" in setup["redirect_uris"]
+    assert setup["audience"] == f"novacron:{CELL}"
+    await world.admin("PATCH", "/cluster/settings", {"proxy": {"public_url": "https://cloud.test"}})
+    setup = (await world.admin("GET", PROVIDER))["setup"]
+    assert setup["redirect_uris"] == ["https://cloud.test/login"]
+    assert (
+        setup["back_channel_logout_uri"]
+        == f"https://cloud.test/api/v1{PROVIDER}/back-channel-logout"
+    )
+
+    stored = [each.record for each in world.state.all_of(IdentityProvider)]
+    assert CLIENT_SECRET.encode() not in pack([*stored, *world.state.history.values()])
+    (secrets,) = (each for each in ALL if each.kind is IdentityProvider)
+    resealed = secrets.reseal(KeyRing([32 * b"n", bytes(32)]), stored[0])
+    assert client_secret(KeyRing([32 * b"n"]), resealed) == CLIENT_SECRET
+
+
+@pytest.mark.parametrize(
+    ("body", "pointers"),
+    [
+        ({}, ["/issuer"]),
+        (OFFICE | {"issuer": ISSUER}, ["/issuer"]),
+        (
+            {"issuer": "http://login.example.test", "ca": "no", "keys": "{}"},
+            ["/issuer", "/ca", "/keys"],
+        ),
+        ({"issuer": "https://ada:secret@login.example.test"}, ["/issuer"]),
+        ({"issuer": f"{ISSUER}/.well-known/openid-configuration"}, ["/issuer"]),
+        ({"issuer": ISSUER, "client_secret": "s", "base": "dc=x"}, ["/client_secret", "/base"]),
+        ({"issuer": ISSUER, "keys": json.dumps({"keys": [{"kty": "OKP", "d": "x"}]})}, ["/keys"]),
+        ({"issuer": ISSUER, "keys": json.dumps({"keys": [{"kty": "oct", "k": "eA"}]})}, ["/keys"]),
+        ({"ldap": ["dc1"], "person": "uid=ada"}, ["/ldap/0", "/base", "/person"]),
+    ],
+)
+async def test_every_fault_of_a_new_provider_is_named(world, body, pointers):
+    answer = await world.send("POST", "/identity-providers", body | {"name": "new"}, "")
+    assert [each["pointer"] for each in answer.json()["errors"]] == pointers
+    assert world.state.count(IdentityProvider) == 1
+
+
+async def test_the_issuer_never_changes(world):
+    answer = await world.send("PATCH", PROVIDER, {"issuer": "https://evil.test"}, "")
+    assert [(it["pointer"], it["code"]) for it in answer.json()["errors"]] == [
+        ("/issuer", "immutable")
+    ]
+
+
+async def test_a_tenants_administrator_gives_roles_only_there(world):
+    await world.admin("POST", "/tenants", {"name": "web"})
+    await world.give("staff", "tenant-admin", "web")
+    bob, grant = await world.sign_on("bob"), f"{PROVIDER}/actions/grant"
+    for role, tenant, status in (
+        ("viewer", None, 403),
+        ("viewer", "default", 403),
+        ("cluster-admin", "web", 422),
+    ):
+        body = {"group": "ops", "role": role, "tenant": tenant}
+        assert (await world.send("POST", grant, body, bob)).status_code == status
+    async with world.client(token=bob) as client:
+        for number in range(RULES_OF_TENANT_MAX):
+            body = {"group": f"team-{number}", "role": "viewer", "tenant": "web", "label": "A team"}
+            answer = await client.post(f"/api/v1{grant}", json=body)
+    assert "revoke some first" in refusal(answer)[1]
+    seen = (await world.get(bob, PROVIDER)).json()
+    assert (seen["setup"], {rule["tenant_name"] for rule in seen["rules"]}) == (None, {"web"})
+
+    await world.admin("DELETE", "/tenants/web")
+    assert [rule["group"] for rule in (await world.admin("GET", PROVIDER))["rules"]] == ["ops"]
+    assert (await world.try_sign_on("bob")).status_code == 401
+
+
+async def test_nothing_of_it_is_written_before_the_upgrade_is_finalized():
+    world = Company()
+    await world.rotate()
+    await world.admin("POST", "/users", {"name": "ada", "password": PASSWORD})
+    await world.admin("POST", "/service-accounts", {"name": "ci"})
+    world.state.put(
+        replace(world.state.cluster(), schema_level=HARDWARE_LEVEL), world.state.revision
+    )
+    ada = (await world.log_in()).json()["access_token"]
+    revision = world.state.revision
+    for method, path, body, token in (
+        ("POST", "/identity-providers", COMPANY, ""),
+        ("POST", "/users", {"name": "bob", "login": {"provider": "company", "subject": "b"}}, ""),
+        ("POST", "/service-accounts/ci/actions/trust", {"provider": "company"}, ""),
+        ("PATCH", "/cluster/settings", {"sign_on": {"hours": 8}}, ""),
+        ("PATCH", "/cluster/settings", {"requests": {"per_second": 8}}, ""),
+        ("POST", "/terminal-codes", {}, ada),
+        ("POST", "/sign-ons", {"provider": "company"}, None),
+        ("POST", "/sessions", {"provider": "office", "user": "ada", "password": "p"}, None),
+        ("POST", "/sessions", {"service_account": "ci", "id_token": "t"}, None),
+    ):
+        assert refusal(await world.send(method, path, body, token))[0] == "upgrade_unfinished", path
+    assert world.state.revision == revision
+    assert (await world.send("GET", "/login-options")).json() == {"providers": []}

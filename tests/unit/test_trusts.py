@@ -1,0 +1,139 @@
+"""Tests how programs log in as a service account with a token of their platform."""
+
+from __future__ import annotations
+
+import pytest
+
+from controlplane.commands.sign_on import programs
+from shared.identity import Session
+from tests.sign_on.own_provider import ISSUER
+from tests.unit.api_world import CELL
+from tests.unit.sign_on_world import Company, refusal
+
+CI = "/service-accounts/ci"
+CLAIMS = {"repository": "acme/infra", "ref": "refs/heads/main"}
+TRUST = {"provider": "builds", "claims": CLAIMS}
+
+
+@pytest.fixture
+async def world():
+    made = await Company().begin()
+    await made.admin("POST", "/identity-providers", {"name": "builds", "issuer": ISSUER})
+    await made.admin("POST", "/service-accounts", {"name": "ci"})
+    await made.admin("POST", f"{CI}/actions/grant", {"role": "operator", "tenant": "default"})
+    await made.admin("POST", f"{CI}/actions/trust", TRUST)
+    return made
+
+
+async def exchange(world, tenant=None, account="ci", **claims):
+    token = world.provider.token(**{"aud": f"novacron:{CELL}", "sub": "job", **CLAIMS, **claims})
+    body = {"service_account": account, "id_token": token, "tenant": tenant}
+    return await world.send("POST", "/sessions", body)
+
+
+async def token_of(world, **claims):
+    return (await exchange(world, **claims)).raise_for_status().json()["access_token"]
+
+
+async def test_a_trusted_token_is_exchanged_for_one_of_an_hour_that_makes_no_keys(world):
+    session = (await exchange(world)).json()
+    token = session["access_token"]
+    assert (session["user_name"], session["refresh_token"]) == ("ci", None)
+    me = (await world.get(token)).json()
+    assert (me["kind"], "vms:write" in me["permissions"]) == ("service-account", True)
+    assert (await world.send("POST", "/api-keys", {"name": "ever"}, token)).status_code == 403
+    assert (await world.send("POST", "/terminal-codes", {}, token)).status_code == 409
+    world.wait(minutes=59)
+    world.forget()
+    assert await world.may(token)
+    world.wait(minutes=1)
+    assert not await world.may(token)
+
+
+@pytest.mark.parametrize(
+    ("claims", "said"),
+    [
+        ({"repository": "acme/other"}, "no service account 'ci' trusts the token of job"),
+        ({"ref": None}, "no service account 'ci' trusts"),
+        ({"ref": ["refs/heads/main"]}, "no service account 'ci' trusts"),
+        ({"account": "nobody"}, "no service account 'nobody' trusts"),
+        ({"aud": "novacron:other"}, f"not for novacron:{CELL}"),
+        ({"iss": "https://evil.test"}, "no identity provider here"),
+        ({"exp": 1}, "has expired"),
+    ],
+)
+async def test_other_tokens_are_refused_with_the_cause(world, claims, said):
+    assert said in refusal(await exchange(world, **claims))[1]
+    assert world.state.count(Session) == 0
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body"),
+    [
+        ("POST", f"{CI}/actions/untrust", {"provider": "builds"}),
+        ("POST", f"{CI}/actions/untrust", TRUST),
+        ("PATCH", CI, {"disabled": True}),
+        ("DELETE", CI, None),
+        ("DELETE", "/identity-providers/builds", None),
+    ],
+)
+async def test_a_session_ends_with_what_it_came_from(world, method, path, body):
+    async with world.client(token=await token_of(world)) as job:
+        assert (await job.get("/api/v1/vms")).status_code == 200
+        await world.admin(method, path, body)
+        assert (await job.get("/api/v1/vms")).status_code == 401
+    assert (await exchange(world)).status_code == 401
+
+
+@pytest.mark.parametrize("claims", [{}, {"aud": "novacron"}])
+async def test_a_trust_needs_a_claim_that_names_somebody(world, claims):
+    answer = await world.send("POST", f"{CI}/actions/trust", TRUST | {"claims": claims}, "")
+    assert [each["pointer"] for each in answer.json()["errors"]] == ["/claims"]
+
+
+async def test_at_github_a_branch_alone_names_nobody(world):
+    issuer = "https://token.actions.githubusercontent.com"
+    await world.admin("POST", "/identity-providers", {"name": "github", "issuer": issuer})
+    trust = {"provider": "github", "claims": {"ref": "refs/heads/main"}}
+    assert (await world.send("POST", f"{CI}/actions/trust", trust, "")).status_code == 422
+    await world.admin("POST", f"{CI}/actions/trust", trust | {"claims": CLAIMS})
+
+
+async def test_a_trust_does_no_more_than_a_key_of_its_maker(world):
+    await world.give("ops", "tenant-admin")
+    maker = await world.sign_on()
+    await world.admin("POST", f"{CI}/actions/grant", {"role": "operator"})
+    assert (await world.send("POST", f"{CI}/actions/trust", TRUST, maker)).status_code == 403
+
+    limited = TRUST | {"scopes": ["vms:read"], "tenant": "default"}
+    await world.admin("POST", f"{CI}/actions/trust", limited)
+    assert (await world.get(await token_of(world))).json()["permissions"] == ["me:read", "vms:read"]
+
+
+async def test_equal_names_in_two_tenants_are_never_guessed_between(world):
+    await world.admin("POST", "/tenants", {"name": "web"})
+    async with world.client() as admin:
+        admin.headers["X-Novacron-Tenant"] = "web"
+        (await admin.post("/api/v1/service-accounts", json={"name": "ci"})).raise_for_status()
+        (await admin.post(f"/api/v1{CI}/actions/trust", json=TRUST)).raise_for_status()
+
+    assert "several tenants" in refusal(await exchange(world))[1]
+    assert await world.may(await token_of(world, tenant="default"))
+
+
+async def test_an_issuer_with_given_keys_is_never_asked(world):
+    await world.admin("PATCH", "/identity-providers/builds", {"keys": world.provider.key_set()})
+    world.provider.away = "behind a firewall"
+    assert await world.may(await token_of(world))
+    world.provider.new_key()
+    assert (await exchange(world)).status_code in (401, 422)
+
+
+async def test_no_job_loses_its_session_to_a_later_one(world, monkeypatch):
+    monkeypatch.setattr(programs, "SESSIONS_MAX", 55)
+    tokens = [await token_of(world) for _ in range(55)]
+
+    assert refusal(await exchange(world))[0] == "too_many_attempts"
+    assert await world.may(tokens[0])
+    await world.send("DELETE", "/sessions/current", token=tokens[1])
+    assert (await exchange(world)).status_code == 201
