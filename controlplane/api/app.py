@@ -15,10 +15,12 @@ from starlette.types import Receive, Scope, Send
 
 from controlplane.api.access import AccessLayer
 from controlplane.api.answer import EXCHANGE, JSON, Exchange, Response, send_answer
+from controlplane.api.client_address import client_address
 from controlplane.api.console_pages import ConsolePages
 from controlplane.api.console_socket import CONSOLE_PATH, ConsoleSocket
 from controlplane.api.endpoint import Endpoint
 from controlplane.api.openapi import build_document
+from controlplane.api.pacing import Pacer
 from controlplane.api.problems import WrongMethod
 from controlplane.api.route import BASE, Route
 from controlplane.api.routes import ROUTES
@@ -40,22 +42,23 @@ def build_app(context: Context, metrics: Metrics) -> Starlette:
     """
     streams = EventStreams(context)
     authenticator = authenticator_of(context)
+    pacer = Pacer(context.state, metrics)
 
     @asynccontextmanager
     async def lifespan(app: Starlette) -> AsyncIterator[None]:
         yield
         streams.close()
 
-    document = _Document(_document(context.version))
+    document = _Document(_document(context.version), pacer)
     routes: list[StarletteRoute | WebSocketRoute] = [
-        StarletteRoute(path, Endpoint(path, group, context, metrics, streams, authenticator))
+        StarletteRoute(path, Endpoint(path, group, context, metrics, streams, authenticator, pacer))
         for path, group in _by_path().items()
     ]
     routes += [StarletteRoute(path, endpoint=document) for path in DOCUMENT_PATHS]
     routes.append(WebSocketRoute(CONSOLE_PATH, endpoint=ConsoleSocket(context)))
     # A random prefix makes request ids unique across processes without coordination.
     prefix = f"req-{secrets.token_hex(_ID_PREFIX_BYTES)}"
-    layer = Middleware(AccessLayer, context=context, metrics=metrics, id_prefix=prefix)
+    layer = Middleware(AccessLayer, context=context, metrics=metrics, pacer=pacer, id_prefix=prefix)
     app = Starlette(routes=routes, middleware=[layer], lifespan=lifespan)
     app.router.redirect_slashes = False
     app.state.streams = streams
@@ -71,7 +74,8 @@ def _document(version: str) -> bytes:
 class _Document:
     """Serves the OpenAPI document, to everyone."""
 
-    def __init__(self, document: bytes) -> None:
+    def __init__(self, document: bytes, pacer: Pacer) -> None:
+        self._pacer = pacer
         self._answer = Response(200, JSON, document)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -80,6 +84,7 @@ class _Document:
         method = scope["method"]
         if method not in ("GET", "HEAD"):
             raise WrongMethod(method, ("GET", "HEAD"))
+        await self._pacer.admit(exchange, client_address(scope))
         await send_answer(send, self._answer, with_body=method == "GET")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from controlplane.api.answer import BYTES, Response, json_answer
+from controlplane.api.pacing import Pace
 from controlplane.api.route import Call, Route, get, patch, post
 from controlplane.services.checks import findings
 from controlplane.services.cluster import backups, cluster, scrape, settings, summary, usage
@@ -38,15 +39,18 @@ ROUTES: tuple[Route, ...] = (
     get(
         "/cluster", cluster.get_cluster, "Get the cluster: leader, replicas, store members, counts"
     ),
+    # Apart, so that whoever has set too low a limit on requests can raise it.
     get(
         "/cluster/settings",
         settings.get_settings,
         "Get the cluster's settings: the CPU model of guests, and the nodes that lack it",
+        pace=Pace.APART,
     ),
     patch(
         "/cluster/settings",
         settings.change_settings,
         "Change the cluster's settings; running guests keep theirs",
+        pace=Pace.APART,
     ),
     get(
         "/cluster/backup",
@@ -77,6 +81,7 @@ ROUTES: tuple[Route, ...] = (
         permission=None,
         summary="Check that the process answers",
         text="application/json",
+        pace=Pace.FREE,
     ),
     get(
         "/readyz",
@@ -84,6 +89,7 @@ ROUTES: tuple[Route, ...] = (
         "Check whether this replica can serve, with each condition",
         base="",
         handler=_readyz,
+        pace=Pace.FREE,
     ),
     get(
         "/metrics",
@@ -91,5 +97,6 @@ ROUTES: tuple[Route, ...] = (
         "Scrape this replica's metrics (Prometheus text format)",
         base="",
         text=CONTENT_TYPE,
+        pace=Pace.FREE,
     ),
 )

@@ -6,6 +6,7 @@ from http import HTTPStatus
 
 from controlplane.api.answer import Response, json_answer
 from controlplane.api.auth import cell_of, cookie_header, ended_cookies
+from controlplane.api.pacing import Pace
 from controlplane.api.route import Call, Route, delete, get, post, put
 from controlplane.services.identity import api_keys, logins, own_account, preferences, signing
 from controlplane.services.schemas.login_views import NewSession, SessionTokens
@@ -47,6 +48,8 @@ ROUTES: tuple[Route, ...] = (
         "/sessions/actions/renew",
         logins.renew_session,
         "Get new tokens for a refresh token, which works once",
+        # Its sender counts as a stranger, and other strangers at the address must not end a login.
+        pace=Pace.APART,
     ),
     get("/sessions", logins.list_sessions, "List the caller's sessions, oldest first"),
     delete(

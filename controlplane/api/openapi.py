@@ -8,6 +8,7 @@ from typing import Any
 from msgspec import Struct
 
 from controlplane.api.answer import BYTES
+from controlplane.api.pacing import Pace
 from controlplane.api.preconditions import IDEMPOTENCY_KEY, KEY_LENGTH_MAX, KEY_PATTERN, PATCH_TYPES
 from controlplane.api.route import BASE, Route
 from controlplane.api.routes import ROUTES
@@ -82,6 +83,7 @@ _SUMMARIES = {
     "415": "The body has an unsupported media type",
     "413": "The body is too large",
     "422": "The request is not valid; errors lists every fault",
+    "429": "The sender is over a limit; see code and Retry-After",
     "500": "An internal error; the replica's log has the details",
     "503": "The request cannot be served now; see retryable and Retry-After",
 }
@@ -254,6 +256,8 @@ def _stores_document(route: Route) -> bool:
 
 def _problems(route: Route) -> Schema:
     statuses = ["400", "422", "500", "503"]
+    if route.pace is not Pace.FREE:
+        statuses.append("429")
     if route.permission is not None:
         statuses += ["401", "403"]
     if "{" in route.path or route.query is not NoQuery:
