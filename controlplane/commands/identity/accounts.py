@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from datetime import datetime
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -99,8 +101,8 @@ class DeleteAccount(Struct, frozen=True, kw_only=True, tag="delete_account"):
 
     def decide(self, transaction: Transaction) -> str:
         account = find_account(transaction, self.account_id)
-        delete_named(transaction, account, self.by)
-        check_administrator(transaction)
+        with keeping_administrator(transaction):
+            delete_named(transaction, account, self.by)
         return account.id
 
 
@@ -121,12 +123,19 @@ def user_with(users: Iterable[User], provider_id: str, subject: str) -> User | N
 
 def has_administrator(transaction: Transaction) -> bool:
     """Return whether somebody can administer the cluster while all providers are away."""
-    return any(_administrators(transaction))
+    users, keys = transaction.all_of(User), transaction.all_of(ApiKey)
+    return any(administrators(users, keys, transaction.now))
 
 
-def check_administrator(transaction: Transaction) -> None:
-    """Raise StateConflict if a change leaves nobody who can log in and administer the cluster."""
-    if not has_administrator(transaction):
+@contextmanager
+def keeping_administrator(transaction: Transaction) -> Iterator[None]:
+    """Raise StateConflict if a change takes the last administrator who needs no provider.
+
+    The last one's key can end by itself. Those with a provider must still disable people then.
+    """
+    had_one = has_administrator(transaction)
+    yield
+    if had_one and not has_administrator(transaction):
         raise StateConflict(
             "afterwards nobody could administer the cluster: first give another user with a "
             "password the role cluster-admin, or make a token on the first machine (novacron "
@@ -134,17 +143,17 @@ def check_administrator(transaction: Transaction) -> None:
         )
 
 
-def _administrators(transaction: Transaction) -> Iterator[bool]:
-    """Yield True for each credential that administers the cluster now."""
+def administrators(users: Iterable[User], keys: Iterable[ApiKey], now: datetime) -> Iterator[bool]:
+    """Yield True for each credential that administers the cluster now, and needs no provider."""
     admins = set()
-    for user in transaction.all_of(User):
+    for user in users:
         if user.roles.get(WHOLE_CLUSTER) is Role.CLUSTER_ADMIN and not user.disabled:
             if not needs_provider(user):
                 admins.add(user.id)
             if user.password:
                 yield True
-    for key in transaction.all_of(ApiKey):
-        lasts = key.expires_at is None or key.expires_at > transaction.now
+    for key in keys:
+        lasts = key.expires_at is None or key.expires_at > now
         if lasts and (key.role if not key.owner else key.owner in admins and key.scopes is None):
             yield True
 
@@ -154,8 +163,8 @@ def put_changed(
 ) -> str:
     """Store a changed account, with its audit record and its event; return its id."""
     word = _WORDS[type(account)].replace("-", "_")
-    transaction.put(account)
-    check_administrator(transaction)
+    with keeping_administrator(transaction):
+        transaction.put(account)
     tenant = getattr(account, "tenant", None)
     transaction.audit(f"{word}.{verb}", account.id, by, tenant)
     transaction.event(f"{word}.{past}", account.id, by, tenant=tenant, name=account.name)

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.identity.accounts import check_administrator, find_account
+from controlplane.commands.identity.accounts import find_account, keeping_administrator
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level, require_level
 from shared.errors import Conflict, NameTaken, NotFound
@@ -66,8 +66,8 @@ class DeleteApiKey(Struct, frozen=True, kw_only=True, tag="delete_api_key"):
         key = transaction.find(ApiKey, self.key_id)
         if key is None:
             raise NotFound(f"there is no API key {self.key_id}")
-        transaction.delete(ApiKey, key.id)
-        check_administrator(transaction)
+        with keeping_administrator(transaction):
+            transaction.delete(ApiKey, key.id)
         tenant = key.tenant or DEFAULT_TENANT
         transaction.audit("api_key.delete", key.id, self.by, tenant)
         transaction.event(

@@ -198,8 +198,8 @@ class ForgetLogins(Struct, frozen=True, kw_only=True):
     """Deletes sessions, login links and guesses that are over, API keys whose account or tenant is
     gone, and the preferences of deleted accounts and keys.
 
-    Users who have kept a password lose the groups of a sign-on that is too old. Returns whether
-    there may be more.
+    Users with a password or a second provider lose the groups of a sign-on that is too old.
+    Returns whether there may be more.
     """
 
     def decide(self, transaction: Transaction) -> bool:
@@ -226,10 +226,10 @@ class ForgetLogins(Struct, frozen=True, kw_only=True):
 
 
 def _forget_groups(transaction: Transaction) -> bool:
-    """Otherwise a password would keep the roles of groups that its user has long left."""
+    """Otherwise another way in would keep the roles of groups that its user has long left."""
     settings, now = sign_on_settings(transaction), transaction.now
     changed = []
-    for user in (each for each in transaction.all_of(User) if each.password and each.logins):
+    for user in (each for each in transaction.all_of(User) if _has_several_ways_in(each)):
         logins = tuple(
             login if (believed_until(login, settings) or now) > now else replace(login, groups=())
             for login in user.logins
@@ -239,6 +239,10 @@ def _forget_groups(transaction: Transaction) -> bool:
     for user in changed[:FORGET_MAX]:
         transaction.put(user)
     return len(changed) > FORGET_MAX
+
+
+def _has_several_ways_in(user: User) -> bool:
+    return bool(user.password) + len(user.logins) > 1
 
 
 def _is_over(transaction: Transaction, session: Session) -> bool:

@@ -184,8 +184,9 @@ def _join(
     transaction.event("user.login_added", user.id, by, name=user.name, provider=provider.name)
     if joining.keeps_password or not user.password:
         return
+    had_administrator = has_administrator(transaction)
     transaction.put(replace(user, password="", updated_at=transaction.now))
-    if not has_administrator(transaction):
+    if had_administrator and not has_administrator(transaction):
         transaction.put(user)
         return
     for session in list(transaction.all_of(Session)):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hmac
 import shlex
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
@@ -34,6 +34,7 @@ from controlplane.sign_on.oidc import Secrets
 from controlplane.tokens import new_secret
 from shared.errors import (
     FieldError,
+    Forbidden,
     MalformedRequest,
     SignOnRefused,
     SlowDown,
@@ -41,13 +42,15 @@ from shared.errors import (
     TooManyAttempts,
     ValidationFailed,
 )
-from shared.identity import Session
+from shared.identity import Session, User
 from shared.problems import NAMED_MAX
 from shared.sign_on import IdentityProvider, Person, ProviderKind
 
 # Time for a password, a second factor and a first consent.
 LIFETIME = timedelta(minutes=15)
 INTERVAL_MAX_S = 60
+# For so long, a sign-on stands in for the password of a user who has none.
+JUST_NOW = timedelta(minutes=5)
 
 
 @open_to_everyone
@@ -70,12 +73,17 @@ async def add_login(context: Context, principal: Principal, new: NewLogin) -> Si
     Raises what ``begin_sign_on`` does; ValidationFailed without the present password.
     """
     provider, user = find_provider(context, new.provider), own_user(context, principal)
+    # A copied session must not give its thief a way in for ever.
     if user.password:
-        # A copied session must not give its thief a way in for ever.
         if new.password is None:
             message = "is required: the present password of your account"
             raise ValidationFailed((FieldError("/password", "missing", message),))
         await proven_user(context, principal, new.password)
+    elif not _has_just_signed_on(user, context.clock.now()):
+        raise Forbidden(
+            f"{user.name} has no password to confirm this with: sign on again, then add the login "
+            f"within {JUST_NOW.seconds // 60} minutes"
+        )
     joining = Joining(user=user.id, session=principal.credential, keeps_password=new.keep_password)
     return await _begin(context, principal, provider, new, joining)
 
@@ -205,6 +213,10 @@ async def _begin(
             view, url=code.url, user_code=printable(code.user_code), interval_s=interval_s
         )
     return replace(view, handle=handle_of(context, begun), expires_at=begun.expires_at)
+
+
+def _has_just_signed_on(user: User, now: datetime) -> bool:
+    return any(each.signed_on_at and now - each.signed_on_at <= JUST_NOW for each in user.logins)
 
 
 def _without_role(provider: IdentityProvider, person: Person) -> str:
