@@ -556,7 +556,7 @@ class ApiKey(Record, frozen=True, kw_only=True):
     ``role`` is set for keys of ``novacron init`` alone, which belong to no account. Others have the
     roles of the account ``owner``, in ``tenant`` only; ``scopes`` are the permissions that they are
     limited to, None for all of them. ``addresses``: the subnets from which the key can be used; by
-    default from anywhere. ``used_at`` is up to an hour old.
+    default from anywhere. ``used_at`` is up to an hour old. ``announced_end`` has had its event.
     """
 
     sha256: str
@@ -570,6 +570,7 @@ class ApiKey(Record, frozen=True, kw_only=True):
     scopes: tuple[str, ...] | None = None
     addresses: tuple[str, ...] = ()
     used_at: datetime | None = None
+    announced_end: datetime | None = None
 
 
 class Cluster(Record, frozen=True, kw_only=True):

@@ -50,6 +50,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     # Health figures are made of the records.
     "controlplane/telemetry": (
+        # Pure: which API keys end soon.
+        "controlplane.commands.identity.key_ends",
         # Asks a Prometheus.
         "controlplane.http_client",
         "controlplane.state",

@@ -334,6 +334,16 @@ RULES: tuple[AlertRule, ...] = (
         summary="The certificate of replica {name} ends within two weeks",
     ),
     AlertRule(
+        name="api_key_ends",
+        figure="novacron_api_key_ending",
+        by=("owner", "key", "key_id"),
+        above=0,
+        for_s=5 * MINUTE_S,
+        severity=Severity.WARNING,
+        summary="API key {key} of {owner} ({key_id}) is in use, and ends or stops within a week, "
+        "or just has",
+    ),
+    AlertRule(
         name="backup_overdue",
         figure="novacron_backup_timestamp_seconds",
         reduction=Reduction.AGE,

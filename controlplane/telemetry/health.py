@@ -15,6 +15,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from controlplane.commands.identity.key_ends import near_ends
 from controlplane.state import ClusterState
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.overdue_backups import BackupWatch
@@ -84,6 +85,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
     "novacron_certificate_end_timestamp_seconds": (
         ("kind", "name"),
         "End of the certificate of a node or replica.",
+    ),
+    "novacron_api_key_ending": (
+        ("owner", "key", "key_id"),
+        "1 for each API key in use that ends or stops within a week, or just has.",
     ),
     "novacron_backup_timestamp_seconds": (
         (),
@@ -189,6 +194,9 @@ class HealthFigures:
             ("migrating",): vms.migrating,
         }
         rows["novacron_certificate_end_timestamp_seconds"] = await self._certificates()
+        rows["novacron_api_key_ending"] = {
+            (end.owner_name, end.key_name, end.key.id): 1 for end in near_ends(self._state, now)
+        }
         rows["novacron_vms_without_backup"] = dict(await self._backups.look(now))
         rows["novacron_vms_with_overdue_standby"] = dict(await self._standbys.look(now))
         rows["novacron_import_old_guest_runs"] = {

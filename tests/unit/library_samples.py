@@ -188,6 +188,7 @@ LIBRARY: tuple[Struct, ...] = (
         scopes=("vms:read",),
         addresses=("10.0.0.0/8",),
         used_at=AT,
+        announced_end=AT + timedelta(days=1),
     ),
     FilesToDelete(files=(PoolFile(pool="fast", name="a.qcow2"),)),
     FilesKept(kept=("volume 'a.qcow2' in pool 'fast' stays: domain 'other' has it",)),

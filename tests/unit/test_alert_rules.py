@@ -42,6 +42,9 @@ NAMES = {
     "tenant": "red",
     "standby": "db",
     "import": "web",
+    "owner": "ci",
+    "key": "deploy",
+    "key_id": "key-1",
 }
 # Rules whose fault shows after a while: in an hour of history, or in the moment of a change.
 OWN_TESTS = {"pool_fills", "foreign_writes"}

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 from weakref import WeakKeyDictionary
 
+from controlplane.commands.identity.key_ends import KeyEnd, near_ends
 from controlplane.rules.masks import PlacementRules
 from controlplane.services.checks.alert_routes import check_alert_routes
 from controlplane.services.checks.backups import check_backups
@@ -14,7 +15,8 @@ from controlplane.services.checks.control_plane import (
     check_replica_certificates,
 )
 from controlplane.services.checks.imports import check_imports
-from controlplane.services.checks.issue import Issue, counted, findings_of, some
+from controlplane.services.checks.issue import Issue, counted, findings_of, some, worst_first
+from controlplane.services.checks.key_ends import check_key_ends
 from controlplane.services.checks.nodes import (
     check_admissions,
     check_clocks,
@@ -24,6 +26,7 @@ from controlplane.services.checks.nodes import (
 from controlplane.services.checks.operations import check_operation
 from controlplane.services.checks.ovn import check_ovn
 from controlplane.services.checks.placement_rules import check_placement_rules
+from controlplane.services.checks.sign_on import check_sign_on
 from controlplane.services.checks.standbys import check_standbys
 from controlplane.services.checks.vms import check_vm
 from controlplane.services.cluster.cluster import show_cluster
@@ -47,14 +50,29 @@ KEPT_S = 3.0
 CELL = frozenset({Permission.CLUSTER_READ, Permission.NODES_READ, Permission.METRICS_READ})
 
 _recent: WeakKeyDictionary[ClusterState, Recent[FindingList]] = WeakKeyDictionary()
+_recent_ends: WeakKeyDictionary[ClusterState, Recent[list[KeyEnd]]] = WeakKeyDictionary()
 
 
 @needs(Permission.VMS_READ)
 async def list_findings(context: Context, principal: Principal) -> FindingList:
     """Return what is wrong or soon will be, and what is well; the worst first.
 
-    Users of a tenant get the findings of its VMs only. Raises Forbidden, Unavailable.
+    Users of a tenant get the findings of its VMs only. Everybody gets those of their own API keys,
+    and of those that they may delete. Raises Forbidden, Unavailable.
     """
+    shared = await _of_scope(context, principal)
+
+    async def find_ends() -> list[KeyEnd]:
+        return near_ends(context.state, context.clock.now())
+
+    recent = _recent_ends.setdefault(context.state, Recent(KEPT_S))
+    ends = await recent.get(context.clock, None, find_ends)
+    own = findings_of(check_key_ends(context, principal, ends, context.clock.now()))
+    return FindingList(at=shared.at, items=worst_first((*shared.items, *own)))
+
+
+async def _of_scope(context: Context, principal: Principal) -> FindingList:
+    """Return the findings that are kept for all callers with the same view: none is personal."""
     scope = principal.scope
     sees_cell = principal.permissions >= CELL
     sees_operations = Permission.OPERATIONS_READ in principal.permissions
@@ -126,6 +144,7 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *check_control_plane(cluster),
         *check_replica_certificates(context.replicas(), now),
         *check_alert_routes(stored.record for stored in state.all_of(AlertRoute)),
+        *check_sign_on(context, now),
         *check_backups(state, now),
         *check_imports(state),
         *check_nodes(state, versions),

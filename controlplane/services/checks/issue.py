@@ -30,6 +30,8 @@ _NOUNS = {
     "backup-target": "backup target",
     "backup-plan": "backup plan",
     "import": "import",
+    "api-key": "API key",
+    "identity-provider": "identity provider",
 }
 
 
@@ -60,7 +62,10 @@ def findings_of(issues: Iterable[Issue]) -> tuple[FindingView, ...]:
     codes: dict[tuple[object, ...], list[list[Issue]]] = defaultdict(list)
     for (verdict, code, kind, *_), equal in reasons.items():
         codes[verdict, code, kind].append(equal)
-    findings = [finding for groups in codes.values() for finding in _by_reason(groups)]
+    return worst_first(finding for groups in codes.values() for finding in _by_reason(groups))
+
+
+def worst_first(findings: Iterable[FindingView]) -> tuple[FindingView, ...]:
     order = list(FindingVerdict)
     return tuple(sorted(findings, key=lambda each: order.index(each.verdict)))
 

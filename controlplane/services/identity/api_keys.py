@@ -96,7 +96,7 @@ async def list_api_keys(context: Context, principal: Principal, query: PageQuery
     )
     then = records(context.state, ApiKey, here.at)
     found = [each.record for each in map(then.get, then.ids()) if each is not None]
-    seen = [key for key in found if _may(context, principal, key, "read")]
+    seen = [key for key in found if may_access(context, principal, key, "read")]
     page, next_cursor = cut(here, seen, query.limit, lambda key: key.id)
     items = tuple(_view(context, key) for key in page)
     return ApiKeyList(items=items, next_cursor=next_cursor, revision=str(here.at))
@@ -115,7 +115,7 @@ async def delete_api_key(context: Context, principal: Principal, reference: str)
     Raises Forbidden, NotFound; StateConflict if nobody could administer the cluster afterwards.
     """
     key = _find(context, principal, reference)
-    if not _may(context, principal, key, "write"):
+    if not may_access(context, principal, key, "write"):
         raise Forbidden(f"{principal.name} may not delete the API keys of {key.principal}")
     await context.execute(DeleteApiKey(key_id=key.id, by=principal.author))
     return _view(context, key)
@@ -253,7 +253,7 @@ def _find(context: Context, principal: Principal, reference: str) -> ApiKey:
     named = [keys[reference].record] if reference in keys else []
     if not named:
         named = [each.record for each in keys.values() if each.record.name == reference]
-    seen = [key for key in named if _may(context, principal, key, "read")]
+    seen = [key for key in named if may_access(context, principal, key, "read")]
     found = [key for key in seen if key.owner and key.owner == principal.account] or seen
     if not found:
         raise NotFound(f"there is no API key {shown(reference)}")
@@ -263,7 +263,7 @@ def _find(context: Context, principal: Principal, reference: str) -> ApiKey:
     return found[0]
 
 
-def _may(context: Context, principal: Principal, key: ApiKey, access: str) -> bool:
+def may_access(context: Context, principal: Principal, key: ApiKey, access: str) -> bool:
     """Return whether the caller may see ("read") or delete ("write") a key."""
     if not key.owner:
         return Permission.CLUSTER_WRITE in principal.permissions

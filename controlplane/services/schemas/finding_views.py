@@ -86,6 +86,12 @@ class FindingCode(enum.StrEnum):
     STANDBY_FAILING = "standby_failing"
     VOLUME_SALVAGED = "volume_salvaged"
     OPERATION_FAILED = "operation_failed"
+    PROVIDER_UNUSABLE = "provider_unusable"
+    ADMINS_NEED_PROVIDER = "admins_need_provider"
+    API_KEY_ENDS = "api_key_ends"
+    API_KEY_ENDED = "api_key_ended"
+    API_KEY_STOPS = "api_key_stops"
+    API_KEY_STOPPED = "api_key_stopped"
     # These are of checks that found nothing.
     LEADER = "leader"
     RELEASES = "releases"

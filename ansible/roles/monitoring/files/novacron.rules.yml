@@ -44,6 +44,8 @@ groups:
         expr: max by (node) (last_over_time(novacron_node_power_unreachable[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:certificate_end_timestamp_seconds
         expr: max by (kind, name) (last_over_time(novacron_certificate_end_timestamp_seconds[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:api_key_ending
+        expr: max by (owner, key, key_id) (last_over_time(novacron_api_key_ending[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:backup_timestamp_seconds
         expr: max(last_over_time(novacron_backup_timestamp_seconds[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_without_backup
@@ -233,6 +235,14 @@ groups:
         annotations:
           summary: "The certificate of replica {{ $labels.name }} ends within two weeks"
           runbook_url: docs/runbooks/replica-certificate-ends.md
+      - alert: NovaCronApiKeyEnds
+        expr: novacron:api_key_ending > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "API key {{ $labels.key }} of {{ $labels.owner }} ({{ $labels.key_id }}) is in use, and ends or stops within a week, or just has"
+          runbook_url: docs/runbooks/api-key-ends.md
       - alert: NovaCronBackupOverdue
         expr: time() - novacron:backup_timestamp_seconds > 172800
         labels:

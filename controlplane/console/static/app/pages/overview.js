@@ -273,6 +273,7 @@ const LISTS = /** @type {Record<string, string>} */ ({
   cluster: "/cluster",
   image: "/library?tab=image",
   import: "/imports",
+  "api-key": "/access?tab=keys",
 });
 
 /** @param {{finding: FindingView}} props */

@@ -154,6 +154,9 @@ const OTHERS = {
     OVN_STATES[data.state]?.(data.replica) ?? "cannot change overlay networks",
   "alert.fired": (data) => `fired: ${data.summary}`,
   "alert.resolved": (data) => `is over: ${data.summary}`,
+  "api_key.ending": (data) => `is in use, and has its end on ${fullTime(data.at)}`,
+  "api_key.stopping": (data) =>
+    data.at ? `needs a sign-on of its owner by ${fullTime(data.at)}` : "stopped with its provider",
   "silence.ended": () => "is over",
   "volume.salvaged": () => "is back with its node, and can be attached",
   "import.copied": (data) => `was copied${data.many_moments ? " while its guest ran" : ""}`,
