@@ -26,12 +26,12 @@ from shared.version import VERSION
 COMMANDS: dict[str, tuple[str, str, str]] = {
     "up": ("cluster.up", "up", "Run a whole cell on this machine."),
     "init": ("cluster.init", "init", "Create a cell's CAs, certificates and first admin token."),
-    "login": ("identity.login", "login", "Log in with a token or a password, and save it."),
+    "login": ("identity.login", "login", "Log in with a password, a provider or a token."),
     "logout": ("identity.logout", "logout", "End a user's session and delete the saved token."),
     "web": ("identity.web", "web", "Print a link that logs a browser in to the web console."),
     "whoami": ("identity.whoami", "whoami", "Show your account, tenant and roles."),
     "context": ("identity.contexts", "context", "List, choose and delete saved logins."),
-    "me": ("identity.me", "me", "Change your password and second factor, end your sessions."),
+    "me": ("identity.me", "me", "Change how you log in, and end your sessions."),
     "user": ("identity.user", "user", "Create users, and give them roles."),
     "service-account": (
         "identity.service_account",
@@ -42,6 +42,11 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
         "identity.api_key",
         "api_key",
         "Create and delete API keys, the tokens of programs.",
+    ),
+    "identity-provider": (
+        "identity.provider",
+        "identity_provider",
+        "Let people and programs log in with accounts from elsewhere.",
     ),
     "tenant": ("identity.tenant", "tenant", "Create tenants, and limit what they use."),
     "audit": ("identity.audit", "audit", "Show who changed what, and check the records."),

@@ -36,6 +36,13 @@ this page.
 novacron login --endpoint https://10.0.0.1:8443 --ca ca.crt --token-file admin.token
 novacron vm ls
 ```
+
+With an identity provider, a person and a job of a CI system log in like this:
+
+```sh
+novacron login --endpoint https://cloud.example.com --provider company
+NOVACRON_TOKEN=$(novacron login --service-account ci --id-token-file id.jwt --print-token)
+```
 """
 
 BEFORE = """
@@ -72,13 +79,20 @@ EXITS = {
     Exit.AUTH: "No valid login, no permission, or an untrusted certificate.",
     Exit.WAIT_TIMED_OUT: "`--timeout` has passed; the operation goes on.",
     Exit.UNSCHEDULABLE: "No node fits, or a quota is used up.",
-    Exit.UNREACHABLE: "No replica answers, or the cluster has no leader.",
+    Exit.UNREACHABLE: "No replica answers, the cluster has no leader, or the account stays over its limit.",
     Exit.PARTIAL: "The command succeeded for some targets and failed for others.",
     Exit.INTERRUPTED: "Ctrl-C; an accepted operation goes on.",
 }
 
 EXAMPLES = (
+    "novacron login --provider company",
+    "novacron me add-login company",
+    "novacron user create ada --login company:00u1ab2c",
     "novacron user grant ada operator --in web",
+    "novacron service-account trust ci github --claim repository=acme/infra --in web",
+    "novacron identity-provider create office --ldap ldaps://dc1.corp.test --base DC=corp,DC=test",
+    "novacron identity-provider set company --client-secret-file secret",
+    "novacron identity-provider grant company ops operator --in web",
     "novacron tenant quota web --set vms=10 --set memory=64GiB",
     "novacron api-key create deploy --service-account ci --in web --ttl 90d",
     "novacron vm create web-1 --image debian-13 --vcpus 2 --memory 2GiB --nic prod --ssh-key ops",

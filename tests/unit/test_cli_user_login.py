@@ -140,7 +140,7 @@ def test_a_refused_login_changes_nothing(fresh: Cli, api: FakeApi) -> None:
 
 def test_command_without_a_login_names_both_ways_to_log_in(fresh: Cli) -> None:
     assert fresh.run("vm", "ls") == 5
-    assert "login --endpoint URL --ca FILE --user NAME, or --token-file FILE" in fresh.stderr
+    assert "login --endpoint URL --ca FILE --user NAME, --provider NAME, or --token" in fresh.stderr
 
 
 @pytest.mark.parametrize(
@@ -245,7 +245,9 @@ def test_logging_out_ends_the_session_and_keeps_the_cell(fresh: Cli, api: FakeAp
     assert "access-1" not in saved
     assert api.url in saved
     assert fresh.run("vm", "ls") == 5
-    assert "try: novacron login --user NAME, or --token-file FILE\n" in fresh.stderr
+    assert (
+        "try: novacron login --user NAME, --provider NAME, or --token-file FILE\n" in fresh.stderr
+    )
     assert fresh.run("logout") == 5
 
 

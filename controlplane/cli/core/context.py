@@ -34,8 +34,8 @@ TOKEN_LENGTH_MAX = 1000
 TENANT_LENGTH_MAX = 63
 # The tenant that stands for all of them, in lists.
 EVERY_TENANT = "*"
-LOGIN = "novacron login --endpoint URL --ca FILE --user NAME, or --token-file FILE"
-LOGIN_THERE = "novacron login --user NAME, or --token-file FILE"
+LOGIN = "novacron login --endpoint URL --ca FILE --user NAME, --provider NAME, or --token-file FILE"
+LOGIN_THERE = "novacron login --user NAME, --provider NAME, or --token-file FILE"
 
 
 class Endpoint(Struct, frozen=True):

@@ -134,6 +134,14 @@ class ApiProblem(ProblemError):
     """A request that the API refused."""
 
 
+class OverLimit(ApiProblem):
+    """The account has sent too many requests; this one can be sent again after ``after_s``."""
+
+    def __init__(self, problem: Problem, after_s: int, trace: str = "") -> None:
+        super().__init__(problem, trace=trace)
+        self.after_s = after_s
+
+
 class OperationFailed(ProblemError):
     """An accepted operation that did not succeed."""
 
@@ -177,6 +185,7 @@ _EXIT_BY_CODE = {
     "quota_exceeded": Exit.UNSCHEDULABLE,
     "drain_incomplete": Exit.PARTIAL,
     "source_unreachable": Exit.ERROR,
+    "too_many_requests": Exit.UNREACHABLE,
 }
 _EXIT_BY_STATUS = {
     401: Exit.AUTH,
@@ -195,9 +204,10 @@ _HINT_BY_CODE = {
     "upgrade_unfinished": "novacron cluster status, which shows what blocks the upgrade",
     "no_leader": "repeat in a few seconds; `novacron cluster status` shows the leader",
     "source_unreachable": "check that the source runs, and that the vault reaches it by ssh",
+    "too_many_requests": "stop what else uses this account, or have the limit raised",
 }
 _HINT_BY_STATUS = {
-    401: "log in again: novacron login --user NAME, or --token-file FILE",
+    401: "log in again: novacron login --user NAME, --provider NAME, or --token-file FILE",
     403: "ask an administrator for a role that permits this",
     410: "list again from the start; that part of the history has been deleted",
 }

@@ -21,13 +21,18 @@ password_option = click.option(
 )
 
 
-def read_password(terminal: Terminal, file: Path | None, question: str = "Password") -> str:
+def read_password(
+    terminal: Terminal,
+    file: Path | None,
+    question: str = "Password",
+    option: str = "--password-file",
+) -> str:
     """Return a password from a file, without its last line break, or from the terminal.
 
     Raises CliError for an unreadable or empty file, UsageError without a terminal.
     """
     if file is None:
-        return ask(terminal, question, "give it with --password-file", hidden=True)
+        return ask(terminal, question, f"give it with {option}", hidden=True)
     try:
         password = read_given(file).removesuffix("\n").removesuffix("\r")
     except TextUnreadable as error:

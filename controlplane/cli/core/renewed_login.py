@@ -15,7 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from controlplane.cli.answers.login import SessionTokens
+from controlplane.cli.answers.login import LoginOptions, SessionTokens
 from controlplane.cli.core.client import Client, Response, path_of
 from controlplane.cli.core.context import (
     ClientContext,
@@ -24,7 +24,7 @@ from controlplane.cli.core.context import (
     save_config,
     with_context,
 )
-from controlplane.cli.core.errors import ApiProblem, NotLoggedIn, UnexpectedAnswer
+from controlplane.cli.core.errors import ApiProblem, CliError, NotLoggedIn, UnexpectedAnswer
 from controlplane.cli.core.terminal import Terminal
 
 # An access token lasts ten minutes; no request takes as long as this until it is checked.
@@ -67,7 +67,7 @@ class RenewedLogin:
             if login is None or login.user != self._login.user:
                 raise NotLoggedIn(
                     f"{self._login.user} was logged out by another command",
-                    f"novacron login --user {self._login.user}",
+                    f"novacron login --user {self._login.user}, or --provider NAME",
                 )
             if self._ends(login):
                 login = self._ask(login)
@@ -84,12 +84,21 @@ class RenewedLogin:
         except ApiProblem as error:
             if error.problem.status != HTTPStatus.UNAUTHORIZED:
                 raise
-            raise NotLoggedIn(
-                f"the login of {login.user} has ended", f"novacron login --user {login.user}"
-            ) from error
+            # The file does not say how the login began: commands of 0.5 refuse a further field.
+            ways = (*provider_logins(client), f"novacron login --user {login.user}")
+            raise NotLoggedIn(f"the login of {login.user} has ended", ", or ".join(ways)) from error
         finally:
             client.close()
         return login_of(answer, self._terminal.now())
+
+
+def provider_logins(client: Client) -> list[str]:
+    """Return the command that logs in at each of a cell's providers; none if it does not tell."""
+    try:
+        options = client.get_once(path_of("login-options")).decode(LoginOptions)
+    except CliError:
+        return []
+    return [f"novacron login --provider {each.name}" for each in options.providers]
 
 
 def login_of(answer: Response, now: datetime) -> SavedLogin:

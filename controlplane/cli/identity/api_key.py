@@ -82,6 +82,8 @@ def create_key(
         f"{created.id} acts as {created.owner_name} in {_tenant(created)}, {_until(created)}; "
         "keep the token: it is not shown again"
     )
+    if created.stops_at is not None:
+        invocation.terminal.tell(f"it stops at {_stop(created)}")
 
 
 @api_key.command("rm")
@@ -118,7 +120,13 @@ def _table(keys: Sequence[ApiKeyView], now: datetime) -> Table:
         )
         for each in keys
     )
-    return Table(("ID", "NAME", "OWNER", "HOLDS IN", "USED", "ENDS"), rows)
+    columns = ("ID", "NAME", "OWNER", "HOLDS IN", "USED", "ENDS")
+    if all(each.stops_at is None for each in keys):
+        return Table(columns, rows)
+    stops = (out.stamp(each.stops_at) for each in keys)
+    return Table(
+        (*columns, "STOPS"), tuple((*row, at) for row, at in zip(rows, stops, strict=True))
+    )
 
 
 def _fields(seen: ApiKeyView) -> list[tuple[str, str]]:
@@ -132,7 +140,12 @@ def _fields(seen: ApiKeyView) -> list[tuple[str, str]]:
         ("Created", out.stamp(seen.created_at)),
         ("Last used", out.stamp(seen.used_at)),
         ("Ends", "never" if seen.expires_at is None else out.stamp(seen.expires_at)),
+        *([] if seen.stops_at is None else [("Stops", _stop(seen))]),
     ]
+
+
+def _stop(seen: ApiKeyView | NewApiKeyView) -> str:
+    return f"{out.stamp(seen.stops_at)}, until {seen.owner_name} signs on at a provider again"
 
 
 def _owner(seen: ApiKeyView) -> str:

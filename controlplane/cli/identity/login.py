@@ -1,19 +1,24 @@
-"""Implements `novacron login`, which checks a token or a password, and saves the login."""
+"""Implements `novacron login`, which proves who the caller is, and saves the login."""
 
 from __future__ import annotations
 
+from contextlib import closing
 from http import HTTPStatus
 from pathlib import Path
+from typing import Any
 
 import click
+from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.cli.answers.cluster import ClusterView
-from controlplane.cli.answers.login import MeView
-from controlplane.cli.core.client import BASE, Response, path_of
+from controlplane.cli.answers.login import MeView, SessionTokens, SignOnView
+from controlplane.cli.core import output as out
+from controlplane.cli.core.client import BASE, Client, Response, path_of
 from controlplane.cli.core.context import (
     DEFAULT_CONTEXT,
     ClientContext,
+    ConfigFile,
     check_tenant,
     check_token,
     config_path,
@@ -24,10 +29,59 @@ from controlplane.cli.core.context import (
 )
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import Invocation, pass_invocation
-from controlplane.cli.core.passwords import ask, password_option, read_password
-from controlplane.cli.core.renewed_login import login_of
-from shared.errors import TextUnreadable
+from controlplane.cli.core.passwords import password_option, read_password
+from controlplane.cli.core.renewed_login import login_of, provider_logins
+from controlplane.cli.identity.faults import naming_options
+from controlplane.cli.identity.provider_options import read_line
+from controlplane.cli.identity.sign_on import (
+    Credentials,
+    code_option,
+    finish_sign_on,
+    open_with_password,
+    post_login,
+)
+from shared.errors import NotFound, TextUnreadable
 from shared.text_files import name_of, read_given
+
+_OPTION_OF_POINTER = {
+    "/user": "--user",
+    "/code": "--code",
+    "/provider": "--provider",
+    "/terminal_code": "--terminal-code",
+    "/service_account": "--service-account",
+    "/id_token": "--id-token-file",
+    "/tenant": "--tenant",
+}
+
+
+class Way(Struct, frozen=True, kw_only=True):
+    """The options that say how to log in."""
+
+    token_file: Path | None
+    user: str | None
+    password_file: Path | None
+    code: str | None
+    provider: str | None
+    terminal_code: str | None
+    service_account: str | None
+    id_token_file: str | None
+    print_token: bool
+
+    def check(self) -> None:
+        """Raise UsageError unless the options are those of one way."""
+        person = self.user if self.provider is None else self.provider
+        ways = (self.token_file, person, self.terminal_code, self.service_account)
+        if sum(each is not None for each in ways) != 1:
+            raise click.UsageError(
+                "give either --token-file or --user, --provider, --terminal-code or "
+                "--service-account"
+            )
+        if person is None and (self.password_file or self.code):
+            raise click.UsageError("--password-file and --code belong to --user")
+        if self.service_account is None and (self.id_token_file or self.print_token):
+            raise click.UsageError("--id-token-file and --print-token belong to --service-account")
+        if self.service_account is not None and not self.id_token_file:
+            raise click.UsageError("--service-account needs --id-token-file")
 
 
 @click.command()
@@ -47,28 +101,41 @@ from shared.text_files import name_of, read_given
 @click.option("--token-file", type=Path, help="File with the token; - reads stdin.")
 @click.option("--user", metavar="NAME", help="Log in as this user, with a password.")
 @password_option
-@click.option("--code", help="One-time password of a second factor.  [default: ask if needed]")
+@code_option
+@click.option(
+    "--provider",
+    metavar="NAME",
+    help="Sign on at this identity provider: in a browser, or with --user at a directory.",
+)
+@click.option("--terminal-code", metavar="CODE", help="Code from the web console's account menu.")
+@click.option("--service-account", metavar="NAME", help="Log a program in as this account.")
+@click.option(
+    "--id-token-file", metavar="FILE", help="File with the program's ID token; - reads stdin."
+)
+@click.option(
+    "--print-token",
+    is_flag=True,
+    help="Print the program's token for NOVACRON_TOKEN; save nothing.",
+)
 @click.option("--name", help="Name of the saved login.  [default: the current one]")
 @pass_invocation
 def login(
     invocation: Invocation,
     endpoints: tuple[str, ...],
     ca: Path | None,
-    token_file: Path | None,
-    user: str | None,
-    password_file: Path | None,
-    code: str | None,
     name: str | None,
+    **options: Any,
 ) -> None:
-    """Check a token, or a user's name and password, and save the login.
+    """Log in with a token, with a password or at an identity provider, and save the login.
 
     It is saved in ~/.config/novacron/config.toml, readable only by you, with a copy of the CA and
-    the tenant of --tenant. A user's login lasts for a month, or a week without use.
+    the tenant of --tenant. A login with a password lasts for a month, or a week without use; one at
+    a provider for 12 hours, unless the cluster has another limit; that of a program for an hour.
     """
-    if (token_file is None) == (user is None):
-        raise click.UsageError("give either --token-file or --user")
-    if user is None and (password_file or code):
-        raise click.UsageError("--password-file and --code belong to --user")
+    way = Way(**options)
+    way.check()
+    if way.print_token and name is not None:
+        raise click.UsageError("--print-token saves no login: leave out --name")
     path = config_path(invocation.environ)
     config = load_config(path)
     chosen = (
@@ -83,15 +150,22 @@ def login(
         # Another login at the same cell.
         known = replace(config.contexts[config.current], tenant="")
     place = _place(invocation, endpoints, ca, known)
-    if user is None:
-        assert token_file is not None, "one of the two is given"
-        context = replace(place, token=_read_token(token_file))
+    if way.terminal_code is not None and not place.ca:
+        place = replace(place, ca=_saved_ca(config, place))
+    if way.token_file is not None:
+        context = replace(place, token=_read_token(way.token_file))
         message = _check(invocation, context, context.token)
+    elif way.service_account is not None:
+        session = _log_in(invocation, place, way).decode(SessionTokens)
+        context = replace(place, token=check_token(session.access_token or "", "the response"))
+        message = f"logged in as {session.user_name} until {out.stamp(session.access_expires_at)},"
     else:
-        answer = _log_in(invocation, place, user, password_file, code)
-        saved = login_of(answer, invocation.terminal.now())
+        saved = login_of(_log_in(invocation, place, way), invocation.terminal.now())
         context = replace(place, login=saved)
         message = _greet(invocation, context, saved.access_token)
+    if way.print_token:
+        invocation.terminal.print(context.token)
+        return
     remember(path, chosen, context)
     invocation.terminal.print(f"{message} as context {chosen!r}")
 
@@ -121,6 +195,12 @@ def _place(
     )
 
 
+def _saved_ca(config: ConfigFile, place: ClientContext) -> str:
+    """Return the CA of a saved login at the same address; the console's command names none."""
+    same = (each for each in config.contexts.values() if {*each.endpoints} & {*place.endpoints})
+    return next((each.ca for each in same), "")
+
+
 def _check(invocation: Invocation, context: ClientContext, token: str) -> str:
     """Return which cell a token is for. Raises ApiProblem if it is refused."""
     client = invocation.client_with(context, lambda: token)
@@ -136,28 +216,36 @@ def _check(invocation: Invocation, context: ClientContext, token: str) -> str:
     return f"logged in to cell {cluster.cell}"
 
 
-def _log_in(
-    invocation: Invocation,
-    place: ClientContext,
-    user: str,
-    password_file: Path | None,
-    code: str | None,
-) -> Response:
-    """Open a session; asks for a one-time password if the user has a second factor."""
+def _log_in(invocation: Invocation, place: ClientContext, way: Way) -> Response:
+    """Open a session. Raises UsageError, and what a client raises."""
     terminal = invocation.terminal
-    body = {"user": user, "password": read_password(terminal, password_file)}
-    if code is not None:
-        body["code"] = code
     client = invocation.client_with(replace(place, tenant=""), None)
+    body: dict[str, object]
+    with closing(client), naming_options(_OPTION_OF_POINTER):
+        if way.provider is not None:
+            given = Credentials(way.user, way.password_file, way.code)
+            begun = _begin_sign_on(client, way.provider)
+            return finish_sign_on(terminal, client, way.provider, begun, given)
+        if way.user is not None:
+            body = {"user": way.user, "password": read_password(terminal, way.password_file)}
+            return open_with_password(terminal, client, body, way.code)
+        if way.id_token_file is None:
+            return post_login(client, path_of("sessions"), {"terminal_code": way.terminal_code})
+        body = {
+            "service_account": way.service_account,
+            "id_token": read_line(way.id_token_file, "the ID token"),
+            "tenant": invocation.tenant or invocation.environ.get("NOVACRON_TENANT") or None,
+        }
+        return post_login(client, path_of("sessions"), body)
+
+
+def _begin_sign_on(client: Client, provider: str) -> SignOnView:
     try:
-        return client.post(path_of("sessions"), body)
+        return post_login(client, path_of("sign-ons"), {"provider": provider}).decode(SignOnView)
     except ApiProblem as error:
-        if error.problem.code != "second_factor_needed" or code is not None:
-            raise
-        body["code"] = ask(terminal, "One-time password", "give it with --code")
-        return client.post(path_of("sessions"), body)
-    finally:
-        client.close()
+        if error.problem.code == NotFound.code:
+            error.hint = ", or ".join((*provider_logins(client), "novacron login --user NAME"))
+        raise
 
 
 def _greet(invocation: Invocation, context: ClientContext, token: str) -> str:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from http import HTTPStatus
 
 import click
 from msgspec.structs import replace
 
-from controlplane.cli.core.client import path_of
+from controlplane.cli.answers.login import MeView, ProviderLogOutView
+from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.context import (
     ClientContext,
     changing,
@@ -19,14 +21,23 @@ from controlplane.cli.core.context import (
 )
 from controlplane.cli.core.errors import ApiProblem, CliError, NotLoggedIn
 from controlplane.cli.core.invocation import Invocation, pass_invocation
+from controlplane.cli.core.output import printable
+from controlplane.cli.core.terminal import Terminal
 
 
 @click.command()
+@click.option(
+    "--at-provider/--only-here",
+    default=None,
+    help="Whether to print the page that logs you out at your identity provider, too.  "
+    "[default: ask; without a terminal only here]",
+)
 @pass_invocation
-def logout(invocation: Invocation) -> None:
+def logout(invocation: Invocation, at_provider: bool | None) -> None:
     """End a user's session and delete its tokens, or delete the saved token.
 
-    The saved login keeps its endpoints and CA: novacron login --user NAME logs in again.
+    The saved login keeps its endpoints and CA: novacron login --user NAME, or --provider NAME,
+    logs in again.
     """
     path = config_path(invocation.environ)
     config = load_config(path)
@@ -34,8 +45,12 @@ def logout(invocation: Invocation) -> None:
     context = config.contexts.get(name, ClientContext())
     if not context.token and context.login is None:
         raise NotLoggedIn("no login is saved")
+    page = None
     if context.login is not None:
-        _end_session(invocation, context)
+        with closing(invocation.client_of(replace(context, tenant=""))) as client:
+            # First: only the session knows its provider.
+            page = _provider_page(invocation.terminal, client, at_provider)
+            _end_session(invocation.terminal, client)
     with changing(path) as config:
         left = replace(config.contexts.get(name, context), token="", login=None)
         save_config(path, with_context(config, name, left))
@@ -44,11 +59,33 @@ def logout(invocation: Invocation) -> None:
         invocation.terminal.tell("it stays valid until it ends, or novacron api-key rm deletes it")
     else:
         invocation.terminal.print(f"{context.login.user} is logged out of context {name!r}")
+    if page is not None:
+        invocation.terminal.print(f"to log out at the provider too, open {printable(page)}")
 
 
-def _end_session(invocation: Invocation, context: ClientContext) -> None:
+def _provider_page(terminal: Terminal, client: Client, wanted: bool | None) -> str | None:
+    """Return where the user logs out at their provider, if they want to and it has such a page."""
+    if wanted is False or (wanted is None and not terminal.stdin_is_tty):
+        return None
+    provider = page = None
+    try:
+        provider = client.get_once(path_of("me")).decode(MeView).provider
+        if provider is not None:
+            page = client.get_as(ProviderLogOutView, path_of("me", "provider-logout")).url
+    except CliError as error:
+        if wanted or provider:
+            terminal.tell(f"you stay logged in at the provider: {printable(str(error))}")
+        return None
+    if page is None and wanted:
+        terminal.tell("this login has no provider with a page to log out at")
+    while page is not None and wanted is None:
+        typed = terminal.ask(f"Log out only here, or at {provider} too? [here/too]")
+        wanted = {"here": False, "h": False, "too": True, "t": True}.get(typed.strip().lower())
+    return page if wanted else None
+
+
+def _end_session(terminal: Terminal, client: Client) -> None:
     """End the session; one that cannot be ended at present only loses its tokens here."""
-    client = invocation.client_of(replace(context, tenant=""))
     try:
         client.delete(path_of("sessions", "current"))
     except NotLoggedIn:
@@ -56,8 +93,6 @@ def _end_session(invocation: Invocation, context: ClientContext) -> None:
     except CliError as error:
         ended = isinstance(error, ApiProblem) and error.problem.status == HTTPStatus.UNAUTHORIZED
         if not ended:
-            invocation.terminal.tell(
+            terminal.tell(
                 f"the session was not ended: {error}; without its tokens it ends after a week"
             )
-    finally:
-        client.close()

@@ -1,15 +1,35 @@
-"""Implements `novacron me`: the caller's own password, second factor and sessions."""
+"""Implements `novacron me`: the caller's own password, logins, second factor and sessions."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 
 import click
+from msgspec.structs import replace
 
-from controlplane.cli.answers.login import RecoveryCodes, SecondFactorSecret, SessionView
+from controlplane.cli.answers.login import (
+    MeView,
+    RecoveryCodes,
+    SecondFactorSecret,
+    SessionView,
+    SignOnView,
+)
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
+from controlplane.cli.core.context import (
+    LOGIN_THERE,
+    ClientContext,
+    SavedLogin,
+    changing,
+    chosen_name,
+    config_path,
+    effective_context,
+    save_config,
+    with_context,
+)
+from controlplane.cli.core.errors import NotLoggedIn
 from controlplane.cli.core.invocation import (
     Invocation,
     for_each,
@@ -19,11 +39,14 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import show_list
 from controlplane.cli.core.output import Table
 from controlplane.cli.core.passwords import ask, password_option, read_new_password, read_password
+from controlplane.cli.core.renewed_login import login_of
+from controlplane.cli.identity.faults import naming_options
+from controlplane.cli.identity.sign_on import Credentials, code_option, finish_sign_on, post_login
 
 
 @click.group()
 def me() -> None:
-    """Change your password and second factor, and end your sessions."""
+    """Change your password, logins and second factor, and end your sessions."""
 
 
 @me.command("set-password")
@@ -39,6 +62,71 @@ def set_own_password(
     new = read_new_password(terminal, new_password_file)
     invocation.client.put(path_of("me", "password"), {"current": current, "new": new})
     terminal.print("password changed; your other sessions have ended")
+
+
+@me.command("add-login")
+@click.argument("provider")
+@click.option("--keep-password", is_flag=True, help="Your password goes on working, too.")
+@password_option
+@click.option("--user", metavar="NAME", help="Your name at a directory.  [default: ask]")
+@click.option(
+    "--directory-password-file", type=Path, help="File with your password there.  [default: ask]"
+)
+@code_option
+@pass_invocation
+def add_login(
+    invocation: Invocation,
+    provider: str,
+    keep_password: bool,
+    password_file: Path | None,
+    user: str | None,
+    directory_password_file: Path | None,
+    code: str | None,
+) -> None:
+    """Log in to your present account at an identity provider from now on. Your password ends, with
+    its sessions, unless you keep it.
+    """
+    context = effective_context(invocation.environ, invocation.context_name)
+    if context.login is None:
+        raise NotLoggedIn("a token cannot add a login: log in as yourself first", LOGIN_THERE)
+    terminal, client = invocation.terminal, invocation.client
+    had_password = client.get_as(MeView, path_of("me")).has_password
+    body = {"provider": provider, "keep_password": keep_password}
+    if had_password:
+        body["password"] = read_password(terminal, password_file, "Current password")
+    given = Credentials(user, directory_password_file, code, "--directory-password-file")
+    anonymous = invocation.client_with(replace(context, tenant=""), None)
+    options = {"/provider": "PROVIDER", "/user": "--user", "/code": "--code"}
+    with closing(anonymous), naming_options(options):
+        begun = post_login(client, path_of("me", "actions", "add-login"), body).decode(SignOnView)
+        answer = finish_sign_on(terminal, anonymous, provider, begun, given)
+    login = login_of(answer, terminal.now())
+    _save_login(invocation, login)
+    terminal.print(f"{login.user} logs in with novacron login --provider {provider} from now on")
+    if had_password:
+        with closing(invocation.client_of(replace(context, login=login))) as new:
+            has_password = new.get_as(MeView, path_of("me")).has_password
+        terminal.print(_fate_of_password(has_password=has_password, is_kept=keep_password))
+
+
+def _save_login(invocation: Invocation, login: SavedLogin) -> None:
+    """Replace the session of the saved login that this command uses."""
+    path = config_path(invocation.environ)
+    with changing(path) as config:
+        name = chosen_name(config, invocation.environ, invocation.context_name)
+        context = replace(config.contexts.get(name, ClientContext()), token="", login=login)
+        save_config(path, with_context(config, name, context))
+
+
+def _fate_of_password(*, has_password: bool, is_kept: bool) -> str:
+    if not has_password:
+        return "your password has ended, and so have its sessions"
+    if is_kept:
+        return "your password goes on working"
+    return (
+        "your password goes on working: you are the last administrator of the cluster who can log "
+        "in without a provider"
+    )
 
 
 @me.command("enable-second-factor")

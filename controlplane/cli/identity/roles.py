@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 import click
 
-from controlplane.cli.answers.account import RoleView
+from controlplane.cli.answers.account import GroupRoleView, RoleView, UserView
+from controlplane.cli.answers.login import ProviderLoginView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, pass_invocation
@@ -14,10 +15,10 @@ from controlplane.cli.core.named_resources import patch_command
 
 ROLES = ("viewer", "operator", "tenant-admin", "cluster-admin")
 
-_in_option = click.option(
+in_option = click.option(
     "--in", "tenant", metavar="TENANT", help="The tenant it holds in.  [default: that of --tenant]"
 )
-_cluster_option = click.option("--cluster", is_flag=True, help="It holds in the whole cluster.")
+cluster_option = click.option("--cluster", is_flag=True, help="It holds in the whole cluster.")
 
 
 def add_account_commands(group: click.Group, word: str) -> None:
@@ -36,30 +37,50 @@ def add_account_commands(group: click.Group, word: str) -> None:
 
 def describe_roles(roles: Sequence[RoleView]) -> str:
     """Return an account's roles in words, a line for each."""
-    return "\n".join(f"{each.role} in {_place(each)}" for each in roles) or "none"
+    return "\n".join(f"{each.role} in {place_of(each)}" for each in roles) or "none"
 
 
-def short_roles(roles: Sequence[RoleView]) -> str:
+def describe_logins(logins: Sequence[ProviderLoginView]) -> list[tuple[str, str]]:
+    """Return the field that says who a user is at identity providers; none without a login."""
+    lines = [
+        f"{each.provider_name or 'a deleted provider'}:{each.subject}, "
+        + (
+            f"last sign-on {out.stamp(each.signed_on_at)}"
+            if each.signed_on_at
+            else "no sign-on yet"
+        )
+        for each in logins
+    ]
+    return [("At providers", "\n".join(lines))] if lines else []
+
+
+def short_roles(roles: Sequence[RoleView | GroupRoleView]) -> str:
     """Return an account's roles in one cell of a table, such as ``operator@web``."""
     shown = (f"{each.role}@{each.tenant_name or each.tenant or '*'}" for each in roles)
-    return ",".join(shown) or out.NOTHING
+    return ",".join(dict.fromkeys(shown)) or out.NOTHING
 
 
-def _place(role: RoleView) -> str:
+def place_of(role: RoleView | GroupRoleView) -> str:
+    """Return where a role holds, in words."""
     return role.tenant_name or role.tenant or "the whole cluster"
+
+
+def group_of(rule: GroupRoleView) -> str:
+    """Return a rule's group with its label."""
+    return f"{rule.group} ({rule.label})" if rule.label else rule.group
 
 
 def _grant(collection: str, metavar: str, word: str) -> click.Command:
     @click.command("grant")
     @click.argument("name", metavar=metavar)
     @click.argument("role", type=click.Choice(ROLES))
-    @_in_option
-    @_cluster_option
+    @in_option
+    @cluster_option
     @pass_invocation
     def command(
         invocation: Invocation, name: str, role: str, tenant: str | None, cluster: bool
     ) -> None:
-        where = _where(invocation, tenant, cluster=cluster)
+        where = meant_tenant(invocation, tenant, cluster=cluster)
         body = {"role": role, "tenant": where}
         invocation.client.post(path_of(collection, name, "actions", "grant"), body)
         invocation.terminal.print(f"{name} is {role} in {where or 'the whole cluster'}")
@@ -74,18 +95,27 @@ def _grant(collection: str, metavar: str, word: str) -> click.Command:
 def _revoke(collection: str, metavar: str, word: str) -> click.Command:
     @click.command("revoke", help=f"End a {word}'s role in one tenant, or in the whole cluster.")
     @click.argument("name", metavar=metavar)
-    @_in_option
-    @_cluster_option
+    @in_option
+    @cluster_option
     @pass_invocation
     def command(invocation: Invocation, name: str, tenant: str | None, cluster: bool) -> None:
-        where = _where(invocation, tenant, cluster=cluster)
-        invocation.client.post(path_of(collection, name, "actions", "revoke"), {"tenant": where})
-        invocation.terminal.print(f"{name} has no role in {where or 'the whole cluster'}")
+        where = meant_tenant(invocation, tenant, cluster=cluster)
+        path, place = path_of(collection, name, "actions", "revoke"), where or "the whole cluster"
+        # A service account has no groups.
+        rules = invocation.client.post(path, {"tenant": where}).decode(UserView).group_roles
+        left = [each for each in rules if where in (each.tenant, each.tenant_name or each.tenant)]
+        invocation.terminal.print(f"{name} has no role {'by hand ' if left else ''}in {place}")
+        for rule in left:
+            invocation.terminal.tell(
+                f"{name} is still {rule.role} there, by the group {out.printable(group_of(rule))} "
+                f"of {rule.provider_name}: take them out of it there, or end all their access "
+                f"with novacron user disable {name}"
+            )
 
     return command
 
 
-def _where(invocation: Invocation, tenant: str | None, *, cluster: bool) -> str | None:
+def meant_tenant(invocation: Invocation, tenant: str | None, *, cluster: bool) -> str | None:
     """Return the tenant that is meant; None for the whole cluster. Raises UsageError."""
     if tenant and cluster:
         raise click.UsageError("--in and --cluster exclude each other")

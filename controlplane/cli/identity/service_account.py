@@ -2,19 +2,42 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.account import ServiceAccountView
+from controlplane.cli.answers.account import ServiceAccountView, TrustView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
-from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
+from controlplane.cli.core.invocation import (
+    Function,
+    Invocation,
+    KeyValue,
+    once_each,
+    output_option,
+    pass_invocation,
+)
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
+from controlplane.cli.identity.faults import naming_options
 from controlplane.cli.identity.roles import add_account_commands, describe_roles, short_roles
+
+Claims = tuple[tuple[str, str], ...]
+
+_OPTION_OF_POINTER = {
+    "/provider": "PROVIDER",
+    "/claims": "--claim",
+    "/tenant": "--in",
+    "/scopes": "--scope",
+}
+
+
+def _claim_option(line: str) -> Callable[[Function], Function]:
+    return click.option(
+        "--claim", "claims", type=KeyValue(), multiple=True, callback=once_each, help=line
+    )
 
 
 @click.group("service-account")
@@ -40,6 +63,62 @@ def create_service_account(
     show_created(output, answer, ServiceAccountView, lambda _: "it needs a role and an API key")
 
 
+@service_account.command("trust")
+@click.argument("name", metavar="SERVICE-ACCOUNT")
+@click.argument("provider")
+@_claim_option("A claim that a token must have, such as repository=acme/infra; repeatable.")
+@click.option("--in", "tenant", metavar="TENANT", help="Its logins hold only in this tenant.")
+@click.option(
+    "--scope",
+    "scopes",
+    metavar="PERMISSION",
+    multiple=True,
+    help="They have only this permission, such as vms:read; repeatable.  [default: the account's]",
+)
+@pass_invocation
+def add_trust(
+    invocation: Invocation,
+    name: str,
+    provider: str,
+    claims: Claims,
+    tenant: str | None,
+    scopes: tuple[str, ...],
+) -> None:
+    """Let a program log in without a stored secret, with a provider's token that has all claims.
+
+    It then runs: novacron login --service-account SERVICE-ACCOUNT --id-token-file FILE
+    """
+    wanted = dict(claims)
+    body = {"provider": provider, "claims": wanted, "tenant": tenant, "scopes": scopes or None}
+    with naming_options(_OPTION_OF_POINTER):
+        invocation.client.post(path_of("service-accounts", name, "actions", "trust"), body)
+    invocation.terminal.print(f"{name} trusts tokens of {provider} with {_claims(wanted)}")
+
+
+@service_account.command("untrust")
+@click.argument("name", metavar="SERVICE-ACCOUNT")
+@click.argument("provider")
+@_claim_option("Only the trust with exactly these claims; repeatable.  [default: all trusts]")
+@pass_invocation
+def end_trusts(invocation: Invocation, name: str, provider: str, claims: Claims) -> None:
+    """End a service account's trust in a provider's tokens. Their logins end at once."""
+    body = {"provider": provider, "claims": dict(claims) or None}
+    with naming_options(_OPTION_OF_POINTER):
+        invocation.client.post(path_of("service-accounts", name, "actions", "untrust"), body)
+    which = f" with {_claims(dict(claims))}" if claims else ""
+    invocation.terminal.print(f"{name} no longer trusts tokens of {provider}{which}")
+
+
+def _claims(claims: dict[str, str]) -> str:
+    return " and ".join(f"{key}={value}" for key, value in claims.items())
+
+
+def _trust(seen: TrustView) -> str:
+    tenant = seen.tenant_name or seen.tenant or "all its tenants"
+    scopes = "" if seen.scopes is None else f", only {' '.join(seen.scopes)}"
+    return f"{seen.provider_name} with {_claims(seen.claims)}: in {tenant}{scopes}"
+
+
 def _table(accounts: Sequence[ServiceAccountView], now: datetime) -> Table:
     rows = tuple(
         (
@@ -61,6 +140,7 @@ def _fields(seen: ServiceAccountView) -> list[tuple[str, str]]:
         ("Description", seen.description or out.NOTHING),
         ("State", "disabled" if seen.disabled else "enabled"),
         ("Roles", describe_roles(seen.roles)),
+        *([("Trusts", "\n".join(map(_trust, seen.trusts)))] if seen.trusts else []),
         ("Created", out.stamp(seen.created_at)),
     ]
 

@@ -137,11 +137,13 @@ def tenant_members(invocation: Invocation, name: str, form: str | None) -> None:
     if output.form is Format.NAME:
         output.names([each.name for each in found])
         return
-    rows = tuple(
-        (each.name, each.kind.replace("-", " "), each.role, "disabled" if each.disabled else "")
-        for each in found
-    )
+    rows = tuple((each.name, each.kind.replace("-", " "), each.role, _note(each)) for each in found)
     output.table(Table(("NAME", "KIND", "ROLE", "NOTE"), rows))
+
+
+def _note(member: TenantMemberView) -> str:
+    notes = {"disabled": member.disabled, "by a group": member.by_group}
+    return ", ".join(note for note, holds in notes.items() if holds)
 
 
 @tenant.command("share")

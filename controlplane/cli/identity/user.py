@@ -16,7 +16,15 @@ from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from controlplane.cli.core.passwords import password_option, read_new_password
-from controlplane.cli.identity.roles import add_account_commands, describe_roles, short_roles
+from controlplane.cli.identity.faults import naming_options
+from controlplane.cli.identity.roles import (
+    add_account_commands,
+    describe_logins,
+    describe_roles,
+    group_of,
+    place_of,
+    short_roles,
+)
 
 
 @click.group()
@@ -29,6 +37,11 @@ def user() -> None:
 @click.option("--description", default="", help="Text for others, such as the person's full name.")
 @password_option
 @click.option("--no-password", is_flag=True, help="Create a user who cannot log in yet.")
+@click.option(
+    "--login",
+    metavar="PROVIDER:SUBJECT",
+    help="Who they are at an identity provider, as a refused sign-on says; no password is asked.",
+)
 @output_option
 @pass_invocation
 def create_user(
@@ -37,16 +50,24 @@ def create_user(
     description: str,
     password_file: Path | None,
     no_password: bool,
+    login: str | None,
     form: str | None,
 ) -> None:
     """Create a user. They may do nothing until `novacron user grant` gives them a role."""
     if no_password and password_file is not None:
         raise click.UsageError("--no-password and --password-file exclude each other")
     output = invocation.output(form)
-    body = {"name": name, "description": description}
-    if not no_password:
+    body: dict[str, object] = {"name": name, "description": description}
+    if login is not None:
+        # A subject may have colons, the name of a provider has none.
+        provider, _, subject = login.partition(":")
+        if not provider or not subject:
+            raise click.UsageError("--login is PROVIDER:SUBJECT, such as company:00u1ab2c")
+        body["login"] = {"provider": provider, "subject": subject}
+    if password_file is not None or (not no_password and login is None):
         body["password"] = read_new_password(invocation.terminal, password_file, "Password")
-    answer = invocation.client.post(path_of("users"), body)
+    with naming_options({"/login": "--login"}):
+        answer = invocation.client.post(path_of("users"), body)
     grant = f"novacron user grant {name} ROLE --in TENANT (or --cluster) gives a role"
     show_created(output, answer, UserView, lambda _: grant)
 
@@ -80,7 +101,7 @@ def _table(users: Sequence[UserView], now: datetime) -> Table:
         (
             each.name,
             _login(each),
-            short_roles(each.roles),
+            short_roles((*each.roles, *each.group_roles)),
             out.age(each.created_at, now),
             each.description or out.NOTHING,
         )
@@ -92,9 +113,21 @@ def _table(users: Sequence[UserView], now: datetime) -> Table:
 def _login(seen: UserView) -> str:
     if seen.disabled:
         return "disabled"
-    if not seen.has_password:
-        return "no password"
-    return "password and code" if seen.second_factor else "password"
+    ways = [each.provider_name for each in seen.logins if each.provider_name]
+    if seen.has_password:
+        ways.insert(0, "password and code" if seen.second_factor else "password")
+    return ", ".join(ways) or "no password"
+
+
+def _roles(seen: UserView) -> str:
+    if not seen.group_roles:
+        return describe_roles(seen.roles)
+    by_hand = (f"{each.role} in {place_of(each)}, by hand" for each in seen.roles)
+    by_group = (
+        f"{each.role} in {place_of(each)}, by group {group_of(each)} of {each.provider_name}"
+        for each in seen.group_roles
+    )
+    return "\n".join((*by_hand, *by_group))
 
 
 def _fields(seen: UserView) -> list[tuple[str, str]]:
@@ -103,7 +136,8 @@ def _fields(seen: UserView) -> list[tuple[str, str]]:
         ("Id", seen.id),
         ("Description", seen.description or out.NOTHING),
         ("Login", _login(seen)),
-        ("Roles", describe_roles(seen.roles)),
+        *describe_logins(seen.logins),
+        ("Roles", _roles(seen)),
         ("Created", out.stamp(seen.created_at)),
     ]
 

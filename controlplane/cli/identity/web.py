@@ -29,6 +29,8 @@ def web(invocation: Invocation, opens: bool) -> None:
     link = new_link(invocation.client)
     terminal.print(link.url)
     terminal.tell(f"it works once, until {out.stamp(link.expires_at)}")
+    if not link.url.startswith(f"{(asked := invocation.client.address)}/"):
+        terminal.tell(f"if your browser cannot reach that host, begin the link with {asked}")
     if opens and not _open(link.url, invocation.environ):
         terminal.tell("this machine has no graphical browser: open the link in another one")
 
