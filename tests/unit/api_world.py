@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, TypeVar, cast
 
 import httpx2
+from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 from starlette.applications import Starlette
 
@@ -49,6 +50,7 @@ from controlplane.tokens import Token, digest
 from controlplane.vaults.simulated import SimulatedVaults
 from shared.audit import ChainEnd
 from shared.clock import SystemClock
+from shared.cluster_settings import RequestLimits
 from shared.codec import pack
 from shared.coordination import Applied, Replica
 from shared.errors import NodeUnreachable
@@ -71,6 +73,7 @@ CELL = "abc123"
 BORN = datetime(2026, 11, 1, 12, 0, tzinfo=UTC)
 SYSTEM = Author("system")
 SECRET = "s" * 52
+HIGHEST_LIMITS = RequestLimits(per_second=1_000_000, at_once=1_000_000)
 SPEC: dict[str, Any] = {
     "vcpus": 1,
     "memory_mib": 64,
@@ -225,6 +228,11 @@ class World:
         headers = {} if token is None else {"Authorization": f"Bearer {token or self.token}"}
         transport = httpx2.ASGITransport(app=self.app())
         return httpx2.AsyncClient(transport=transport, base_url="https://api", headers=headers)
+
+    def limit_requests(self, limits: RequestLimits = HIGHEST_LIMITS) -> None:
+        """Set the limits on requests; by default so that a test of many requests never waits."""
+        (stored,) = self.state.all_of(Cluster)
+        self.state.put(replace(stored.record, requests=limits), stored.revision)
 
     def key(self, key_id: str, **changes: Any) -> ApiKey:
         fields: dict[str, Any] = {

@@ -90,6 +90,7 @@ class Cluster:
 
     def __init__(self, by: str = "hand") -> None:
         self.world = World()
+        self.world.limit_requests()
         self.reached: list[object] = []
         refused = "it has no disk in a pool"
         old = ForeignDomain(

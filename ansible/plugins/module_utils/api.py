@@ -30,6 +30,9 @@ REQUEST_TIMEOUT_S = 30
 # An election takes seconds; anything longer is an outage and is reported as an error.
 RETRY_FOR_S = 60
 RETRY_PERIOD_S = 1
+# A request over the account's limit is sent again, as Retry-After says, for so long.
+OVER_LIMIT_S = 300
+RETRY_AFTER_MAX_S = 60
 # The API's own limit for one long poll.
 WAIT_S = 30
 
@@ -37,10 +40,15 @@ WAIT_S = 30
 class ApiError(Exception):
     """A refused request, or a failed connection, which has the ``status`` 0."""
 
-    def __init__(self, message, status=0, problem=None):
+    def __init__(self, message, status=0, problem=None, after_s=1):
         super().__init__(message)
         self.status = status
         self.problem = problem or {}
+        self.after_s = after_s
+
+    @property
+    def is_over_limit(self):
+        return self.problem.get("code") == "too_many_requests"
 
 
 class Api:
@@ -82,7 +90,8 @@ class Api:
         """Return the response's JSON. Raises ApiError.
 
         After a connection error or a retryable problem, the request is repeated at the next
-        replica. The idempotency key ensures that a repeated write takes effect only once.
+        replica. The idempotency key ensures that a repeated write takes effect only once. A request
+        over the account's limit waits, and stays with its replica.
         """
         words = {key: value for key, value in (query or {}).items() if value is not None}
         path = f"/api/v1{path}" + (f"?{urlencode(words)}" if words else "")
@@ -106,9 +115,9 @@ class Api:
         while True:
             for endpoint in list(self._endpoints):
                 try:
-                    return self._send(endpoint, method, path, data, headers)
+                    return self._send_within_limit(endpoint, method, path, data, headers)
                 except ApiError as error:
-                    if error.status and not error.problem.get("retryable"):
+                    if error.is_over_limit or (error.status and not error.problem.get("retryable")):
                         raise
                     last = error
                     # Later requests start with another replica.
@@ -131,6 +140,16 @@ class Api:
             reason = problem.get("detail") or problem.get("title") or operation["state"]
             raise ApiError(f"{operation['kind']} did not succeed: {reason}", problem=problem)
         return operation
+
+    def _send_within_limit(self, *request):
+        until = time.monotonic() + OVER_LIMIT_S
+        while True:
+            try:
+                return self._send(*request)
+            except ApiError as error:
+                if not error.is_over_limit or time.monotonic() > until:
+                    raise
+                time.sleep(error.after_s)
 
     def _send(self, endpoint, method, path, data, headers):
         try:
@@ -179,4 +198,6 @@ def _refusal(error):
         problem = {}
     messages = [problem.get("detail") or problem.get("title") or f"HTTP {error.code}"]
     messages += [f"{fault['pointer']}: {fault['message']}" for fault in problem.get("errors", [])]
-    return ApiError("; ".join(messages), error.code, problem)
+    told = error.headers.get("Retry-After", "")[:9]
+    after_s = min(max(int(told), 1), RETRY_AFTER_MAX_S) if told.isdecimal() else 1
+    return ApiError("; ".join(messages), error.code, problem, after_s)

@@ -27,6 +27,7 @@ from controlplane.cli.core.errors import (
     CliError,
     Interrupted,
     NotLoggedIn,
+    OverLimit,
     UnexpectedAnswer,
     Unreachable,
     Untrusted,
@@ -34,7 +35,7 @@ from controlplane.cli.core.errors import (
 from controlplane.cli.core.terminal import Terminal
 from controlplane.cli.core.views import Listing, Page
 from shared import client_tls, http_answer
-from shared.errors import SourceUnreachable, Unauthenticated
+from shared.errors import SourceUnreachable, TooManyRequests, Unauthenticated
 from shared.retry import Backoff
 from shared.tls import SCHEME, ProcessRole, clock_remedy, parse_identity
 
@@ -48,6 +49,9 @@ UPLOAD_TIMEOUT_S = 600.0
 # Enough to bridge one election (5 s) before a person sees an error.
 ATTEMPTS = 6
 BACKOFF = Backoff(first_s=0.4, cap_s=4.0)
+# A request over the account's limit is sent again, as Retry-After says, for so long.
+OVER_LIMIT_S = 300.0
+RETRY_AFTER_MAX_S = 60
 # A page of 500 objects is below 2 MiB; this limit stops an endless response.
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
 EVENT_STREAM = "text/event-stream"
@@ -126,6 +130,7 @@ class Client:
         self._tls = _tls_context(context.ca)
         self._connection: http.client.HTTPSConnection | None = None
         self._revision = ""
+        self._has_told_limit = False
 
     @property
     def address(self) -> str:
@@ -146,11 +151,11 @@ class Client:
         return self._repeated(lambda: self._exchange("GET", target, None, {}, extra_timeout_s))
 
     def get_once(self, path: str) -> Response:
-        """Send a GET once, without repeating it after a failure.
+        """Send a GET without repeating it after a failure; it only waits for the account's limit.
 
         Raises ApiProblem, Unreachable, UnexpectedAnswer.
         """
-        return self._exchange("GET", path, None, {}, 0.0)
+        return self._within_limit(lambda: self._exchange("GET", path, None, {}, 0.0))
 
     def get_as(self, kind: type[T], path: str, query: Query = ()) -> T:
         return self.get(path, query).decode(kind)
@@ -224,18 +229,22 @@ class Client:
         self, target: str, kind: str, more_headers: dict[str, str]
     ) -> Iterator[http.client.HTTPResponse]:
         """Send a GET on a new connection and yield the response while it arrives."""
-        self.close()
-        connection = self._connected()
-        assert connection.sock is not None, "a connected connection has a socket"
-        connection.sock.settimeout(STREAM_SILENCE_S)
-        try:
+
+        def send() -> http.client.HTTPResponse:
+            self.close()
+            connection = self._connected()
+            assert connection.sock is not None, "a connected connection has a socket"
+            connection.sock.settimeout(STREAM_SILENCE_S)
             try:
                 connection.request("GET", target, None, self._headers(None) | more_headers)
                 response = connection.getresponse()
                 _check_streamed(target, response, kind)
             except (OSError, http.client.HTTPException) as error:
                 raise _lost("GET", connection.host, error) from error
-            yield response
+            return response
+
+        try:
+            yield self._within_limit(send)
         finally:
             self.close()
 
@@ -291,7 +300,7 @@ class Client:
         delays = BACKOFF.delays(self._rng)
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                return send()
+                return self._within_limit(send)
             except (Unreachable, ApiProblem) as error:
                 if attempt == ATTEMPTS or not _is_temporary(error):
                     raise
@@ -299,6 +308,23 @@ class Client:
                     self._terminal.tell(f"{error}; trying again")
             self._terminal.sleep(next(delays))
         raise AssertionError("the last attempt returns or raises")
+
+    def _within_limit(self, send: Callable[[], T]) -> T:
+        """Send a request, and again at the same replica whenever that asks to wait."""
+        until_s = None
+        while True:
+            try:
+                return send()
+            except OverLimit as error:
+                now_s = self._terminal.monotonic_s()
+                until_s = until_s or now_s + OVER_LIMIT_S
+                if now_s >= until_s:
+                    raise
+                if not self._has_told_limit:
+                    self._has_told_limit = True
+                    self._terminal.tell(f"{error}; waiting")
+                self.close()
+                self._terminal.sleep(error.after_s)
 
     def _exchange(
         self,
@@ -321,13 +347,11 @@ class Client:
         if len(data) > ANSWER_BYTES_MAX:
             self.close()
             raise UnexpectedAnswer(f"the response is larger than {ANSWER_BYTES_MAX} bytes")
-        headers = {name.lower(): value for name, value in response.getheaders()}
+        headers = _headers_of(response)
         answer = Response(response.status, headers, data)
         self._revision = headers.get("x-novacron-revision", self._revision)
         if response.status >= HTTPStatus.BAD_REQUEST:
-            raise ApiProblem(
-                _problem(answer, response.reason), trace=_trace_in(headers.get("traceparent", ""))
-            )
+            raise _refusal(answer, response.reason)
         return answer
 
     def _headers(self, body: object) -> dict[str, str]:
@@ -390,9 +414,8 @@ def _check_streamed(target: str, response: http.client.HTTPResponse, kind: str) 
     """Raise ApiProblem for an error response, UnexpectedAnswer for another content type."""
     found = response.headers.get("content-type", "")
     if response.status >= HTTPStatus.BAD_REQUEST:
-        answer = Response(response.status, {"content-type": found}, response.read(LINE_BYTES_MAX))
-        trace = _trace_in(response.headers.get("traceparent", ""))
-        raise ApiProblem(_problem(answer, response.reason), trace=trace)
+        answer = Response(response.status, _headers_of(response), response.read(LINE_BYTES_MAX))
+        raise _refusal(answer, response.reason)
     if not found.startswith(kind):
         path = target.partition("?")[0]
         raise UnexpectedAnswer(f"{path} sent {found!r} instead of {kind}")
@@ -444,6 +467,20 @@ def _check_speaks_for_replica(connection: http.client.HTTPSConnection) -> None:
             )
 
 
+def _headers_of(response: http.client.HTTPResponse) -> dict[str, str]:
+    return {name.lower(): value for name, value in response.getheaders()}
+
+
+def _refusal(answer: Response, reason: str) -> ApiProblem:
+    """Return the error for a response with a status of 400 or above."""
+    problem, trace = _problem(answer, reason), _trace_in(answer.headers.get("traceparent", ""))
+    if problem.code != TooManyRequests.code:
+        return ApiProblem(problem, trace=trace)
+    told = answer.headers.get("retry-after", "")[:9]
+    after_s = int(told) if told.isdecimal() else 1
+    return OverLimit(problem, min(max(after_s, 1), RETRY_AFTER_MAX_S), trace)
+
+
 def _problem(answer: Response, reason: str) -> Problem:
     """Return the response's problem, or build one if a proxy sent another body."""
     if "problem+json" in answer.headers.get("content-type", ""):
@@ -463,6 +500,8 @@ def _trace_in(traceparent: str) -> str:
 
 
 def _is_temporary(error: CliError) -> bool:
+    if isinstance(error, OverLimit):
+        return False  # It has been waited for already.
     if isinstance(error, ApiProblem):
         if error.problem.code == SourceUnreachable.code:
             return False  # No election explains it, and each attempt can take most of a minute.

@@ -13,7 +13,7 @@ from pathlib import Path
 from controlplane.cli.answers.resource import ImageView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Query, Response, decode, path_of
-from controlplane.cli.core.errors import ApiProblem, Exit, Unreachable
+from controlplane.cli.core.errors import ApiProblem, Exit, OverLimit, Unreachable
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.views import Reference
 from shared.units import KIB
@@ -66,7 +66,7 @@ def _upload(invocation: Invocation, name: str, file: Path, sha256: str) -> Respo
             if broken.exit_with() is not Exit.UNREACHABLE or failures == ATTEMPTS:
                 raise
             invocation.terminal.tell(f"{broken}; resuming")
-        invocation.terminal.sleep(PAUSE_S)
+            invocation.terminal.sleep(broken.after_s if isinstance(broken, OverLimit) else PAUSE_S)
 
 
 def _send_from(invocation: Invocation, name: str, file: Path, start: int, sha256: str) -> Response:
