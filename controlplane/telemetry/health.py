@@ -38,6 +38,8 @@ ANSWER_LOOKS = 20
 NODES_AT_ONCE = 500
 # Below this schema level, backups are not recorded.
 BACKUPS_LEVEL = 4
+# Below this one, a replica may lead that does not know the alert about ends of API keys.
+KEY_ENDS_LEVEL = 5
 
 OF_NODE = ("node", "node_id")
 OF_POOL = ("node", "pool")
@@ -194,9 +196,7 @@ class HealthFigures:
             ("migrating",): vms.migrating,
         }
         rows["novacron_certificate_end_timestamp_seconds"] = await self._certificates()
-        rows["novacron_api_key_ending"] = {
-            (end.owner_name, end.key_name, end.key.id): 1 for end in near_ends(self._state, now)
-        }
+        rows["novacron_api_key_ending"] = self._key_ends(now)
         rows["novacron_vms_without_backup"] = dict(await self._backups.look(now))
         rows["novacron_vms_with_overdue_standby"] = dict(await self._standbys.look(now))
         rows["novacron_import_old_guest_runs"] = {
@@ -275,6 +275,13 @@ class HealthFigures:
             yield "novacron_store_used_percent", store.used_percent
             if store.spare_members is not None:
                 yield "novacron_store_spare_members", store.spare_members
+
+    def _key_ends(self, now: datetime) -> Rows:
+        cluster = self._state.cluster()
+        if cluster is None or cluster.schema_level < KEY_ENDS_LEVEL:
+            return {}
+        ends = near_ends(self._state, now)
+        return {(end.owner_name, end.key_name, end.key.id): 1 for end in ends}
 
     async def _certificates(self) -> Rows:
         ends: Rows = {

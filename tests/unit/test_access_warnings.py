@@ -105,6 +105,20 @@ class Team(World):
         await WatchKeyEnds(term).reconcile()
         return [cast(Event, each) for seq, each in self.state.history.items() if seq > before]
 
+    async def figure(self) -> dict[tuple[str, ...], float]:
+        sources = HealthSources(
+            clock=self.clock,
+            windows=self.windows,
+            progress=self.progress,
+            counts=self.metrics,
+            replicas=tuple,
+            has_leader=lambda: True,
+            store=lambda: None,
+        )
+        health = HealthFigures(self.state, sources)
+        await health.reconcile()
+        return dict(health.tables["novacron_api_key_ending"].rows)
+
 
 @pytest.fixture
 def team() -> Team:
@@ -232,24 +246,14 @@ async def test_nothing_is_written_before_the_upgrade_is_finalized(team: Team) ->
     await team.announced(85)
     team.apply(AnnounceKeyEnds(ids=(key_id,), by=SYSTEM))
     assert team.state.revision == revision
+    assert await team.figure() == {}
     assert await team.codes("ada", 85) == ["api_key_ends"]
 
 
 async def test_the_figure_of_the_alert_names_each_key_near_its_end(team: Team) -> None:
     near, _ = (team.add_key("ci", ends=ends, used=80) for ends in (90, 100))
     team.clock.at = day(85)
-    sources = HealthSources(
-        clock=team.clock,
-        windows=team.windows,
-        progress=team.progress,
-        counts=team.metrics,
-        replicas=tuple,
-        has_leader=lambda: True,
-        store=lambda: None,
-    )
-    health = HealthFigures(team.state, sources)
-    await health.reconcile()
-    assert dict(health.tables["novacron_api_key_ending"].rows) == {("ci", "deploy", near): 1}
+    assert await team.figure() == {("ci", "deploy", near): 1}
 
 
 async def test_who_sees_the_cell_is_told_why_a_provider_does_not_work(team: Team) -> None:
