@@ -41,7 +41,8 @@ def resolve_client(scope: Scope, state: ClusterState) -> None:
     proxies = () if cluster is None else cluster.proxy.trusted_proxies
     address, is_trusted = _hop(client_address(scope), proxies)
     if not is_trusted:
-        scope[FROM_UNTRUSTED_PROXY] = True
+        if address:
+            scope["client"], scope[FROM_UNTRUSTED_PROXY] = (address, 0), True
         return
     entries = b",".join(lines).decode("latin-1").rsplit(",", HOPS_MAX)[-HOPS_MAX:]
     for entry in reversed(entries):

@@ -37,6 +37,17 @@ def test_a_link_is_printed_alone(cli: Cli) -> None:
     assert "once, until 2026-11-20T12:05:00Z" in cli.stderr
 
 
+def test_a_link_to_another_host_comes_with_the_one_that_has_answered(
+    cli: Cli, api: FakeApi
+) -> None:
+    assert cli.run("web") == 0
+    asked = cli.stderr.rpartition("begin the link with ")[2].strip()
+    assert asked.startswith("https://127.0.0.1:")
+    api.on("POST", "login-links", {"url": f"{asked}/login", "expires_at": "2026-11-20T12:05:00Z"})
+    assert cli.run("web") == 0
+    assert "begin the link" not in cli.stderr
+
+
 def test_a_link_is_opened_where_there_is_a_browser(
     cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:

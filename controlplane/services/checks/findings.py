@@ -26,6 +26,7 @@ from controlplane.services.checks.nodes import (
 from controlplane.services.checks.operations import check_operation
 from controlplane.services.checks.ovn import check_ovn
 from controlplane.services.checks.placement_rules import check_placement_rules
+from controlplane.services.checks.proxies import check_keys_at_proxies, check_untrusted_proxies
 from controlplane.services.checks.sign_on import check_sign_on
 from controlplane.services.checks.standbys import check_standbys
 from controlplane.services.checks.vms import check_vm
@@ -68,6 +69,7 @@ async def list_findings(context: Context, principal: Principal) -> FindingList:
     recent = _recent_ends.setdefault(context.state, Recent(KEPT_S))
     ends = await recent.get(context.clock, None, find_ends)
     own = findings_of(check_key_ends(context, principal, ends, context.clock.now()))
+    own += findings_of(check_keys_at_proxies(context, principal))
     return FindingList(at=shared.at, items=worst_first((*shared.items, *own)))
 
 
@@ -145,6 +147,7 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *check_replica_certificates(context.replicas(), now),
         *check_alert_routes(stored.record for stored in state.all_of(AlertRoute)),
         *check_sign_on(context, now),
+        *check_untrusted_proxies(context),
         *check_backups(state, now),
         *check_imports(state),
         *check_nodes(state, versions),

@@ -92,6 +92,8 @@ class FindingCode(enum.StrEnum):
     API_KEY_ENDED = "api_key_ended"
     API_KEY_STOPS = "api_key_stops"
     API_KEY_STOPPED = "api_key_stopped"
+    API_KEY_BOUND_TO_PROXY = "api_key_bound_to_proxy"
+    PROXY_NOT_TRUSTED = "proxy_not_trusted"
     # These are of checks that found nothing.
     LEADER = "leader"
     RELEASES = "releases"
