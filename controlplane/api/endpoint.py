@@ -189,7 +189,13 @@ class Endpoint:
         route = prepared.route
         sent = _read_headers(scope)
         exchange.is_counted = route.pace is Pace.FREE
-        principal = self._principal(route, scope, sent, exchange)
+        try:
+            principal = self._principal(route, scope, sent, exchange)
+        except Unauthenticated:
+            # Behind a proxy, another replica may have opened this login a moment ago.
+            if not await self._awaited_login(sent):
+                raise
+            principal = self._principal(route, scope, sent, exchange)
         if await self._pacer.admit(exchange, principal.address, route.pace):
             # A right may have ended while the request waited.
             principal = self._principal(route, scope, sent, exchange)
@@ -376,6 +382,20 @@ class Endpoint:
             self._context.untrusted_proxies.note(address, self._context.clock.now())
         authorize(principal, route.permission, route.or_permission)
         return principal
+
+    async def _awaited_login(self, sent: _Sent) -> bool:
+        """Wait for a later revision that a client with a credential has seen; False without one.
+
+        Raises Unavailable.
+        """
+        if sent.min_revision is None or not (sent.authorization or sent.cookie):
+            return False
+        state = self._context.state
+        seen = parse_cluster_revision(sent.min_revision.decode("latin-1"))
+        if seen is None or seen.revision <= state.revision:
+            return False
+        await catch_up(state, seen)
+        return True
 
     async def _catch_up(self, wanted: bytes) -> None:
         """Wait until this replica has the revision that the client has seen.

@@ -26,6 +26,7 @@ from tests.sim.virtual_loop import run_virtual
 from tests.unit.api_world import World
 from tests.unit.core_world import USER, spec
 from tests.unit.tenant_world import key_id_of, make_user, token_of
+from tests.unit.test_proxy import set_proxy
 
 PATH = "/api/v1/console"
 LIMITS = ConsoleLimits(of_one_vm=2, of_this_replica=3, idle_s=600.0, send_s=30.0)
@@ -173,6 +174,8 @@ def test_client_without_a_valid_ticket_or_origin_is_refused_with_a_code(
         ("https://10.0.0.9:8443", "10.0.0.9:8443", True),
         # The URL of a replica, whichever one the WebSocket goes to.
         ("https://127.0.0.1:8443", "r1:8443", True),
+        # The public URL.
+        ("https://cloud.example.com", "r1:8443", True),
         ("https://console.example", "r1:8443", False),
         ("https://console.example:8443", "console.example", False),
         ("http://console.example", "console.example", False),
@@ -181,6 +184,7 @@ def test_client_without_a_valid_ticket_or_origin_is_refused_with_a_code(
 def test_a_page_opens_consoles_at_its_own_address(origin: str, host: str, is_open: bool) -> None:
     async def scene() -> None:
         consoled = Consoled()
+        set_proxy(consoled.world, public_url="https://cloud.example.com")
         ticket = f"novacron.ticket.{await consoled.ticket()}"
         client = Client(consoled.socket, "novacron.console", ticket, origin=origin, host=host)
         await asyncio.sleep(0.1)
