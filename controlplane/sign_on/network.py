@@ -39,7 +39,7 @@ class NetworkWire:
         except ssl.SSLCertVerificationError as error:
             raise ProviderFailed(
                 f"the certificate of {url.origin} is not trusted ({error.verify_message}): give "
-                "its CA with novacron identity-provider set --ca FILE"
+                "its CA with novacron identity-provider set PROVIDER --ca FILE"
             ) from error
         except (OSError, UnicodeError, Disconnected, SourceFailed) as error:
             raise ProviderFailed(

@@ -46,7 +46,9 @@ def logout(invocation: Invocation, at_provider: bool | None) -> None:
     if not context.token and context.login is None:
         raise NotLoggedIn("no login is saved")
     page = None
-    if context.login is not None:
+    # The access token of a program's login has three parts, an API key has one.
+    is_session = context.login is not None or context.token.count(".") == 2
+    if is_session:
         with closing(invocation.client_of(replace(context, tenant=""))) as client:
             # First: only the session knows its provider.
             page = _provider_page(invocation.terminal, client, at_provider)
@@ -56,9 +58,10 @@ def logout(invocation: Invocation, at_provider: bool | None) -> None:
         save_config(path, with_context(config, name, left))
     if context.login is None:
         invocation.terminal.print(f"the token of context {name!r} is deleted here")
-        invocation.terminal.tell("it stays valid until it ends, or novacron api-key rm deletes it")
     else:
         invocation.terminal.print(f"{context.login.user} is logged out of context {name!r}")
+    if not is_session:
+        invocation.terminal.tell("it stays valid until it ends, or novacron api-key rm deletes it")
     if page is not None:
         invocation.terminal.print(f"to log out at the provider too, open {printable(page)}")
 
@@ -94,5 +97,5 @@ def _end_session(terminal: Terminal, client: Client) -> None:
         ended = isinstance(error, ApiProblem) and error.problem.status == HTTPStatus.UNAUTHORIZED
         if not ended:
             terminal.tell(
-                f"the session was not ended: {error}; without its tokens it ends after a week"
+                f"the session was not ended: {error}; without its tokens it ends within a week"
             )

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hmac
 import shlex
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
@@ -30,7 +32,7 @@ from controlplane.services.sign_on.handles import Begun, handle_of
 from controlplane.services.sign_on.providers import find_provider
 from controlplane.sign_on import id_tokens
 from controlplane.sign_on.id_tokens import BadToken, printable
-from controlplane.sign_on.oidc import Secrets
+from controlplane.sign_on.oidc import PASTE, Secrets
 from controlplane.tokens import new_secret
 from shared.errors import (
     FieldError,
@@ -49,6 +51,7 @@ from shared.sign_on import IdentityProvider, Person, ProviderKind
 # Time for a password, a second factor and a first consent.
 LIFETIME = timedelta(minutes=15)
 INTERVAL_MAX_S = 60
+_ADD_IN_CONSOLE = "add the login on your account page in the web console instead (novacron web)"
 # For so long, a sign-on stands in for the password of a user who has none.
 JUST_NOW = timedelta(minutes=5)
 
@@ -140,7 +143,7 @@ async def person_at(
             context.passwords.polls.take(secrets.state)
         except TooManyAttempts:
             raise SlowDown("ask no more often than interval_s says") from None
-        with context.providers.asking(provider) as contact:
+        with _way_out(begun.joining), context.providers.asking(provider) as contact:
             return await contact.oidc.poll(secrets, begun.device_code)
     is_own = hmac.compare_digest((answer.state or "").encode(), secrets.state.encode())
     if not is_own or not answer.code:
@@ -204,7 +207,7 @@ async def _begin(
         view = replace(view, url=url, redirect_uri=back, state=secrets.state)
     elif provider.kind is ProviderKind.OIDC:
         context.passwords.count_attempt(principal.address)
-        with context.providers.asking(provider) as contact:
+        with _way_out(joining), context.providers.asking(provider) as contact:
             code = await contact.oidc.begin_device(secrets)
         lasts = timedelta(seconds=max(0, min(code.expires_in, LIFETIME.total_seconds())))
         begun = replace(begun, device_code=code.device_code, expires_at=now + lasts)
@@ -217,6 +220,17 @@ async def _begin(
 
 def _has_just_signed_on(user: User, now: datetime) -> bool:
     return any(each.signed_on_at and now - each.signed_on_at <= JUST_NOW for each in user.logins)
+
+
+@contextmanager
+def _way_out(joining: Joining | None) -> Iterator[None]:
+    """Let a refused device grant name the console's page that adds a login, if that is the wish."""
+    try:
+        yield
+    except SignOnRefused as refused:
+        if joining is None:
+            raise
+        raise SignOnRefused(str(refused).replace(PASTE, _ADD_IN_CONSOLE)) from refused
 
 
 def _without_role(provider: IdentityProvider, person: Person) -> str:

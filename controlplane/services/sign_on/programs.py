@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -22,7 +22,7 @@ from controlplane.sign_on import id_tokens
 from controlplane.sign_on.id_tokens import BadToken, Claims, printable
 from shared.codec import to_json
 from shared.errors import FieldError, ProviderFailed, SignOnRefused
-from shared.identity import ServiceAccount, Trust
+from shared.identity import WHOLE_CLUSTER, ServiceAccount, Trust
 from shared.sign_on import IdentityProvider
 
 # These are the same in the tokens of all programs, or another in each.
@@ -124,9 +124,12 @@ def _trusting(
     """Return the account and its first trust that fits. Raises SignOnRefused."""
     state, found = context.state, []
     for account in (each.record for each in state.all_of(ServiceAccount)):
-        is_there = tenant in (None, account.tenant, tenant_name(state, account.tenant))
-        if reference in (account.id, account.name) and is_there and not account.disabled:
+        if reference in (account.id, account.name) and not account.disabled:
             found += [(account, each) for each in account.trusts if _fits(each, proven)][:1]
+    if tenant is not None:
+        # A job names the tenant that it works in, which need not own its account.
+        own = [each for each in found if _is_among(context, tenant, [each[0].tenant])]
+        found = own or [each for each in found if _is_among(context, tenant, each[0].roles)]
     if len(found) > 1:
         raise SignOnRefused(
             f"service accounts {shown(reference)} of several tenants trust the token: name yours "
@@ -137,9 +140,17 @@ def _trusting(
         subject = printable(next(iter(proven.values())).get("sub"))
         raise SignOnRefused(
             f"no service account {shown(reference)} trusts the token of {subject}: compare its "
-            "claims with those of novacron service-account show"
+            "claims with those of novacron service-account show ACCOUNT"
         )
     return found[0]
+
+
+def _is_among(context: Context, tenant: str, places: Iterable[str]) -> bool:
+    """Return whether a tenant is one of some places, without telling whether it exists."""
+    return any(
+        each == WHOLE_CLUSTER or tenant in (each, tenant_name(context.state, each))
+        for each in places
+    )
 
 
 def _fits(trust: Trust, proven: dict[str, Claims]) -> bool:

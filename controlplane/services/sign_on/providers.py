@@ -111,7 +111,7 @@ async def set_group_role(
     if provider.kind is ProviderKind.PROGRAMS:
         raise StateConflict(
             f"{provider.name} serves programs only, which have the roles of their service "
-            "account: novacron service-account trust"
+            f"account: novacron service-account trust ACCOUNT {provider.name} --claim KEY=VALUE"
         )
     command = SetGroupRole(
         provider_id=provider.id, group=order.group, tenant=tenant, role=None, by=principal.author
