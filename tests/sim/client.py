@@ -47,6 +47,7 @@ from tests.sim.ledger import Acknowledged, DeleteAsked, Ledger, SaidOff, ToldGon
 from tests.sim.node import SimNode
 from tests.sim.previous_processes import serve_use_case
 from tests.sim.process import current
+from tests.sim.replica import SimReplica
 
 # How long a client goes on trying, and how long it follows what was accepted.
 PATIENCE_S = 30.0
@@ -279,8 +280,15 @@ class Client:
         return "open"
 
     async def _once(self, work: Callable[[Context, Principal], Awaitable[T]]) -> T:
+        return await self._once_at(self._chosen(), work)
+
+    def _chosen(self) -> SimReplica:
+        return self._rng.choice(list(self._cluster.replicas.values()))
+
+    async def _once_at(
+        self, chosen: SimReplica, work: Callable[[Context, Principal], Awaitable[T]]
+    ) -> T:
         """Call a replica; one that dies meanwhile leaves the outcome unknown."""
-        chosen = self._rng.choice(list(self._cluster.replicas.values()))
         process, control_plane = chosen.process, chosen.control_plane
         authenticator = chosen.authenticator
         if process is None or control_plane is None:

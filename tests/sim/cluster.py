@@ -26,6 +26,7 @@ from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.sessions import follower_sync
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.sessions.peer_messages import PEER_METHOD, PeerAnswer, PeerRequest
+from controlplane.sign_on.port import NoWire, Wire
 from controlplane.store import comparison
 from controlplane.store.etcd_members import Limits
 from controlplane.vaults.simulated import SimulatedVaults
@@ -136,6 +137,8 @@ class SimCluster:
         self.web = Web()
         # Of messages about alerts: a test may set others before the start.
         self.receivers: Receivers = NoReceivers()
+        # Of identity providers, likewise.
+        self.providers: Wire = NoWire()
         # Its own source: devices that are asked oftener do not change what else happens.
         self.power = PowerDevices(self, random.Random("power devices"))
         self.fabric = SimulatedFabric(linked=self._linked)

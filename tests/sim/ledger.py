@@ -34,6 +34,7 @@ from shared.vm_properties import attempt_generation, files_of, is_deleted
 from shared.volumes import Volume
 from tests.sim.import_events import ImportEvent
 from tests.sim.overlay_events import OverlayEvent
+from tests.sim.sign_on_ledger import SignOnEvent
 from tests.sim.team_ledger import TeamLedger
 
 
@@ -290,6 +291,7 @@ SimEvent = (
     | WrongArrival
     | ImportEvent
     | OverlayEvent
+    | SignOnEvent
     | Died
 )
 Attempts = tuple[str, int]
@@ -378,6 +380,8 @@ class Ledger:
             self._hear_of_end(event)
         elif isinstance(event, RecordsLost):
             self._lose()
+        elif isinstance(event, SignOnEvent):
+            self.teams.sign_ons.take(event)
 
     def _hear_of_end(self, event: SaidOff) -> None:
         self.proofs[event.node, event.boot_id] = None

@@ -153,6 +153,7 @@ class SimReplica:
             receivers=cluster.receivers,
             vaults=VaultsOfProcess(cluster.network, process, cluster.vaults),
             ovn=self.ovn,
+            providers=cluster.providers,
         )
         process.at_death(self.ovn.kill)
         settings = ReplicaSettings(

@@ -41,6 +41,7 @@ from tests.sim.losses import Losses, LossSettings
 from tests.sim.overlays import Overlays
 from tests.sim.process import adopt_by_context
 from tests.sim.restarts import Restarts
+from tests.sim.sign_ons import SignOns
 from tests.sim.sizes import sizes
 from tests.sim.standbys import Standbys
 from tests.sim.stopped_moves import StoppedMoves
@@ -152,6 +153,7 @@ class _Run:
         self._restarts: Restarts | None = None
         self._imports: Imports | None = None
         self._overlays: Overlays | None = None
+        self._sign_ons: SignOns | None = None
 
     async def main(self) -> Outcome:
         loop = asyncio.get_running_loop()
@@ -189,6 +191,9 @@ class _Run:
             cluster, ledger, workload.client, self._aim, self._seed, self._settings.losses
         )
         upgrade = Upgrade(cluster, workload.client, cluster.part()) if upgrades else None
+        if self._settings.teams.has_sign_ons(self._seed):
+            self._sign_ons = SignOns(cluster, ledger, self._seed)
+            self._sign_ons.company.outcomes = workload.client.outcomes
         story = self._story(cluster, workload, (faults, self._losses), upgrade)
         if cluster.settings.ovn:
             self._overlays = Overlays(cluster, ledger, self._seed)
@@ -265,6 +270,8 @@ class _Run:
                 tasks.create_task(self._imports.run(self._settings.duration_s))
             if self._overlays is not None:
                 tasks.create_task(self._overlays.run(self._settings.duration_s, faults.note))
+            if self._sign_ons is not None:
+                tasks.create_task(self._sign_ons.run(self._settings.duration_s))
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
             elif self._settings.teams.tenants:  # until an upgrade's end there is one tenant

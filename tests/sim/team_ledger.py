@@ -9,12 +9,13 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 
 from shared.identity import WHOLE_CLUSTER, Role, Tenant, User
-from shared.model import ApiKey, Record, Vm
+from shared.model import ApiKey, Cluster, Record, Vm
 from shared.networks import Network
 from shared.quotas import Quota
 from shared.standbys import StandbySeries
 from shared.vm_properties import is_deleted
 from shared.volumes import Volume
+from tests.sim.sign_on_ledger import SignOnLedger
 
 COUNTED = (Vm, Volume, ApiKey, StandbySeries, Network)
 # The roles with which an account changes its tenant's objects; all others only show them.
@@ -40,6 +41,8 @@ class TeamLedger:
         self.tenants: dict[str, Tenant] = {}
         self.owners: dict[str, str] = {}
         self.used: dict[str, Amounts] = {}
+        self.sign_ons = SignOnLedger()
+        self.schema_level = 0
         self._counted: dict[str, Record] = {}
         # Until when each right held; infinity while it does.
         self._held_until_s: dict[Right, float] = {}
@@ -59,6 +62,8 @@ class TeamLedger:
                 self.owners[record_id] = record.tenant
             elif isinstance(record, Tenant):
                 self.tenants[record_id] = record
+            elif isinstance(record, Cluster):
+                self.schema_level = record.schema_level
             elif kind is Tenant:
                 self.tenants.pop(record_id, None)
             elif kind is User:

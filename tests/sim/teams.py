@@ -65,10 +65,19 @@ ROLES = (Role.VIEWER, Role.OPERATOR, Role.OPERATOR, Role.TENANT_ADMIN)
 
 
 class TeamSettings(Struct, frozen=True, kw_only=True):
-    """How many tenants there are beside ``default``, and how many users; 0 for none."""
+    """How many tenants there are beside ``default``, and how many users; 0 for none.
+
+    People of identity providers join them in one of ``sign_ons_every`` seeds; with 0 in none.
+    """
 
     tenants: int = 2
     users: int = 3
+    sign_ons_every: int = 6
+
+    def has_sign_ons(self, seed: int) -> bool:
+        """Return whether a seed has them: by default none that has standbys or imports."""
+        every = self.sign_ons_every
+        return self.tenants > 0 and every > 0 and (seed - 3) % every == 0
 
 
 class GiveKey(Struct, frozen=True):

@@ -5,8 +5,15 @@ from __future__ import annotations
 import asyncio
 import random
 
-from controlplane.services.alert.alert_routes import NewAlertRoute, create_alert_route
+from controlplane.commands.cluster.settings import SettingsPatch
+from controlplane.services.alert.alert_routes import (
+    NewAlertRoute,
+    create_alert_route,
+    send_test_message,
+)
+from controlplane.services.cluster.settings import change_settings
 from shared.alerts import alert_id
+from shared.cluster_settings import ProxyPatch
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.process import adopt_by_context
 from tests.sim.virtual_loop import run_virtual
@@ -14,6 +21,8 @@ from tests.unit.alert_receivers import HandReceivers
 
 SETTINGS = ClusterSettings(replicas=3, members=3, nodes=2)
 OPS = NewAlertRoute(name="ops", mail=("ada@example.com",))
+PUBLIC_URL = "https://cloud.example.com"
+ONE_NAME = SettingsPatch(proxy=ProxyPatch(public_url=PUBLIC_URL))
 
 
 def test_a_lost_node_and_a_lost_leader_reach_people() -> None:
@@ -25,6 +34,9 @@ def test_a_lost_node_and_a_lost_leader_reach_people() -> None:
         await cluster.start()
         await cluster.until_ready()
         await create_alert_route(cluster.context(), ADMIN, OPS)
+        await change_settings(cluster.context(), ADMIN, ONE_NAME)
+        await send_test_message(cluster.context(), ADMIN, OPS.name)
+        receivers.taken.clear()
         await asyncio.sleep(300)
         assert receivers.taken == [], "all is well"
 
@@ -51,6 +63,7 @@ def test_a_lost_node_and_a_lost_leader_reach_people() -> None:
         assert receivers.taken == [nobody] * 6
         ids = [message for _, _, message in receivers.tries]
         assert len(set(ids[:3])) == len(set(ids[3:])) == 1, "receivers see each message once"
+        assert receivers.consoles == {PUBLIC_URL}, "whoever sends, links have the public URL"
         await cluster.stop()
 
     run_virtual(main(), adopt_by_context)

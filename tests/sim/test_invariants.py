@@ -13,7 +13,7 @@ from shared.coordination import LeaderKey
 from shared.fencing import FenceJournal
 from shared.guest_requests import GuestRequest, RequestKind
 from shared.idempotency import IdempotencyRecord
-from shared.identity import Role, Tenant, User
+from shared.identity import ProviderLogin, Role, Tenant, User
 from shared.inventory import CpuFacts, Inventory, VersionFacts
 from shared.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import (
@@ -77,6 +77,7 @@ from tests.sim.ledger import (
     WrongCopy,
 )
 from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
+from tests.sim.sign_on_ledger import Acted, Entered, Given, Guessed, Taken, TurnedAway
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 TEAM = Tenant(id="tenant-a", name="a", created_at=NOW, updated_at=NOW, quota=Quota(vms=0))
@@ -169,6 +170,8 @@ GOOD: tuple[SimEvent, ...] = (
     commit(2, NODE, seqs=(1,)),
     audited(2, 2, "vm.create", VM, OPERATION),
 )
+ACTED = Acted("ada sees VMs", grounds=(), roles=(("a rule",),), time_s=9.0, date_s=9.0)
+ENTERED = Entered("company", "ada", "user-a")
 STOPPED = replace(VM, spec=replace(SPEC, power=Power.STOPPED))
 LARGE = replace(
     VM,
@@ -319,6 +322,18 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
     "packets_stay_in_their_network": ((), StrayPacket("db gets a broadcast of web")),
     "nic_is_in_one_place": ((), StrayPort("web may be on a and b")),
     "destination_can_connect": ((), EarlyTransfer("b does not await web")),
+    "ended_sign_ons_are_refused": (
+        (Given("a rule"), ACTED, Taken("a rule", 10.0), replace(ACTED, time_s=15.0)),
+        replace(ACTED, time_s=16.0),
+    ),
+    "lies_are_refused": ((ENTERED,), replace(ENTERED, lie="another nonce")),
+    "one_account_for_a_subject": ((ENTERED, ENTERED), replace(ENTERED, person="bob")),
+    "directory_locks_nobody": ((Guessed("ada", 4),), Guessed("ada", 5)),
+    "logins_need_no_provider": ((), TurnedAway("the password of ada", "provider_failed")),
+    "sign_on_awaits_the_upgrade": (
+        (commit(3, USER),),
+        commit(4, replace(USER, logins=(ProviderLogin(provider="company", subject="ada"),))),
+    ),
     "no_process_dies_by_itself": ((), Died("one", "KeyError()")),
 }
 

@@ -29,7 +29,8 @@ I21 brake                 start_has_no_rival, off_is_proven, off_node_has_no_age
                           brake_is_respected
 I22 migration             owner_has_the_guest, owner_has_the_files, claim_outlives_the_guest,
                           arrived_guest_is_not_cleaned, last_copy_is_kept
-I23 version skew          all of them, in the seeds that begin with the release before
+I23 version skew          all of them, in the seeds that begin with the release before;
+                          sign_on_awaits_the_upgrade
 I24 liveness              no_process_dies_by_itself; at rest: everything_settles; the loop itself
                           finds one that is busy without end
 I25 backups               backup_is_the_disk, backup_has_the_disks_alone
@@ -40,6 +41,8 @@ I29 imports               never_both_guests, old_guest_is_proven_off, new_guest_
                           source_is_left_alone; at rest: ImportWitness.complaints
 I30 overlay networks      packets_stay_in_their_network, nic_is_in_one_place,
                           destination_can_connect; at rest: OverlayWitness.complaints
+I31 identity providers    ended_sign_ons_are_refused, lies_are_refused, one_account_for_a_subject,
+                          directory_locks_nobody, logins_need_no_provider
 """
 
 from __future__ import annotations
@@ -56,6 +59,7 @@ from tests.sim.invariants import (
     moves,
     overlays,
     records,
+    sign_ons,
     standbys,
     teams,
 )
@@ -137,6 +141,12 @@ INVARIANTS: tuple[Invariant, ...] = (
     teams.usage_is_a_recount,
     teams.tenants_are_apart,
     teams.ended_rights_are_refused,
+    sign_ons.ended_sign_ons_are_refused,
+    sign_ons.lies_are_refused,
+    sign_ons.one_account_for_a_subject,
+    sign_ons.directory_locks_nobody,
+    sign_ons.logins_need_no_provider,
+    sign_ons.sign_on_awaits_the_upgrade,
     records.within_capacity,
     records.written_by_the_leader,
     records.history_is_dense,

@@ -13,6 +13,7 @@ from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib
 from shared.backup_work import RestoreJournal
 from shared.backups import BackupSeries
 from shared.idempotency import IdempotencyRecord
+from shared.identity import Session
 from shared.model import AuditRecord, FinishedOperation, Node, Operation, Vm
 from tests.sim.ledger import (
     Acknowledged,
@@ -158,8 +159,11 @@ def changes_are_audited(before: Ledger, event: SimEvent) -> Iterator[str]:
     touched |= {each.vm for each in journals if isinstance(each, RestoreJournal) and each.handover}
     # A backup has no record of its own.
     has_index = any(kind is BackupSeries for kind, _, _ in event.records)
+    # A provider's log-out ends sessions, and is audited for their user.
+    ends_sessions = any(kind is Session and r is None for kind, _, r in event.records)
     for action, subject in sorted(audits.keys() - asked.keys()):
         needs_no_record = action == "cluster.step_down" or (action == "backup.delete" and has_index)
+        needs_no_record |= action == "user.log_out_at_provider" and ends_sessions
         if subject not in touched and not needs_no_record:
             yield f"{action} of {subject} is audited, and nothing of it has changed"
 

@@ -25,6 +25,7 @@ from tests.sim.invariants import (
     moves,
     overlays,
     records,
+    sign_ons,
     standbys,
     teams,
 )
@@ -39,6 +40,7 @@ from tests.sim.planted import (
     migrations,
     moving_disks,
     overlay_networks,
+    signing_on,
     standby_starts,
     tenants,
 )
@@ -85,7 +87,16 @@ LOSSES = SimulationSettings(
     duration_s=600.0,
 )
 SOUND_DEVICES = replace(LOSSES, losses=LossSettings(count=5, faulty_devices=0.0))
-TEAMS = SimulationSettings(operations=8, losses=LossSettings(count=0), backups=False, restarts=0)
+TEAMS = SimulationSettings(
+    operations=8,
+    losses=LossSettings(count=0),
+    teams=TeamSettings(sign_ons_every=0),
+    backups=False,
+    restarts=0,
+)
+SIGN_ONS = replace(
+    TEAMS, operations=4, faults=0, teams=TeamSettings(users=1, sign_ons_every=1), duration_s=200.0
+)
 
 # Backups of VMs that do much, and nothing else.
 BACKUPS = SimulationSettings(
@@ -183,6 +194,32 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(tenants.roles_are_remembered, teams.ended_rights_are_refused, among=TEAMS),
     PlantedBug(
         tenants.cut_off_replicas_admit_users, teams.ended_rights_are_refused, first=61, among=TEAMS
+    ),
+    PlantedBug(
+        signing_on.rules_are_remembered, sign_ons.ended_sign_ons_are_refused, among=SIGN_ONS
+    ),
+    PlantedBug(
+        signing_on.renewal_passes_the_end, sign_ons.ended_sign_ons_are_refused, among=SIGN_ONS
+    ),
+    PlantedBug(
+        signing_on.guess_is_counted_after_it_is_sent,
+        sign_ons.directory_locks_nobody,
+        among=SIGN_ONS,
+    ),
+    PlantedBug(signing_on.tokens_hold_at_any_time, sign_ons.lies_are_refused, among=SIGN_ONS),
+    PlantedBug(
+        signing_on.every_sign_on_makes_an_account,
+        sign_ons.one_account_for_a_subject,
+        among=SIGN_ONS,
+    ),
+    PlantedBug(
+        signing_on.passwords_wait_for_providers, sign_ons.logins_need_no_provider, among=SIGN_ONS
+    ),
+    PlantedBug(
+        signing_on.providers_come_before_the_upgrade,
+        sign_ons.sign_on_awaits_the_upgrade,
+        first=7,
+        among=SIGN_ONS,
     ),
     PlantedBug(migrations.switched_source_is_resumed, guests.single_runner, first=1),
     PlantedBug(migrations.return_codes_decide, moves.owner_has_the_guest, first=76),
