@@ -121,6 +121,7 @@ class Way(Struct, frozen=True, kw_only=True):
 @pass_invocation
 def login(
     invocation: Invocation,
+    /,
     endpoints: tuple[str, ...],
     ca: Path | None,
     name: str | None,
@@ -160,9 +161,10 @@ def login(
         context = replace(place, token=check_token(session.access_token or "", "the response"))
         message = f"logged in as {session.user_name} until {out.stamp(session.access_expires_at)},"
     else:
-        saved = login_of(_log_in(invocation, place, way), invocation.terminal.now())
+        opened = _log_in(invocation, place, way)
+        saved = login_of(opened, invocation.terminal.now())
         context = replace(place, login=saved)
-        message = _greet(invocation, context, saved.access_token)
+        message = _greet(invocation, context, saved.access_token, opened)
     if way.print_token:
         invocation.terminal.print(context.token)
         return
@@ -248,9 +250,11 @@ def _begin_sign_on(client: Client, provider: str) -> SignOnView:
         raise
 
 
-def _greet(invocation: Invocation, context: ClientContext, token: str) -> str:
+def _greet(invocation: Invocation, context: ClientContext, token: str, opened: Response) -> str:
     """Return who is logged in; says what to do if the user has to name a tenant."""
     client = invocation.client_with(context, lambda: token)
+    # Behind a proxy this request may reach a replica that has not read the new session yet.
+    client.continue_after(opened)
     try:
         name = client.get_as(MeView, f"{BASE}/me").name
     except ApiProblem as error:

@@ -106,7 +106,7 @@ def add_login(
     if had_password:
         with closing(invocation.client_of(replace(context, login=login))) as new:
             has_password = new.get_as(MeView, path_of("me")).has_password
-        terminal.print(_fate_of_password(has_password=has_password, is_kept=keep_password))
+        terminal.print(_password_note(has_password=has_password, is_kept=keep_password))
 
 
 def _save_login(invocation: Invocation, login: SavedLogin) -> None:
@@ -118,7 +118,7 @@ def _save_login(invocation: Invocation, login: SavedLogin) -> None:
         save_config(path, with_context(config, name, context))
 
 
-def _fate_of_password(*, has_password: bool, is_kept: bool) -> str:
+def _password_note(*, has_password: bool, is_kept: bool) -> str:
     if not has_password:
         return "your password has ended, and so have its sessions"
     if is_kept:

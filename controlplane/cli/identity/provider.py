@@ -49,7 +49,7 @@ def identity_provider() -> None:
 @setting_options()
 @output_option
 @pass_invocation
-def create_provider(invocation: Invocation, name: str, form: str | None, **options: Any) -> None:
+def create_provider(invocation: Invocation, /, name: str, form: str | None, **options: Any) -> None:
     """Create a provider, print the addresses to register there, and try it.
 
     \b
@@ -69,6 +69,7 @@ def create_provider(invocation: Invocation, name: str, form: str | None, **optio
     created = answer.decode(IdentityProviderView)
     show_created(output, answer, IdentityProviderView, _next_step)
     if output.form is Format.TABLE and (addresses := _to_register(created)):
+        output.line("programs ask for:" if created.kind == "programs" else "register these there:")
         output.description(addresses)
     remedy = f"novacron identity-provider set {name} corrects a setting"
     if options["issuer"] is not None:
@@ -81,7 +82,7 @@ def create_provider(invocation: Invocation, name: str, form: str | None, **optio
 @setting_options(hidden=FIXED)
 @output_option
 @pass_invocation
-def set_provider(invocation: Invocation, name: str, form: str | None, **options: Any) -> None:
+def set_provider(invocation: Invocation, /, name: str, form: str | None, **options: Any) -> None:
     """Change a provider, such as its secret, and try it. Its issuer and client stay.
 
     --scope and --ldap replace the present ones; --ca '' and --keys-file '' remove theirs. A FILE of

@@ -37,11 +37,11 @@ class Credentials(Struct, frozen=True):
 
 
 def post_login(client: Client, path: str, body: object) -> Response:
-    """Send a step of a login. Raises like ``Client``, without the advice to log in again."""
+    """Send a step of a login. Raises like ``Client``, without advice on logins and roles."""
     try:
         return client.post(path, body)
     except ApiProblem as error:
-        if error.problem.status == HTTPStatus.UNAUTHORIZED:
+        if error.problem.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
             error.hint = ""
         raise
 
