@@ -54,6 +54,9 @@ const READ_LIMIT_MS = 15_000;
 const SLOW_READ_LIMIT_MS = 60_000;
 /** Answers after which a read is asked again: the replica is a little behind, or has no leader. */
 const READ_TRIES = 3;
+/** A request over the account's limit is sent again, as Retry-After says, for so long. */
+const OVER_LIMIT_MS = 300_000;
+const RETRY_AFTER_MAX_S = 60;
 
 /** The tenant that requests name; "" lets the API choose, "*" lists the objects of all tenants. */
 export const tenant = signal(sessionStorage.getItem("tenant") ?? "");
@@ -75,8 +78,9 @@ export class ApiProblem extends Error {
   /**
    * @param {Partial<{status: number, code: string, title: string, detail: string,
    *   request_id: string, retryable: boolean, errors: FieldFault[]}>} problem
+   * @param {string | null} [retryAfter] the answer's header
    */
-  constructor(problem) {
+  constructor(problem, retryAfter) {
     super(problem.detail || problem.title || "the request failed");
     this.status = problem.status ?? 0;
     this.code = problem.code ?? "no_answer";
@@ -84,6 +88,9 @@ export class ApiProblem extends Error {
     this.retryable = problem.retryable ?? false;
     /** @type {FieldFault[]} */
     this.errors = problem.errors ?? [];
+    const afterS = Math.min(Math.max(Number(retryAfter) || 1, 1), RETRY_AFTER_MAX_S);
+    /** How long to wait, if the account is over its limit; otherwise 0. */
+    this.overLimitMs = this.code === "too_many_requests" ? afterS * 1000 : 0;
   }
 }
 
@@ -98,7 +105,8 @@ export function isAborted(error) {
  * @returns {error is ApiProblem}
  */
 function isBrief(error) {
-  return error instanceof ApiProblem && error.retryable && error.code !== "source_unreachable";
+  if (!(error instanceof ApiProblem) || error.overLimitMs) return false;
+  return error.retryable && error.code !== "source_unreachable";
 }
 
 /** @param {string} moment */
@@ -168,11 +176,13 @@ export async function read(path, options = {}) {
   if (newest) sent["X-Novacron-Min-Revision"] = newest;
   for (let attempt = 1; ; attempt++) {
     try {
-      const limit = AbortSignal.timeout(options.isSlow ? SLOW_READ_LIMIT_MS : READ_LIMIT_MS);
-      const response = await answered(address(path, options.query), {
-        headers: sent,
-        signal: options.signal ? AbortSignal.any([options.signal, limit]) : limit,
-      });
+      const response = await withinLimit(() => {
+        const limit = AbortSignal.timeout(options.isSlow ? SLOW_READ_LIMIT_MS : READ_LIMIT_MS);
+        return answeredOnce(address(path, options.query), {
+          headers: sent,
+          signal: options.signal ? AbortSignal.any([options.signal, limit]) : limit,
+        });
+      }, options.signal);
       const moment = response.headers.get("X-Novacron-Revision") ?? "";
       const etag = response.headers.get("ETag") ?? "";
       return { data: await response.json(), moment, etag };
@@ -213,6 +223,8 @@ export async function send(method, path, body, options = {}) {
   if (options.tenant) sent["X-Novacron-Tenant"] = options.tenant;
   if (options.ifMatch) sent["If-Match"] = options.ifMatch;
   if (options.waitS) sent.Prefer = `wait=${options.waitS}`;
+  const text = body === undefined ? undefined : JSON.stringify(body);
+  const init = { method, headers: sent, body: text, signal: options.signal };
   const started = performance.now();
   const timer = setTimeout(() => {
     waiting.value = "waiting for the cluster to answer";
@@ -220,11 +232,9 @@ export async function send(method, path, body, options = {}) {
   try {
     for (let attempt = 0; ; attempt++) {
       try {
-        const response = await answered(address(path, options.query), {
-          method,
-          headers: sent,
-          body: body === undefined ? undefined : JSON.stringify(body),
-          signal: options.signal,
+        const response = await answered(address(path, options.query), init, () => {
+          clearTimeout(timer);
+          waiting.value = "your account sends too many requests: your change waits for its turn";
         });
         noteMoment(response.headers.get("X-Novacron-Revision") ?? "");
         return await response.json();
@@ -244,11 +254,39 @@ export async function send(method, path, body, options = {}) {
 }
 
 /**
+ * Return a successful response, also after waiting for the account's limit. Throws ApiProblem.
+ * @param {string} url
+ * @param {RequestInit} init
+ * @param {() => void} [onWait]
+ */
+export function answered(url, init, onWait) {
+  return withinLimit(() => answeredOnce(url, init), init.signal ?? undefined, onWait);
+}
+
+/**
+ * @param {() => Promise<Response>} ask
+ * @param {AbortSignal} [signal]
+ * @param {() => void} [onWait]
+ */
+async function withinLimit(ask, signal, onWait) {
+  for (const end = performance.now() + OVER_LIMIT_MS; ; ) {
+    try {
+      return await ask();
+    } catch (error) {
+      const ms = error instanceof ApiProblem ? error.overLimitMs : 0;
+      if (!ms || performance.now() > end) throw error;
+      onWait?.();
+      await pause(ms, signal);
+    }
+  }
+}
+
+/**
  * Return a successful response. Throws ApiProblem otherwise.
  * @param {string} url
  * @param {RequestInit} init
  */
-export async function answered(url, init) {
+export async function answeredOnce(url, init) {
   /** @type {Response} */
   let response;
   try {
@@ -275,7 +313,8 @@ async function problemOf(response) {
     // A proxy's page, say.
     body = { title: `the answer was ${response.status} ${response.statusText}` };
   }
-  const problem = new ApiProblem({ ...body, status: response.status });
+  const retryAfter = response.headers.get("Retry-After");
+  const problem = new ApiProblem({ ...body, status: response.status }, retryAfter);
   if (problem.status === 401 && problem.code === "unauthenticated") loginsEnded.value += 1;
   if (problem.status === 403) refusals.value += 1;
   return problem;

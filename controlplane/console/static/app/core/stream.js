@@ -9,7 +9,7 @@ import { batch, signal } from "../../vendor/ui.js";
 import {
   ApiProblem,
   address,
-  answered,
+  answeredOnce,
   headers,
   isAborted,
   isNewer,
@@ -36,8 +36,11 @@ import { reloadAll, tableOf, tables } from "./store.js";
 export const EVENTS_MAX = 300;
 /** The replica sends a sign every 15 s. */
 const SILENCE_MS = 35_000;
-/** A machine that is gone refuses nothing: without an answer by then, the next try begins. */
-const OPEN_MS = 5000;
+/**
+ * A machine that is gone refuses nothing: without an answer by then, the next try begins. A replica
+ * lets a request over the account's limit wait for 5 s.
+ */
+const OPEN_MS = 6000;
 const HIDDEN_MS = 5 * 60_000;
 /** Short at their longest: a page is to be right within 3 s of its replica's return. */
 const RETRY_MS = [500, 1000, 2000];
@@ -164,6 +167,11 @@ async function holdStream(signal, tell, handle) {
       });
     } catch (error) {
       if (signal.aborted) return;
+      if (error instanceof ApiProblem && error.overLimitMs) {
+        tell("connecting");
+        await pause(error.overLimitMs, signal).catch(() => {});
+        continue;
+      }
       if (!(error instanceof ApiProblem) && !isAborted(error)) console.warn("the stream:", error);
     }
     if (signal.aborted) return;
@@ -194,7 +202,7 @@ async function readStream(signal, handle, opened) {
       progress: may("operations:read"),
       since: position,
     };
-    const response = await answered(address("/events", query), {
+    const response = await answeredOnce(address("/events", query), {
       headers: { ...headers(), Accept: "text/event-stream" },
       signal: silence.signal,
     });

@@ -101,7 +101,7 @@ async function sendAll(name, file, note) {
     if (!problem) return;
     if (!problem.retryable || attempt >= TRIES_MAX) throw problem;
     note({ state: "waiting", problem: problem.message });
-    await pause(RETRY_MS);
+    await pause(problem.overLimitMs || RETRY_MS);
   }
 }
 
@@ -130,7 +130,8 @@ function sendPart(name, file, offset, note) {
       } catch {
         // A proxy's page, say.
       }
-      return resolve(new ApiProblem({ status: request.status, ...problem }));
+      const retryAfter = request.getResponseHeader("Retry-After");
+      return resolve(new ApiProblem({ status: request.status, ...problem }, retryAfter));
     };
     request.send(offset ? file.slice(offset) : file);
   });
