@@ -153,6 +153,7 @@ def run() -> list[BenchResult]:
         served_world(partial(fill, vms=VMS, nodes=NODES)) as served,
         chromium(served.key_pin) as browser,
     ):
+        served.call(served.world.limit_requests)
         bench = _Bench(served, browser)
         return [
             *bench.start(),

@@ -50,6 +50,7 @@ def run() -> list[BenchResult]:
 async def _measure(directory: Path) -> list[BenchResult]:
     write_certificate(directory)
     world = World()
+    world.limit_requests()
     node_id = world.join("n1")
     vm_ids = [world.ids.new("vm") for _ in range(VMS)]
     for number, vm_id in enumerate(vm_ids):

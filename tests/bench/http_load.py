@@ -3,13 +3,16 @@
 Reads runs from standard input, one JSON object a line, and answers each with a line: how many
 requests were answered with 200, in how many seconds, and the time that 95 % of them stayed below.
 A run with ``per_s`` instead tries so many logins a second, each with another name, from several
-addresses; it counts the answers by their status, and ``seconds`` until the last one was sent. Raw
-sockets, so that the client is never what is measured; nothing is pipelined.
+addresses; it counts the answers by their status, and ``seconds`` until the last one was sent.
+In a run with ``period_s`` each request goes out on a connection that is free, at most one in this
+time, and the answer also has the median. Raw sockets, so that the client is never what is measured;
+nothing is pipelined.
 """
 
 from __future__ import annotations
 
 import json
+import select
 import socket
 import ssl
 import sys
@@ -25,12 +28,13 @@ GUESSING_CONNECTIONS = 40
 def main() -> None:
     for line in sys.stdin:
         order = json.loads(line)
-        answer = _guess(order) if "per_s" in order else _get(order)
-        sys.stdout.write(json.dumps(answer) + "\n")
+        run = _guess if "per_s" in order else _get_freely if "period_s" in order else _get
+        sys.stdout.write(json.dumps(run(order)) + "\n")
         sys.stdout.flush()
 
 
-def _get(order: dict[str, Any]) -> dict[str, float]:
+def _opened(order: dict[str, Any]) -> tuple[bytes, list[socket.socket]]:
+    """Return the request of an order, and its connections."""
     request = (
         f"GET {order['path']} HTTP/1.1\r\nHost: localhost\r\n"
         f"Authorization: Bearer {order['token']}\r\nAccept: application/json\r\n\r\n"
@@ -39,6 +43,11 @@ def _get(order: dict[str, Any]) -> dict[str, float]:
     for connection in connections:  # the first exchange pays for what later ones do not
         _send(connection, request)
         _check(_read_answer(connection))
+    return request, connections
+
+
+def _get(order: dict[str, Any]) -> dict[str, float]:
+    request, connections = _opened(order)
     answered = 0
     took: list[float] = []
     started = time.perf_counter()
@@ -55,6 +64,34 @@ def _get(order: dict[str, Any]) -> dict[str, float]:
         connection.close()
     p95_s = sorted(took)[int(0.95 * len(took))]
     return {"answered": answered, "seconds": took_s, "p95_s": p95_s}
+
+
+def _get_freely(order: dict[str, Any]) -> dict[str, float]:
+    """Send without one connection waiting for another; a line ``{}`` says that this has begun."""
+    request, free = _opened(order)
+    print("{}", flush=True)
+    sent_at: dict[socket.socket, float] = {}
+    took: list[float] = []
+    started = due = time.perf_counter()
+    ends = started + order["seconds"]
+    while (now := time.perf_counter()) < ends or sent_at:
+        may_send = bool(free) and now < ends
+        if may_send and now >= due:
+            connection = free.pop(0)
+            sent_at[connection] = now
+            _send(connection, request)
+            # A request that was late gives the next one no head start of more than a period.
+            due = max(due + order["period_s"], now)
+            continue
+        for connection in select.select(sent_at, (), (), due - now if may_send else None)[0]:
+            _check(_read_answer(connection))
+            took.append(time.perf_counter() - sent_at.pop(connection))
+            free.append(connection)
+    for connection in free:
+        connection.close()
+    took.sort()
+    p50_s, p95_s = (took[int(part * len(took))] for part in (0.5, 0.95))
+    return {"answered": len(took), "seconds": now - started, "p50_s": p50_s, "p95_s": p95_s}
 
 
 def _guess(order: dict[str, Any]) -> dict[str, Any]:

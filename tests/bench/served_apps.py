@@ -94,8 +94,12 @@ async def rate(client: asyncio.subprocess.Process, order: dict[str, Any]) -> flo
 async def send(client: asyncio.subprocess.Process, order: dict[str, Any]) -> dict[str, Any]:
     """Have a client carry out an order, as its module describes it, and return the answer."""
     assert client.stdin is not None, "it was made with a pipe"
-    assert client.stdout is not None, "it was made with a pipe"
     client.stdin.write(json.dumps(order).encode() + b"\n")
+    return await next_answer(client)
+
+
+async def next_answer(client: asyncio.subprocess.Process) -> dict[str, Any]:
+    assert client.stdout is not None, "it was made with a pipe"
     answer: dict[str, Any] = json.loads(await client.stdout.readline())
     return answer
 
@@ -114,8 +118,9 @@ def write_certificate(directory: Path) -> None:
 
 
 def large_cell(node_count: int = NODES) -> World:
-    """Return a cell with 50,000 running VMs."""
+    """Return a cell with 50,000 running VMs, whose limits on requests slow no client."""
     world = World()
+    world.limit_requests()
     nodes = [world.join(f"n{number}") for number in range(node_count)]
     for number in range(VMS):
         vm = running_vm(world.ids.new("vm"), number, nodes[number % node_count], "boot", BORN)

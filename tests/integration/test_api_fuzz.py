@@ -38,6 +38,7 @@ from tests.integration.replica_api import new_vm
 from tests.integration.replica_process import ReplicaProcess
 from tests.integration.stranger import Stranger
 from tests.integration.world import World
+from tests.unit.api_world import HIGHEST_LIMITS
 
 pytestmark = pytest.mark.etcd
 
@@ -60,6 +61,7 @@ BOUNDED = settings(
     suppress_health_check=list(HealthCheck),
 )
 DOCUMENT: dict[str, Any] = msgspec.json.decode(to_json(build_document(VERSION)))
+SETTINGS = "/api/v1/cluster/settings"
 EXISTING = {"path.vm": "existing", "path.node": "n1", "path.image": "existing"}
 
 
@@ -83,13 +85,22 @@ ABOUT_EXISTING = _schema(EXISTING).include(path_regex="{(vm|node|image)}")
 
 
 def _check(case: Any, client: requests.Session, replica: ReplicaProcess) -> None:
-    case.call_and_validate(
+    answer = case.call_and_validate(
         base_url=replica.api_url,
         session=client,
         headers=dict(client.headers),
         verify=client.verify,
         checks=CHECKS,
     )
+    has_set = case.path == SETTINGS and answer.status_code == 200
+    if has_set and isinstance(case.body, dict) and "requests" in case.body:
+        _raise_limits(client, replica)
+
+
+def _raise_limits(client: requests.Session, replica: ReplicaProcess) -> None:
+    """Keep the limits on requests from slowing the test, whatever it has set them to."""
+    highest = {"requests": msgspec.to_builtins(HIGHEST_LIMITS)}
+    client.patch(f"{replica.api_url}{SETTINGS}", json=highest).raise_for_status()
 
 
 @pytest.fixture(scope="module")
@@ -100,6 +111,7 @@ def client(module_replica: ReplicaProcess) -> Iterator[requests.Session]:
         session.trust_env = False
         session.verify = str(module_replica.cell.files.ca_file)
         session.headers["Authorization"] = f"Bearer {module_replica.token}"
+        _raise_limits(session, module_replica)
         yield session
 
 
