@@ -79,7 +79,7 @@ EXITS = {
     Exit.AUTH: "No valid login, no permission, or an untrusted certificate.",
     Exit.WAIT_TIMED_OUT: "`--timeout` has passed; the operation goes on.",
     Exit.UNSCHEDULABLE: "No node fits, or a quota is used up.",
-    Exit.UNREACHABLE: "No replica answers, the cluster has no leader, or the account stays over its limit.",
+    Exit.UNREACHABLE: "No replica answers, none leads, or the account stays over its limit.",
     Exit.PARTIAL: "The command succeeded for some targets and failed for others.",
     Exit.INTERRUPTED: "Ctrl-C; an accepted operation goes on.",
 }
