@@ -100,12 +100,14 @@ class Person(Struct, frozen=True, kw_only=True, gc=False):
 class Guesses(Record, frozen=True, kw_only=True):
     """The passwords for one person that went to a directory since the last right one.
 
-    Each is counted before it is sent. ``spare_used``: one more went, from a known address.
+    Each is counted before it is sent, and ``names`` has a digest of the name that it came with.
+    ``spare_used``: one more went, from a known address.
     ``waits_until`` is set while the answer to the last is awaited.
     The record counts until ``expires_at``.
     """
 
     count: int
+    names: tuple[str, ...] = ()
     spare_used: bool = False
     waits_until: datetime | None = None
     expires_at: datetime

@@ -22,9 +22,19 @@ def plain_name(text: str) -> str | None:
     return None if found is None else found[1]
 
 
+def whole_name(directory: Directory, name: str) -> str:
+    """Return a name as the directory gets it: an Active Directory needs a domain."""
+    return name if directory.person or "@" in name else f"{name}@{domain_of(directory)}"
+
+
 def short_name(name: str) -> str:
-    """Return what all spellings of a name have in common."""
-    return name.lower().partition("@")[0]
+    """Return a name without its domain: an Active Directory takes it with several."""
+    return name.partition("@")[0]
+
+
+def realm_of(directory: Directory) -> str:
+    """Return what providers have in common whose names mean the same accounts."""
+    return directory.person.lower() or domain_of(directory)
 
 
 def domain_of(directory: Directory) -> str:

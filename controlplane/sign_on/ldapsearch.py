@@ -1,6 +1,7 @@
 """Asks a directory through OpenLDAP's ``ldapsearch``, bound as the person who logs in.
 
-The password goes through standard input, and only over TLS. Referrals are not followed.
+The password is handed over in memory, and sent only over TLS. Referrals are not followed, and the
+machine's ldap.conf is not read.
 """
 
 from __future__ import annotations
@@ -11,11 +12,11 @@ import os
 import re
 import uuid
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 from msgspec import Struct
 
-from controlplane.sign_on.directory_names import domain_of, short_name
+from controlplane.sign_on.directory_names import domain_of, whole_name
 from controlplane.sign_on.id_tokens import printable
 from shared.errors import ProviderFailed, SignOnRefused, WrongPassword
 from shared.sign_on import Directory, Person
@@ -23,6 +24,7 @@ from shared.sign_on import Directory, Person
 PROGRAM = "/usr/bin/ldapsearch"
 SYSTEM_CAS = "/etc/ssl/certs/ca-certificates.crt"
 CONNECT_LIMIT_S = 3
+ANSWER_LIMIT_S = 1
 SEARCH_LIMIT_S = 5
 # For all searches of one login together.
 BIND_LIMIT_S = 20.0
@@ -30,9 +32,10 @@ BIND_LIMIT_S = 20.0
 DEPTH_MAX = 5
 # Active Directory's rule that follows groups within groups.
 IN_CHAIN = "1.2.840.113556.1.4.1941"
-_INVALID_CREDENTIALS = 49
+_NO_SUCH_OBJECT, _INVALID_CREDENTIALS = 32, 49
 # What a server answers that allows nothing without a password: it is there, then.
 _NOT_ANONYMOUS = (48, 50, 53)
+_GROUP_CLASSES = ("groupOfNames", "groupOfUniqueNames", "groupOfMembers", "posixGroup", "group")
 _WHY = {
     "530": "may not log in at this time of day",
     "531": "may not log in from this machine",
@@ -41,6 +44,13 @@ _WHY = {
     "701": "has expired",
     "773": "must change its password: do that there first",
     "775": "is locked: wait, or ask its administrators",
+}
+# With a password policy, OpenLDAP and 389 say the same in words.
+_WHY_IN_WORDS = {
+    "password expired": "532",
+    "account inactivated": "533",
+    "password must be changed": "773",
+    "account locked": "775",
 }
 
 Entry = dict[str, list[bytes]]
@@ -81,49 +91,77 @@ async def bind(directory: Directory, ca: str, url: str, name: str, password: str
             if directory.person:
                 server = _Server(url, ca, directory.person.replace("{}", name), password)
                 return await _of_other_directory(server, directory, name)
-            whole = name if "@" in name else f"{name}@{domain_of(directory)}"
-            return await _of_active_directory(_Server(url, ca, whole, password), directory)
+            server = _Server(url, ca, whole_name(directory, name), password)
+            return await _of_active_directory(server, directory)
     except TimeoutError:
         raise ProviderFailed(f"{url} has not answered within {BIND_LIMIT_S:g} s") from None
 
 
 async def _of_active_directory(server: _Server, directory: Directory) -> Person:
-    short, _, domain = server.name.partition("@")
-    wanted = f"(userPrincipalName={server.name})"
-    if domain == domain_of(directory):
-        # Only in its own domain does the directory also take the name of the account.
-        wanted = f"(|{wanted}(sAMAccountName={short}))"
-    attributes = ("objectGUID", "sAMAccountName", "userPrincipalName", "displayName")
-    found = await _search(server, directory.base, "sub", wanted, attributes)
-    entry = _only(found, directory)
+    domain = domain_of(directory)
+    root = ",".join(f"DC={part}" for part in domain.split("."))
+    entry = await _account_in(server, domain, root)
     guid = entry.get("objectguid", [b""])[0]
     if len(guid) != len(uuid.UUID(int=0).bytes):
         raise ProviderFailed("its people have no objectGUID: for other directories, give --person")
-    within = f"(&(objectClass=group)(member:{IN_CHAIN}:={_escaped(_text(entry, 'dn'))}))"
-    root = ",".join(f"DC={part}" for part in domain_of(directory).split("."))
+    dn = _escaped(_text(entry, "dn"))
+    is_below = directory.base.lower() == root.lower() or await _search(
+        server, directory.base, "sub", f"(distinguishedName={dn})", ("1.1",)
+    )
+    if not is_below:
+        raise SignOnRefused(f"the password is right, but the account is not below {directory.base}")
+    within = f"(&(objectClass=group)(member:{IN_CHAIN}:={dn}))"
     groups = await _search(server, root, "sub", within, ("sAMAccountName",))
-    names = (_text(entry, "samaccountname"), _text(entry, "userprincipalname"), server.name)
+    name = _text(entry, "samaccountname")
+    names = (f"{name}@{domain}", _text(entry, "userprincipalname"))
     return Person(
         subject=str(uuid.UUID(bytes_le=guid)),
-        name=names[0] or short,
+        name=name,
         full_name=printable(_text(entry, "displayname")),
         groups=_names_of(groups, "samaccountname"),
-        names=tuple(dict.fromkeys(short_name(each) for each in names if each)),
+        names=tuple(dict.fromkeys(each.lower() for each in names if each)),
     )
 
 
+async def _account_in(server: _Server, domain: str, root: str) -> Entry:
+    """Return the account that has taken the password.
+
+    The whole domain is searched: the name may belong to one account below the base, while another
+    one outside has taken the password.
+    """
+    short, _, given_domain = server.name.partition("@")
+    wanted = f"(userPrincipalName={server.name})"
+    if given_domain == domain:
+        wanted = f"(|{wanted}(sAMAccountName={short}))"
+    attributes = ("objectGUID", "sAMAccountName", "userPrincipalName", "displayName")
+    found = await _search(server, root, "sub", wanted, attributes)
+    if not found:
+        raise SignOnRefused(
+            f"the password is right, but no account of {domain} has the name {server.name}: if "
+            f"yours is in that domain, log in as {short}"
+        )
+    if len(found) > 1:
+        raise SignOnRefused("two accounts of the directory have this name: use your other one")
+    return found[0]
+
+
 async def _of_other_directory(server: _Server, directory: Directory, name: str) -> Person:
-    attributes = ("entryUUID", "nsUniqueId", "cn")
+    attributes = ("entryUUID", "nsUniqueId", "cn", "uid")
     found = await _search(server, server.name, "base", "(objectClass=*)", attributes)
-    entry = _only(found, directory)
+    entry = found[0] if found else {}
     subject = _text(entry, "entryuuid") or _text(entry, "nsuniqueid")
     if not subject:
         raise ProviderFailed("it shows people no entryUUID of their own: allow them to read it")
+    # memberUid minds case. Other values of uid prove nothing: people may have added them.
+    uids = (each.decode() for each in entry.get("uid", ()) if each.lower() == name.encode())
+    by_name = "".join(f"(memberUid={each})" for each in uids)
+    is_group = "".join(f"(objectClass={each})" for each in _GROUP_CLASSES)
     groups: dict[str, Entry] = {}
-    members, by_name = [_text(entry, "dn")], f"(memberUid={name})"
+    members = [_text(entry, "dn")]
     for _ in range(DEPTH_MAX):
         having = "".join(f"(member={dn})(uniqueMember={dn})" for dn in map(_escaped, members))
-        above = await _search(server, directory.base, "sub", f"(|{having}{by_name})", ("cn",))
+        wanted = f"(&(|{is_group})(|{having}{by_name}))"
+        above = await _search(server, directory.base, "sub", wanted, ("cn",))
         new = {_text(each, "dn"): each for each in above if _text(each, "dn") not in groups}
         if not new:
             break
@@ -134,95 +172,101 @@ async def _of_other_directory(server: _Server, directory: Directory, name: str) 
         name=name,
         full_name=printable(_text(entry, "cn")),
         groups=_names_of(groups.values(), "cn"),
-        names=(short_name(name),),
+        names=(name,),
     )
 
 
-def _only(found: list[Entry], directory: Directory) -> Entry:
-    if not found:
-        raise SignOnRefused(f"the password is right, but the account is not below {directory.base}")
-    if len(found) > 1:
-        raise SignOnRefused("two accounts of the directory have this name: use your other one")
-    return found[0]
-
-
 def _names_of(groups: Iterable[Entry], attribute: str) -> tuple[str, ...]:
-    """Return each group by its name, and then by its DN, which is the only one in the directory."""
+    """Return each group by its name, and then by its DN, which is the only one in the directory.
+
+    A name with "=" is left out: it could pass for the DN of another group.
+    """
     listed = list(groups)
-    names = (_text(each, wanted) for wanted in (attribute, "dn") for each in listed)
-    return tuple(dict.fromkeys(filter(None, names)))
+    names = [name for each in listed if "=" not in (name := _text(each, attribute))]
+    return tuple(dict.fromkeys(filter(None, (*names, *(_text(each, "dn") for each in listed)))))
 
 
 async def _search(
     server: _Server, base: str, scope: str, wanted: str, attributes: tuple[str, ...]
 ) -> list[Entry]:
     status, output, errors = await _run(server, ["-s", scope, "-b", base, wanted, *attributes])
+    if status == 0:
+        return entries(output)
+    codes = re.findall(r"\bdata ([0-9a-f]+)\b", errors) if status == _INVALID_CREDENTIALS else []
+    codes += (code for words, code in _WHY_IN_WORDS.items() if words in errors.lower())
+    if why := next(filter(None, map(_WHY.get, codes)), None):
+        raise SignOnRefused(f"the account in the directory {why}")
     if status == _INVALID_CREDENTIALS:
-        data = re.search(r"\bdata ([0-9a-f]+)\b", errors)
-        if data is not None and data[1] in _WHY:
-            raise SignOnRefused(f"the account in the directory {_WHY[data[1]]}")
-        # With a password policy, OpenLDAP and 389 say it in words.
-        if said := re.search(r"(?i)account locked|password expired|account inactivated", errors):
-            raise SignOnRefused(f"the directory refuses the account: {said[0].lower()}")
         raise WrongPassword("the name or the password is wrong")
-    if status != 0:
-        # Also when only some entries came: a missing group must not look like a lost one.
-        raise ProviderFailed(_fault(server.url, errors))
-    return entries(output)
+    if status == _NO_SUCH_OBJECT:
+        raise ProviderFailed(
+            f"{server.url} has no {base}, or hides it: check --base, and that people may read "
+            "their own entry and the groups"
+        )
+    # Also when only some entries came: a missing group must not look like a lost one.
+    raise ProviderFailed(_fault(server.url, errors))
 
 
 async def _run(server: _Server, words: list[str]) -> tuple[int, bytes, str]:
     """Return the status, the output and the errors of one search. Raises ProviderFailed."""
-    options = ["-LLL", "-x", "-o", "ldif-wrap=no", "-o", f"nettimeout={CONNECT_LIMIT_S}"]
-    options += ["-l", str(SEARCH_LIMIT_S), "-H", server.url]
-    if server.url.startswith("ldap://"):
-        options.append("-ZZ")
-    if server.name:
-        options += ["-D", server.name, "-y", "/dev/stdin", "-e", "ppolicy"]
-    with _ca_file(server.ca) as (path, descriptors):
-        # LDAPNOINIT would also ignore these two, which count over any ldap.conf.
-        environment = {"LDAPTLS_CACERT": path, "LDAPTLS_REQCERT": "demand", "LC_ALL": "C"}
-        try:
-            process = await asyncio.create_subprocess_exec(
-                PROGRAM,
-                *options,
-                *words,
-                stdin=asyncio.subprocess.PIPE,
-                stdout=asyncio.subprocess.PIPE,
-                stderr=asyncio.subprocess.PIPE,
-                env=environment,
-                cwd="/",
-                pass_fds=descriptors,
-            )
-        except OSError as error:
-            raise ProviderFailed(
-                f"this replica cannot start ldapsearch ({error.strerror}): install ldap-utils, as "
-                "the playbook site does"
-            ) from error
-    limit_s = CONNECT_LIMIT_S + (SEARCH_LIMIT_S if server.name else 1)
+    try:
+        process = await _start(server, words)
+    except FileNotFoundError as error:
+        raise ProviderFailed(
+            "this replica has no ldapsearch: apt-get install ldap-utils, as the playbook site does"
+        ) from error
+    except OSError as error:
+        raise ProviderFailed(f"this replica cannot start ldapsearch: {error.strerror}") from error
+    limit_s = CONNECT_LIMIT_S + (SEARCH_LIMIT_S if server.name else ANSWER_LIMIT_S)
     try:
         async with asyncio.timeout(limit_s):
-            output, errors = await process.communicate(server.password.encode())
+            output, errors = await process.communicate()
     except TimeoutError:
         raise ProviderFailed(f"{server.url} has not answered within {limit_s} s") from None
     finally:
         if process.returncode is None:
             with suppress(ProcessLookupError):
                 process.kill()
+            await process.communicate()
     assert process.returncode is not None, "it has closed its output and ended"
     return process.returncode, output, errors.decode(errors="replace")
 
 
+async def _start(server: _Server, words: list[str]) -> asyncio.subprocess.Process:
+    """Raises OSError."""
+    options = ["-LLL", "-x", "-o", "ldif-wrap=no", "-o", f"nettimeout={CONNECT_LIMIT_S}"]
+    options += ["-l", str(SEARCH_LIMIT_S), "-H", server.url, "-o", "tls_reqcert=demand"]
+    if server.url.startswith("ldap://"):
+        options.append("-ZZ")
+    with ExitStack() as files:
+        ca, password = (
+            files.enter_context(_in_memory(each)) for each in (server.ca, server.password)
+        )
+        options += ["-o", f"tls_cacert={f'/dev/fd/{ca}' if server.ca else SYSTEM_CAS}"]
+        if server.name:
+            options += ["-D", server.name, "-y", f"/dev/fd/{password}", "-e", "ppolicy"]
+        return await asyncio.create_subprocess_exec(
+            PROGRAM,
+            *options,
+            *words,
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+            # Without LDAPNOINIT, an ldap.conf could add CAs, or limit the number of groups.
+            env={"LDAPNOINIT": "1", "LC_ALL": "C"},
+            cwd="/",
+            pass_fds=(ca, password),
+        )
+
+
 @contextmanager
-def _ca_file(ca: str) -> Iterator[tuple[str, tuple[int, ...]]]:
-    """Yield the path at which a child reads the CA, and the open files that it needs for that."""
-    if not ca:
-        yield SYSTEM_CAS, ()
-        return
-    descriptor = os.memfd_create("ca")
+def _in_memory(text: str) -> Iterator[int]:
+    """Yield the descriptor of a file that is on no disk."""
+    descriptor = os.memfd_create("ldapsearch")
     try:
-        os.write(descriptor, ca.encode())
-        yield f"/dev/fd/{descriptor}", (descriptor,)
+        os.fchmod(descriptor, 0o600)
+        os.write(descriptor, text.encode())
+        yield descriptor
     finally:
         os.close(descriptor)
 
@@ -253,6 +297,8 @@ def _fault(url: str, errors: str) -> str:
     if "Can't contact LDAP server" in errors or "Connect error" in errors:
         return (
             f"{url} cannot be reached, or its certificate is not trusted for that name: check "
-            "both, and give its CA with novacron identity-provider set --ca FILE"
+            "both, and give its CA with novacron identity-provider set PROVIDER --ca FILE"
         )
+    if "ldap_start_tls" in errors:
+        return f"{url} offers no TLS, so it gets no password: give the server a certificate"
     return f"{url} answers: {printable(errors)}"

@@ -142,7 +142,9 @@ LIBRARY: tuple[Struct, ...] = (
             GroupRole(group="ops", tenant="tenant-1", role=identity.Role.OPERATOR, label="Ops"),
         ),
     ),
-    Guesses(id="guesses-1", count=4, spare_used=True, waits_until=AT, expires_at=AT),
+    Guesses(
+        id="guesses-1", count=1, names=("5e1f",), spare_used=True, waits_until=AT, expires_at=AT
+    ),
     identity.Session(
         id="session-1",
         user="user-1",

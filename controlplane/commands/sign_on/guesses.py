@@ -25,9 +25,13 @@ ANSWER_WITHIN = timedelta(seconds=30)
 
 
 class Guess(Struct, frozen=True, kw_only=True):
-    """A password for one person; ``is_at_home``: from where they have logged in before."""
+    """A password for one person; ``is_at_home``: from where they have logged in before.
+
+    ``name`` is a digest of the name that it comes with.
+    """
 
     id: str
+    name: str
     is_known: bool
     is_at_home: bool
 
@@ -48,6 +52,7 @@ class Guess(Struct, frozen=True, kw_only=True):
         return replace(
             known,
             count=known.count + 1,
+            names=(*known.names, self.name),
             spare_used=is_spare,
             waits_until=now + ANSWER_WITHIN,
             # The directory counts its time from the moment that the password arrives.
@@ -74,23 +79,34 @@ class CountGuess(Struct, frozen=True, kw_only=True, tag="count_guess"):
 
 
 class SettleGuess(Struct, frozen=True, kw_only=True, tag="settle_guess"):
-    """Records the directory's answer, unless a later guess has been counted; returns nothing."""
+    """Records the directory's answer, unless a later guess has been counted; returns nothing.
+
+    After a right password, ``proven`` has the digests of its person's names. Only their guesses are
+    forgotten: ada@example.com and ada@example.org count together, and may be two people.
+    """
 
     id: str
     mark: str
-    was_right: bool
+    proven: tuple[str, ...] = ()
 
     def decide(self, transaction: Transaction) -> str:
         known = transaction.find(Guesses, self.id)
         if known is None or known.waits_until is None or _mark(known) != self.mark:
             return ""
-        if self.was_right:
+        left = tuple(each for each in known.names if each not in self.proven)
+        if not left:
             transaction.delete(Guesses, known.id)
-        else:
-            expires_at = min(transaction.now, known.waits_until) + (
-                known.expires_at - known.waits_until
+            return ""
+        pause = known.expires_at - known.waits_until
+        transaction.put(
+            Guesses(
+                id=known.id,
+                count=len(left),
+                names=left,
+                spare_used=known.spare_used and not self.proven,
+                expires_at=min(transaction.now, known.waits_until) + pause,
             )
-            transaction.put(replace(known, waits_until=None, expires_at=expires_at))
+        )
         return ""
 
 

@@ -6,12 +6,14 @@ from contextlib import suppress
 
 from controlplane.commands.identity.logins import sign_on_settings
 from controlplane.commands.sign_on.guesses import ANSWER_WITHIN, CountGuess, Guess, SettleGuess
+from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context
 from controlplane.services.passwords import network_of
-from controlplane.sign_on.directory_names import plain_name, short_name
+from controlplane.sign_on.directory_names import plain_name, realm_of, short_name, whole_name
 from controlplane.sign_on.providers import Contact
 from controlplane.tokens import digest
 from shared.errors import (
+    Forbidden,
     OutcomeUnknown,
     ProviderFailed,
     SignOnRefused,
@@ -19,7 +21,7 @@ from shared.errors import (
     WrongPassword,
 )
 from shared.identity import User
-from shared.sign_on import Guesses, IdentityProvider, Person
+from shared.sign_on import Directory, Guesses, IdentityProvider, Person
 
 # A password is sent right after it was counted, or not at all: its answer must come before the next
 # one may go.
@@ -36,21 +38,50 @@ async def person_in_directory(
     name = plain_name(given)
     if name is None:
         raise SignOnRefused(
-            "a name of the directory has letters, digits and . - _, such as ada or ada@example.com"
+            "a name of the directory has the letters a to z, digits and . - _, such as ada or "
+            "ada@example.com"
         )
     if not password or "\0" in password:
         raise WrongPassword("the password is empty")
-    guess = _guess(context, provider, name, address)
+    directory = provider.directory
+    assert directory is not None, "the caller has checked its kind"
+    guess = _guess(context, directory, whole_name(directory, name), address)
     with context.passwords.attempt(address, is_known=guess.is_at_home):
         # What the leader would refuse starts no process.
         known = context.state.find(Guesses, guess.id)
         guess.counted(known, sign_on_settings(context.state), context.clock.now())
         with context.providers.asking(provider) as contact:
-            return await _bound(context, contact, guess, name, password)
+            return await _bound(context, contact, directory, guess, name, password)
+
+
+async def proven_at_directory(
+    context: Context, address: str, user: User, password: str
+) -> Context | None:
+    """Check a user's password at the first of their directories; return None without one.
+
+    Otherwise returns the context for the request's own command. Raises Forbidden, and what
+    ``person_in_directory`` does.
+    """
+    for login in user.logins:
+        provider = context.state.find(IdentityProvider, login.provider)
+        name = next(filter(None, map(plain_name, login.names)), None)
+        if provider is None or name is None:
+            continue
+        assert isinstance(context.execute, ConditionalWrite), "it is the request of a client"
+        context, _ = context.execute.split()
+        try:
+            person = await person_in_directory(context, address, provider, name, password)
+        except (WrongPassword, SignOnRefused) as refused:
+            # A client would take their status for the end of its session.
+            raise Forbidden(f"{provider.name} refuses {name}: {refused}") from refused
+        if person.subject != login.subject:
+            raise Forbidden(f"{name} is now somebody else at {provider.name}: log in again")
+        return context
+    return None
 
 
 async def _bound(
-    context: Context, contact: Contact, guess: Guess, name: str, password: str
+    context: Context, contact: Contact, directory: Directory, guess: Guess, name: str, password: str
 ) -> Person:
     # First, so that a directory which is away costs nobody a guess.
     url = await contact.reach()
@@ -61,9 +92,10 @@ async def _bound(
     try:
         person = await contact.bind(url, name, password)
     except (WrongPassword, SignOnRefused, ProviderFailed):
-        await _settle(context, SettleGuess(id=guess.id, mark=mark, was_right=False))
+        await _settle(context, SettleGuess(id=guess.id, mark=mark))
         raise
-    await _settle(context, SettleGuess(id=guess.id, mark=mark, was_right=True))
+    proven = tuple(_name_digest(whole_name(directory, each)) for each in (name, *person.names))
+    await _settle(context, SettleGuess(id=guess.id, mark=mark, proven=proven))
     return person
 
 
@@ -73,14 +105,29 @@ async def _settle(context: Context, command: SettleGuess) -> None:
         await context.execute(command)
 
 
-def _guess(context: Context, provider: IdentityProvider, name: str, address: str) -> Guess:
-    """Return a guess that counts for the person, by whichever of their names it comes."""
-    short = short_name(name)
-    logins = (each.record.login_at(provider.id) for each in context.state.all_of(User))
-    named = [each for each in logins if each is not None and short in each.names]
-    first = min((each.names[0] for each in named), default=short)
+def _guess(context: Context, directory: Directory, name: str, address: str) -> Guess:
+    """Return a guess that counts for the person, by whichever name and provider it comes.
+
+    Only a login shows that two names belong to one person: until then, they count apart.
+    """
+    realm = realm_of(directory)
+    providers = (each.record for each in context.state.all_of(IdentityProvider))
+    alike = {each.id for each in providers if each.directory and realm_of(each.directory) == realm}
+    named = [
+        login
+        for user in context.state.all_of(User)
+        for login in user.record.logins
+        if login.provider in alike and any(whole_name(directory, n) == name for n in login.names)
+    ]
+    first = short_name(min((each.names[0] for each in named), default=name))
     return Guess(
-        id=f"guesses-{digest(f'{provider.id} {first}')[:32]}",
+        id=f"guesses-{digest(f'{realm} {first}')[:32]}",
+        name=_name_digest(name),
         is_known=bool(named),
         is_at_home=any(network_of(address) in each.places for each in named),
     )
+
+
+def _name_digest(name: str) -> str:
+    """People also type their password where the name belongs."""
+    return digest(name)[:32]
