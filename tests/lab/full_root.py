@@ -27,7 +27,7 @@ PACKAGES = (
     *("ebtables", "dnsmasq-base", "ovmf"),
     *("etcd-server", "etcd-client"),
     *("prometheus", "prometheus-alertmanager", "borgbackup", "openssh-client"),
-    "ethtool",
+    *("ethtool", "ldap-utils"),
 )
 # Debian 13 has these apart: disk leases need them.
 LOCK_PACKAGES = ("libvirt-daemon-lock", "libvirt-daemon-plugin-lockd")

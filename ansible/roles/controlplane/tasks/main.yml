@@ -17,6 +17,17 @@
     release_recommended: false
   when: controlplane_power_devices
 
+# Always: an identity provider is added through the API, without a playbook.
+- name: Install the program that asks directories, and the public CAs
+  ansible.builtin.include_role:
+    name: novacron.cluster.release
+    tasks_from: packages
+  vars:
+    release_packages:
+      - ldap-utils
+      - ca-certificates
+    release_recommended: false
+
 - name: Check whether it is installed
   ansible.builtin.stat:
     path: /etc/novacron/tls
