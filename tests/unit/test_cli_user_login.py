@@ -81,6 +81,14 @@ def test_a_password_is_asked_for_and_only_tokens_are_saved(fresh: Cli, api: Fake
     assert api.sent("POST")[1:] == []
 
 
+def test_the_request_after_a_login_waits_for_it_at_any_replica(fresh: Cli, api: FakeApi) -> None:
+    opened = tokens(1)
+    opened.headers["X-Novacron-Revision"] = "1.42.7"
+    api.on("POST", "sessions", opened)
+    assert log_in(fresh) == 0, fresh.stderr
+    assert api.requests[-1].headers["x-novacron-min-revision"] == "1.42.7"
+
+
 def test_second_login_without_an_endpoint_uses_the_same_cell(
     fresh: Cli, api: FakeApi, tmp_path: Path
 ) -> None:

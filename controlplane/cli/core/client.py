@@ -137,6 +137,10 @@ class Client:
         """The URL of the replica that answered last."""
         return self._endpoints[0].url
 
+    def continue_after(self, answer: Response) -> None:
+        """Have each replica answer with at least the state of an earlier answer."""
+        self._revision = answer.headers.get("x-novacron-revision", self._revision)
+
     def close(self) -> None:
         if self._connection is not None:
             self._connection.close()
@@ -349,7 +353,7 @@ class Client:
             raise UnexpectedAnswer(f"the response is larger than {ANSWER_BYTES_MAX} bytes")
         headers = _headers_of(response)
         answer = Response(response.status, headers, data)
-        self._revision = headers.get("x-novacron-revision", self._revision)
+        self.continue_after(answer)
         if response.status >= HTTPStatus.BAD_REQUEST:
             raise _refusal(answer, response.reason)
         return answer
