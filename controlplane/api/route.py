@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from controlplane.api.pacing import Pace
 from controlplane.services.context import Context, Permission, Principal
-from controlplane.services.public_urls import AskedHost
+from controlplane.services.public_urls import AskedName
 from controlplane.services.schemas.requests import (
     Document,
     DryRunQuery,
@@ -112,7 +112,7 @@ _PARTS: dict[Any, Callable[[Call], Any]] = {
     Context: attrgetter("context"),
     Principal: attrgetter("principal"),
     Metrics: attrgetter("metrics"),
-    AskedHost: lambda call: (call.host or b"").decode("latin-1"),
+    AskedName: lambda call: (call.host or b"").decode("latin-1"),
 }
 
 

@@ -8,7 +8,7 @@ from controlplane.services.context import Context
 from controlplane.state import ClusterState
 
 # The header ``Host`` of a request: the name by which its client has reached this replica.
-AskedHost = NewType("AskedHost", str)
+AskedName = NewType("AskedName", str)
 
 # The console's page that exchanges a link's secret, or a provider's code, for a session.
 LOGIN_PAGE = "/login"
@@ -24,7 +24,7 @@ def public_url_or(state: ClusterState, replica_url: str) -> str:
     return _one_name(state) or replica_url.rstrip("/")
 
 
-def url_for_client(context: Context, host: AskedHost) -> str:
+def url_for_client(context: Context, host: AskedName) -> str:
     """Return the cell's one name if a client came by it, or else the URL of this replica.
 
     A client that comes directly may not trust the proxy's certificate, or the proxy may be down.

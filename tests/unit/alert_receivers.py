@@ -36,6 +36,7 @@ class HandReceivers:
         self.slow_s: dict[str, float] = {}
         self.tries: list[tuple[float, str, str]] = []
         self.taken: list[tuple[str, list[str]]] = []
+        self.consoles: set[str] = set()
 
     def faults(self, route: AlertRoute) -> tuple[()]:
         return ()
@@ -43,6 +44,7 @@ class HandReceivers:
     async def deliver(self, route: AlertRoute, message: Message) -> str:
         now_s = asyncio.get_running_loop().time()
         self.tries.append((now_s, route.name, message.id))
+        self.consoles.add(message.console)
         await asyncio.sleep(self.slow_s.get(route.name, 0))
         if route.name in self.fails:
             raise self.fails[route.name]

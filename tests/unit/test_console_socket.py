@@ -15,7 +15,7 @@ from controlplane.commands.identity.accounts import SetRole
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.services.console_tickets import ConsoleTickets
 from controlplane.services.context import Permission, Principal, Scope
-from controlplane.services.public_urls import AskedHost
+from controlplane.services.public_urls import AskedName
 from controlplane.services.schemas.requests import NewConsole
 from controlplane.services.vm.consoles import open_console
 from shared.consoles import ConsoleClose, ConsoleKind, ConsolePass
@@ -122,7 +122,7 @@ class Consoled:
 
     async def ticket(self) -> str:
         view = await open_console(
-            self.context, self.admin, "web-1", NewConsole(), AskedHost(""), PATH
+            self.context, self.admin, "web-1", NewConsole(), AskedName(""), PATH
         )
         assert view.url == "wss://r1:8443" + PATH
         return view.ticket

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from controlplane.api.client_address import HOPS_MAX, client_address, resolve_client
 from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.services.public_urls import AskedHost, url_for_client
+from controlplane.services.public_urls import AskedName, url_for_client
 from controlplane.services.untrusted_proxies import ADDRESSES_MAX, KEPT
 from controlplane.tokens import Token
 from shared.cluster_settings import ProxyPatch, ProxySettings
@@ -213,7 +213,7 @@ async def test_a_login_of_another_replica_is_awaited_if_the_client_has_seen_it(w
     ],
 )
 def test_only_a_client_that_came_by_the_public_url_is_sent_there(world, host, url):
-    assert url_for_client(world.context, AskedHost(host)) == url
+    assert url_for_client(world.context, AskedName(host)) == url
 
 
 async def test_pages_may_open_consoles_at_the_public_url_and_at_replicas(world):

@@ -16,7 +16,7 @@ from controlplane.services.context import (
     Permission,
     Principal,
 )
-from controlplane.services.public_urls import AskedHost, url_for_client
+from controlplane.services.public_urls import AskedName, url_for_client
 from controlplane.services.schemas.guest_views import ConsoleTicketView
 from controlplane.services.schemas.requests import NewConsole
 from controlplane.services.scope import find_vm, needs
@@ -42,7 +42,7 @@ async def open_console(
     principal: Principal,
     reference: str,
     order: NewConsole,
-    host: AskedHost,
+    host: AskedName,
     path: str,
 ) -> ConsoleTicketView:
     """Return a ticket for a VM's console, and the URL under ``path`` that accepts it.
