@@ -105,6 +105,7 @@ def add_login(
     terminal.print(f"{login.user} logs in with novacron login --provider {provider} from now on")
     if had_password:
         with closing(invocation.client_of(replace(context, login=login))) as new:
+            new.continue_after(answer)
             has_password = new.get_as(MeView, path_of("me")).has_password
         terminal.print(_password_note(has_password=has_password, is_kept=keep_password))
 
