@@ -26,7 +26,7 @@ from shared.imports import Import, ImportSource
 from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
-from shared.sign_on import Guesses, IdentityProvider
+from shared.sign_on import Guesses, IdentityProvider, LogOut
 from shared.standbys import Standby, StandbySeries
 from shared.templates import Template
 from shared.volumes import Volume
@@ -102,6 +102,7 @@ OTHERS: tuple[type[Record], ...] = (
     Session,
     LoginLink,
     Guesses,
+    LogOut,
     Preferences,
     SigningKey,
     Share,

@@ -85,6 +85,7 @@ class ProviderLogin(Struct, frozen=True, kw_only=True, gc=False):
 
     ``groups`` are only those that some rule named then. For a directory, ``names`` are those by
     which it takes the password, and ``places`` the networks from which the user has logged in.
+    ``issued_at`` is when the provider named the groups, in seconds since 1970.
     """
 
     provider: str
@@ -93,6 +94,7 @@ class ProviderLogin(Struct, frozen=True, kw_only=True, gc=False):
     signed_on_at: datetime | None = None
     names: tuple[str, ...] = ()
     places: tuple[str, ...] = ()
+    issued_at: int = 0
 
 
 class User(Account, frozen=True, kw_only=True):

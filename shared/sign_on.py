@@ -6,7 +6,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from shared.identity import Role
+from shared.identity import Role, SignedOn
 from shared.model import Record
 from shared.open_enum import OpenEnum
 
@@ -84,7 +84,8 @@ class Person(Struct, frozen=True, kw_only=True, gc=False):
     """What a provider has proved of somebody; ``subject`` never changes, and ``name`` may.
 
     Of an ID token: its own ``sub``, the provider's session ``sid``, and ``issued_at`` by the
-    provider's clock. Of a directory: ``names``, by which it takes the person's password.
+    provider's clock. Of a directory: ``names``, by which it takes the person's password;
+    ``issued_at`` is when a replica began to ask it.
     """
 
     subject: str
@@ -95,6 +96,30 @@ class Person(Struct, frozen=True, kw_only=True, gc=False):
     sid: str = ""
     issued_at: int = 0
     names: tuple[str, ...] = ()
+
+
+class LogOut(Record, frozen=True, kw_only=True):
+    """What a provider's log-out names: its session, a person, or both; and when it was issued.
+
+    It is kept until ``expires_at``, since it may have overtaken a sign-on that it ends.
+    """
+
+    provider: str
+    sub: str
+    sid: str
+    issued_at: int
+    expires_at: datetime
+
+    def ends(self, signed_on: SignedOn | None) -> bool:
+        """Return whether it ends a sign-on. Those that began later go on, should it come again."""
+        if signed_on is None or signed_on.provider != self.provider:
+            return False
+        if signed_on.issued_at > self.issued_at:
+            return False
+        if self.sid and signed_on.sid:
+            return self.sid == signed_on.sid and self.sub in ("", signed_on.sub)
+        # Without the provider's session in both, any of the person's may be meant.
+        return bool(self.sub) and self.sub == signed_on.sub
 
 
 class Guesses(Record, frozen=True, kw_only=True):

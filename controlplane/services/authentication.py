@@ -8,7 +8,7 @@ as soon as this replica knows of it.
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import datetime
+from datetime import UTC, datetime
 from ipaddress import ip_address, ip_network
 
 from msgspec import Struct
@@ -45,6 +45,10 @@ from shared.model import DEFAULT_TENANT, ApiKey
 TENANT_HEADER = "X-Novacron-Tenant"
 SESSION_ID_PREFIX = "session-"
 NOT_READ_YET = "this replica has not read the cluster's records yet: try again in a few seconds"
+NOT_CURRENT = (
+    "this replica has lost the other ones, so it cannot tell whether the token is still valid: "
+    "try another replica"
+)
 # What everybody may do with their own account, also without naming one of their tenants.
 OWN = frozenset({Permission.ME_READ, Permission.ME_WRITE})
 # A thousand clients with ten tenants each, or with ten access tokens in their ten minutes.
@@ -133,14 +137,17 @@ class Authenticator:
             raise Unavailable(NOT_READ_YET)
         known = self._known.get(shown)
         if known is None or known.version != state.identity_version or known.until <= now:
-            known = self._find(shown, now)
+            try:
+                known = self._find(shown, now)
+            except Unauthenticated as refused:
+                # The session may have begun at another replica, and a client would give it up.
+                if str(refused) == ENDED and not self._is_current():
+                    raise Unavailable(NOT_CURRENT) from refused
+                raise
         rights = known.rights
         rights.check(now, address)
         if (shown.writes or not rights.is_root) and not self._is_current():
-            raise Unavailable(
-                "this replica has lost the other ones, so it cannot tell whether the token is "
-                "still valid: try another replica"
-            )
+            raise Unavailable(NOT_CURRENT)
         if rights.choices and permission not in OWN:
             raise _several_tenants(rights.choices)
         return Principal(
@@ -234,11 +241,15 @@ def rights_of(state: ClusterState, credential: str, tenant: str = "") -> Rights:
     owner = account_of(state, key.owner)
     if owner is None or owner.disabled:
         raise Unauthenticated("the token is not valid: its account was disabled or deleted")
+    stops_at = keys_stop_at(state, owner, sign_on_settings(state))
+    if stops_at == owner.created_at:
+        # No sign-on counts, as after a provider's deletion: a clock that is behind revives no key.
+        stops_at = datetime.min.replace(tzinfo=UTC)
     return replace(
         _limited(state, owner, key, tenant),
         expires_at=key.expires_at,
         addresses=key.addresses,
-        stops_at=keys_stop_at(state, owner, sign_on_settings(state)),
+        stops_at=stops_at,
     )
 
 

@@ -11,7 +11,7 @@ from shared.errors import RecordUnreadable
 from shared.idempotency import IdempotencyRecord
 from shared.identity import LoginLink, Preferences, Session, Share, SigningKey
 from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
-from shared.sign_on import Guesses
+from shared.sign_on import Guesses, LogOut
 from shared.standbys import StandbySeries
 
 ROOT = "/novacron/"
@@ -44,6 +44,7 @@ _FOLDERS: dict[type[Record], str] = {
     Session: f"{IDENTITY}sessions/",
     LoginLink: f"{IDENTITY}login-links/",
     Guesses: f"{IDENTITY}guesses/",
+    LogOut: f"{IDENTITY}log-outs/",
     Preferences: f"{IDENTITY}preferences/",
     SigningKey: f"{IDENTITY}signing-keys/",
     Share: f"{IDENTITY}shares/",

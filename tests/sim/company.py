@@ -318,7 +318,9 @@ class Company:
             who = self.visitor.admitted(context, shown, Permission.VMS_READ)
         except NovacronError as error:
             self.outcomes[f"sign-on: act {error.code}"] += 1
-            is_known = context.is_current() and true_time_s() - held.since_s > REFUSED_AFTER_S
+            # A replica that is cut off cannot know a new key; of a session it must say that.
+            is_known = true_time_s() - held.since_s > REFUSED_AFTER_S
+            is_known &= bool(held.session) or context.is_current()
             if stays and is_known and not isinstance(error, Unavailable):
                 self._cluster.observe(TurnedAway(what, error.code))
             return

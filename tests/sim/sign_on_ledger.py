@@ -56,7 +56,7 @@ class Guessed(Struct, frozen=True):
 
 
 class TurnedAway(Struct, frozen=True):
-    """A replica that knows of all changes has refused a password or a token that holds."""
+    """A replica has refused a password or a token that holds, and not just for the moment."""
 
     what: str
     error: str

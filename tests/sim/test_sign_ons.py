@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 from msgspec.structs import replace
 
 from controlplane.sign_on.breaker import PAUSE_S
-from shared.errors import NovacronError, ProviderFailed
+from shared.errors import NovacronError, ProviderFailed, SignOnRefused
 from shared.identity import User
 from tests.sim.bench import Bench
 from tests.sim.company import JOINS, PROGRAM, STAYS, WRONG_PASSWORD, Company, Held
@@ -22,6 +22,7 @@ from tests.sim.invariants.teams import REFUSED_AFTER_S
 from tests.sim.ledger import SimEvent
 from tests.sim.planted import SIGN_ONS
 from tests.sim.process import adopt_by_context
+from tests.sim.replica import SimReplica
 from tests.sim.simulation import simulate
 from tests.sim.virtual_loop import run_virtual
 
@@ -45,6 +46,28 @@ class Office(Bench):
             self.judge.take(event)
         except Violation as violation:
             self.violations.append(str(violation))
+
+    def leader_and_follower(self) -> tuple[SimReplica, SimReplica]:
+        replicas = self.cluster.replicas.values()
+        leader = next(each for each in replicas if each.control_plane is self.cluster.leading())
+        return leader, next(each for each in replicas if each is not leader)
+
+    @asynccontextmanager
+    async def overtaking(self, way: Way) -> AsyncIterator[None]:
+        """Hold a sign-on up at a follower once its provider has answered; others go on."""
+        leader, follower = self.leader_and_follower()
+        visitor, calls = self.company.visitor, self.company.provider.calls
+        calls.clear()
+        visitor.only = follower
+        held_up = asyncio.ensure_future(way(self.company))
+        await self.until(lambda: "/token" in calls, look_s=0.001)
+        follower.process.pause()
+        visitor.only = leader
+        await asyncio.sleep(2)
+        yield
+        follower.process.resume()
+        with pytest.raises(SignOnRefused):
+            await held_up
 
     async def acts(self, person: str) -> int:
         """Return how often the replicas admit what a person holds."""
@@ -117,19 +140,42 @@ def test_replicas_start_and_admit_people_while_the_provider_is_away() -> None:
     play(story)
 
 
+def test_a_log_out_ends_a_sign_on_that_it_has_overtaken() -> None:
+    async def story(office: Office) -> None:
+        async with office.overtaking(WAYS["browser"][1]):
+            await office.company.log_out("ada", by_sid=False)
+        await asyncio.sleep(1)
+        await office.company.in_browser("ada")
+        assert await office.acts("ada") == 3
+
+    play(story)
+
+
+def test_an_overtaken_sign_on_brings_back_no_group() -> None:
+    async def story(office: Office) -> None:
+        company = office.company
+        await company.in_browser("ada")
+        async with office.overtaking(WAYS["browser"][1]):
+            company.provider.groups["ada"] = []
+            with pytest.raises(SignOnRefused, match="no role"):
+                await company.in_browser("ada")
+        assert await office.acts("ada") == 0
+
+    play(story)
+
+
 async def with_a_death(office: Office, way: Way, victim: str, step: int) -> bool:
     """Take a way at a follower; return whether the victim has died, after so many steps."""
     cluster, company = office.cluster, office.company
-    replicas = cluster.replicas.values()
-    leader = next(each for each in replicas if each.control_plane is cluster.leading())
-    company.visitor.only = follower = next(each for each in replicas if each is not leader)
+    leader, follower = office.leader_and_follower()
+    company.visitor.only = follower
     mortal = {"replica": follower.process, "leader": leader.process}.get(victim, company.provider)
     mortal.die_in = step
     with suppress(NovacronError):
         await way(company)
     has_died = bool(company.provider.away) or not (follower.process.alive and leader.process.alive)
     mortal.die_in, company.provider.away, company.visitor.only = None, "", None
-    for replica in (each for each in replicas if not each.process.alive):
+    for replica in (each for each in cluster.replicas.values() if not each.process.alive):
         replica.crash()
     heal(cluster)
     await asyncio.sleep(RECOVERY_S)

@@ -41,7 +41,7 @@ from shared.placement_policies import PlacementPolicy, SpareNodes
 from shared.protocol import FilesKept, FilesToDelete
 from shared.quotas import Quota
 from shared.restores import Restored
-from shared.sign_on import Directory, GroupRole, Guesses, IdentityProvider
+from shared.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
 from shared.taints import Taint, TaintEffect
 from tests.unit.import_samples import IMPORTS
 from tests.unit.standby_samples import SALVAGE, STANDBYS
@@ -104,6 +104,7 @@ LIBRARY: tuple[Struct, ...] = (
                 signed_on_at=AT,
                 names=("ada",),
                 places=("10.0.0.7",),
+                issued_at=1_767_000_000,
             ),
         ),
         **ACCOUNT,
@@ -144,6 +145,14 @@ LIBRARY: tuple[Struct, ...] = (
     ),
     Guesses(
         id="guesses-1", count=1, names=("5e1f",), spare_used=True, waits_until=AT, expires_at=AT
+    ),
+    LogOut(
+        id="log-out-1",
+        provider="identity-provider-1",
+        sub="a1",
+        sid="s1",
+        issued_at=1_767_000_000,
+        expires_at=AT,
     ),
     identity.Session(
         id="session-1",

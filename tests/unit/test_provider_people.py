@@ -6,6 +6,7 @@ import pytest
 
 from shared.identity import Session
 from shared.model import ApiKey
+from shared.sign_on import LogOut
 from tests.unit.sign_on_world import PROVIDER, Company, refusal, secret_in
 from tests.unit.test_logins import PASSWORD
 
@@ -294,3 +295,45 @@ async def test_who_logs_out_is_told_the_providers_page(world):
         "/logout?client_id=novacron&post_logout_redirect_uri=https%3A%2F%2Fr1%3A8443%2Flogin"
     )
     assert await world.admin("GET", "/me/provider-logout") == {"url": None}
+
+
+async def test_keys_of_a_deleted_provider_stay_stopped_at_a_clock_that_is_behind(world):
+    key = await world.key_of(await world.sign_on())
+    await world.admin("POST", "/users/ada/actions/grant", {"role": "viewer", "tenant": "default"})
+    await world.admin("DELETE", PROVIDER)
+
+    world.wait(minutes=-5)
+
+    assert (await world.get(key)).status_code == 401
+
+
+async def test_a_log_out_is_kept_once_and_for_an_hour(world):
+    token = world.provider.log_out_token(sub="sub-ada")
+    for _ in range(2):
+        await world.log_out(token)
+    world.wait(minutes=59)
+    world.forget()
+    assert world.state.count(LogOut) == 1
+    world.wait(minutes=1)
+    world.forget()
+    assert world.state.count(LogOut) == 0
+
+
+async def test_a_group_counts_at_the_second_sign_on_after_a_clock_was_put_back(world):
+    await world.sign_on()
+    await world.give("new", "viewer")
+    world.provider.groups["ada"] = ["new"]
+    world.wait(seconds=-10)
+
+    assert (await world.try_sign_on()).status_code == 401
+    assert await world.may(await world.sign_on())
+
+
+async def test_a_replica_that_is_cut_off_calls_no_unknown_session_ended(world):
+    session = await world.sign_on()
+    await world.send("DELETE", "/sessions/current", token=session)
+    assert (await world.get(session)).status_code == 401
+
+    world.is_current = False
+
+    assert (await world.get(session)).status_code == 503

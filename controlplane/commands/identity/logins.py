@@ -16,7 +16,7 @@ from shared.cluster_settings import SignOnSettings
 from shared.errors import NotFound, Unauthenticated
 from shared.identity import LoginLink, Preferences, ServiceAccount, Session, Tenant, Trust, User
 from shared.model import DEFAULT_TENANT, ApiKey, Record
-from shared.sign_on import Guesses, IdentityProvider
+from shared.sign_on import Guesses, IdentityProvider, LogOut
 
 # A user's oldest session ends when there are more.
 SESSIONS_MAX = 50
@@ -195,8 +195,8 @@ class SetPassword(Struct, frozen=True, kw_only=True, tag="set_password"):
 
 
 class ForgetLogins(Struct, frozen=True, kw_only=True):
-    """Deletes sessions, login links and guesses that are over, API keys whose account or tenant is
-    gone, and the preferences of deleted accounts and keys.
+    """Deletes sessions, login links, guesses and log-outs that are over, API keys whose account or
+    tenant is gone, and the preferences of deleted accounts and keys.
 
     Users with a password or a second provider lose the groups of a sign-on that is too old.
     Returns whether there may be more.
@@ -208,8 +208,8 @@ class ForgetLogins(Struct, frozen=True, kw_only=True):
             for each in transaction.all_of(Session)
             if _is_over(transaction, each)
         ]
-        ending: list[LoginLink | Guesses] = [*transaction.all_of(LoginLink)]
-        ending += transaction.all_of(Guesses)
+        ending: list[LoginLink | Guesses | LogOut] = [*transaction.all_of(LoginLink)]
+        ending += (*transaction.all_of(Guesses), *transaction.all_of(LogOut))
         over += [(type(each), each.id) for each in ending if each.expires_at <= transaction.now]
         over += [
             (Preferences, each.id)

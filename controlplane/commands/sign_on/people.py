@@ -9,7 +9,6 @@ from __future__ import annotations
 import itertools
 import re
 import unicodedata
-from collections.abc import Iterable
 from datetime import timedelta
 
 from msgspec import Struct
@@ -25,10 +24,12 @@ from shared.errors import SignOnRefused
 from shared.identity import ProviderLogin, Session, SignedOn, User
 from shared.ids import looks_like_id
 from shared.model import ApiKey
-from shared.sign_on import IdentityProvider, Person
+from shared.sign_on import IdentityProvider, LogOut, Person
 
 # Where a person of a directory has logged in last.
 PLACES_MAX = 10
+# For sign-ons that are still on their way to the leader, also through a replica that stands still.
+LOG_OUT_KEPT = timedelta(hours=1)
 # Leaves room for the provider's name and a number.
 _NAME_PART_MAX = 28
 # Authors of audit records that have no account.
@@ -64,6 +65,8 @@ class SignOn(Struct, frozen=True, kw_only=True, tag="sign_on"):
         provider = transaction.find(IdentityProvider, self.provider_id)
         if provider is None:
             raise SignOnRefused("the provider was deleted at this moment")
+        if any(each.ends(self._signed_on) for each in transaction.all_of(LogOut)):
+            raise SignOnRefused(f"{provider.name} has logged you out at this moment: begin again")
         known = self._account(transaction, provider)
         if known is not None and known.disabled:
             raise SignOnRefused("the account is disabled: ask an administrator")
@@ -71,10 +74,8 @@ class SignOn(Struct, frozen=True, kw_only=True, tag="sign_on"):
         login = self._login(user, provider)
         user = _with_login(user, login)
         if not any(is_place(transaction, each) for each in roles_of(transaction, user)):
-            if known is not None and self.joining is None and user != known:
-                transaction.put(user)
-                by = replace(self.by, principal=user.name, account=user.id)
-                transaction.audit("user.lose_groups", user.id, by)
+            if known is not None and self.joining is None:
+                self._lose_groups(transaction, known, login)
             return ""
         if provider.directory is not None:
             user = with_code_used(transaction, user, self.proof)
@@ -89,6 +90,24 @@ class SignOn(Struct, frozen=True, kw_only=True, tag="sign_on"):
         if self.joining is not None:
             _join(transaction, user, provider, self.joining, by)
         return self._open(transaction, user, by)
+
+    @property
+    def _signed_on(self) -> SignedOn:
+        person = self.person
+        return SignedOn(
+            provider=self.provider_id, sub=person.sub, sid=person.sid, issued_at=person.issued_at
+        )
+
+    def _lose_groups(self, transaction: Transaction, user: User, login: ProviderLogin) -> None:
+        before = user.login_at(self.provider_id)
+        assert before is not None, "the user was found by this login"
+        has_changed = replace(login, issued_at=before.issued_at) != before
+        # After a clock was put back, the next sign-on is in order again.
+        if has_changed or login.issued_at < before.issued_at:
+            transaction.put(_with_login(user, login))
+        if has_changed:
+            by = replace(self.by, principal=user.name, account=user.id)
+            transaction.audit("user.lose_groups", user.id, by)
 
     def _account(self, transaction: Transaction, provider: IdentityProvider) -> User | None:
         known = user_with(transaction.all_of(User), provider.id, self.person.subject)
@@ -122,48 +141,33 @@ class SignOn(Struct, frozen=True, kw_only=True, tag="sign_on"):
         named = {key(rule.group) for rule in provider.rules}.intersection(map(key, person.groups))
         login = user.login_at(provider.id)
         login = login or ProviderLogin(provider=provider.id, subject=person.subject)
-        return replace(login, groups=tuple(sorted(named)), names=person.names)
+        if person.issued_at < login.issued_at:
+            # A later sign-on has overtaken this one, which must not bring lost groups back.
+            named.intersection_update(login.groups)
+        groups = tuple(sorted(named))
+        return replace(login, groups=groups, names=person.names, issued_at=person.issued_at)
 
     def _open(self, transaction: Transaction, user: User, by: Author) -> str:
-        person = self.person
-        signed_on = SignedOn(
-            provider=self.provider_id, sub=person.sub, sid=person.sid, issued_at=person.issued_at
-        )
         ends_at = transaction.now + timedelta(hours=sign_on_settings(transaction).hours)
-        session = replace(self.session, user=user.id, signed_on=signed_on, ends_at=ends_at)
+        session = replace(self.session, user=user.id, signed_on=self._signed_on, ends_at=ends_at)
         return store_session(transaction, session, by)
 
 
-class LogOut(Struct, frozen=True, kw_only=True):
-    """What a provider's log-out names: its session, a person, or both; and when it was issued."""
-
-    provider: str
-    sub: str
-    sid: str
-    issued_at: int
-
-    def ends(self, sessions: Iterable[Session]) -> list[Session]:
-        """Return the sessions that it ends. Those that began later go on, should it come again."""
-        return [each for each in sessions if each.signed_on and self._ends(each.signed_on)]
-
-    def _ends(self, signed_on: SignedOn) -> bool:
-        if signed_on.provider != self.provider or signed_on.issued_at > self.issued_at:
-            return False
-        if self.sid and signed_on.sid:
-            return self.sid == signed_on.sid and self.sub in ("", signed_on.sub)
-        # Without the provider's session in both, any of the person's may be meant.
-        return bool(self.sub) and self.sub == signed_on.sub
-
-
 class EndSignOns(Struct, frozen=True, kw_only=True, tag="end_sign_ons"):
-    """Ends the sessions that a provider's log-out names; returns the provider's id."""
+    """Ends the sessions that a provider's log-out names; returns the provider's id.
+
+    The ``log_out`` is complete except for its end.
+    """
 
     log_out: LogOut
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
+        if transaction.find(LogOut, self.log_out.id) is None:
+            transaction.put(replace(self.log_out, expires_at=transaction.now + LOG_OUT_KEPT))
+        sessions = transaction.all_of(Session)
         # They are those of one person, who has fewer than that.
-        ended = self.log_out.ends(transaction.all_of(Session))[:FORGET_MAX]
+        ended = [each for each in sessions if self.log_out.ends(each.signed_on)][:FORGET_MAX]
         for session in ended:
             transaction.delete(Session, session.id)
         if ended:

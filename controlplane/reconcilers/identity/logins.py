@@ -8,7 +8,7 @@ from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.identity.signing import PRIVATE_BYTES, new_signing_key
 from shared.identity import LoginLink, Preferences, Session, SigningKey
-from shared.sign_on import Guesses, IdentityProvider
+from shared.sign_on import Guesses, IdentityProvider, LogOut
 
 
 class RotateSigningKeys:
@@ -39,7 +39,7 @@ class ForgetOldLogins:
 
     async def reconcile(self) -> None:
         state = self._term.state
-        kinds = (Session, LoginLink, Preferences, Guesses, IdentityProvider)
+        kinds = (Session, LoginLink, Preferences, Guesses, LogOut, IdentityProvider)
         counts = [state.count(kind) for kind in kinds]
         more = any(counts) or any(key.record.owner for key in state.api_keys.values())
         while more:

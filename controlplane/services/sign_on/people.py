@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from controlplane.commands.identity.second_factor import Proof
-from controlplane.commands.sign_on.people import EndSignOns, Joining, LogOut, SignOn
+from controlplane.commands.sign_on.people import EndSignOns, Joining, SignOn
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.identity.own_account import own_user, proven_user
 from controlplane.services.identity.sessions import Login, check_own_page, login_of, new_session
@@ -33,7 +33,7 @@ from controlplane.services.sign_on.providers import find_provider
 from controlplane.sign_on import id_tokens
 from controlplane.sign_on.id_tokens import BadToken, printable
 from controlplane.sign_on.oidc import PASTE, Secrets
-from controlplane.tokens import new_secret
+from controlplane.tokens import digest, new_secret
 from shared.errors import (
     FieldError,
     Forbidden,
@@ -46,7 +46,7 @@ from shared.errors import (
 )
 from shared.identity import Session, User
 from shared.problems import NAMED_MAX
-from shared.sign_on import IdentityProvider, Person, ProviderKind
+from shared.sign_on import IdentityProvider, LogOut, Person, ProviderKind
 
 # Time for a password, a second factor and a first consent.
 LIFETIME = timedelta(minutes=15)
@@ -122,8 +122,15 @@ async def log_out_by_provider(
     except BadToken as bad:
         raise MalformedRequest(f"the token {bad}") from bad
     sub, sid = (id_tokens.text_of(claims, each) for each in ("sub", "sid"))
+    issued_at = id_tokens.moment(claims, "iat")
     log_out = LogOut(
-        provider=provider.id, sub=sub, sid=sid, issued_at=id_tokens.moment(claims, "iat")
+        # The same token again makes no second record.
+        id=f"log-out-{digest(repr((provider.id, sub, sid, issued_at)))[:32]}",
+        provider=provider.id,
+        sub=sub,
+        sid=sid,
+        issued_at=issued_at,
+        expires_at=context.clock.now(),
     )
     by = replace(principal.author, principal=f"provider {provider.name}")
     await context.execute(EndSignOns(log_out=log_out, by=by))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from controlplane.commands.identity.accounts import user_with
 from controlplane.commands.sign_on.people import Joining
@@ -85,7 +85,9 @@ async def _at_directory(
     assert isinstance(context.execute, ConditionalWrite), "a login is the request of a client"
     context, _ = context.execute.split()
     signs = None if new.browser else signer(context)
+    asked_at = int(context.clock.now().timestamp())
     person = await person_in_directory(context, principal.address, provider, name, password)
+    person = replace(person, issued_at=asked_at)
     if joining is None:
         users = (each.record for each in context.state.all_of(User))
         user = user_with(users, provider.id, person.subject)

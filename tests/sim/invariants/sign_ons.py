@@ -8,7 +8,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL
 from shared.cluster_settings import SignOnSettings
 from shared.identity import LoginLink, ServiceAccount, Session, User
 from shared.model import Cluster, Record
-from shared.sign_on import Guesses, IdentityProvider
+from shared.sign_on import Guesses, IdentityProvider, LogOut
 from tests.sign_on.own_provider import LOCKED_AFTER
 from tests.sim.invariants.teams import REFUSED_AFTER_S
 from tests.sim.ledger import Committed, Ledger, SimEvent
@@ -75,4 +75,4 @@ def _is_new(record: Record | None) -> bool:
             return record.for_terminal
         case Cluster():
             return record.sign_on != SignOnSettings()
-    return isinstance(record, IdentityProvider | Guesses)
+    return isinstance(record, IdentityProvider | Guesses | LogOut)
