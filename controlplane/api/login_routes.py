@@ -10,7 +10,7 @@ from controlplane.api.pacing import Pace
 from controlplane.api.route import Call, Route, delete, get, post, put
 from controlplane.services.identity import api_keys, logins, own_account, preferences, signing
 from controlplane.services.schemas.login_views import NewSession, SessionTokens
-from controlplane.services.sign_on import ways_in
+from controlplane.services.sign_on import second_factor, ways_in
 
 PASSWORD = frozenset({"password"})
 
@@ -104,7 +104,7 @@ ROUTES: tuple[Route, ...] = (
     ),
     post(
         "/me/actions/end-second-factor",
-        own_account.end_own_second_factor,
+        second_factor.end_own_second_factor,
         "Log in with the password alone again",
         secrets=PASSWORD,
     ),

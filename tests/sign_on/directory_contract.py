@@ -1,4 +1,4 @@
-"""What holds for every directory: the tests' own, slapd and Samba.
+"""Holds the tests that every directory passes: the tests' own, slapd and Samba.
 
 A subclass has the fixture ``office``, whose provider gives the groups ops, staff and all a role. It
 knows ada, who is in ops and staff, and bob, who is not in ops. Five wrong passwords lock an

@@ -91,8 +91,7 @@ async def test_guesses_by_both_names_and_two_providers_lock_no_known_account(ca,
     assert (await office.log_in("alan")).status_code == 201
 
 
-async def test_two_wrong_passwords_lock_no_account_whose_names_are_not_known_yet(office):
-    await office.change_settings(wrong_passwords=2)
+async def test_guesses_by_both_names_lock_no_account_that_has_never_logged_in(office):
     statuses = await office.guess(*("edsger", "e.dijkstra@example.org") * 3)
     assert statuses.count(401) == 4
     office.wait(minutes=30)
@@ -100,8 +99,8 @@ async def test_two_wrong_passwords_lock_no_account_whose_names_are_not_known_yet
 
 
 async def test_a_namesake_s_logins_lock_no_account(office):
-    for _ in range(3):
-        await office.guess("barbara", "barbara")
+    for _ in range(5):
         await office.log_in("barbara@example.org", password_of("namesake"))
+        await office.guess("barbara")
     office.wait(minutes=30)
     assert (await office.log_in("barbara")).status_code == 201

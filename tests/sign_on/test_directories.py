@@ -67,6 +67,10 @@ def processes_for(url):
     return found
 
 
+def open_files():
+    return set(Path("/proc/self/fd").iterdir())
+
+
 class TestSlapd(DirectoryContract):
     pass
 
@@ -215,7 +219,7 @@ async def test_a_missing_ldapsearch_is_named(office, tmp_path, monkeypatch):
 
 async def test_a_waiting_process_shows_no_password_and_ends_with_its_request(slapd, silent_url):
     directory = Directory(urls=(silent_url,), base=BASE, person=PERSON)
-    files = set(Path("/proc/self/fd").iterdir())
+    files = open_files()
     login = asyncio.create_task(ldapsearch.bind(directory, slapd.ca, silent_url, "ada", "s3cret"))
     while not (found := processes_for(silent_url)):
         assert not login.done()
@@ -227,7 +231,7 @@ async def test_a_waiting_process_shows_no_password_and_ends_with_its_request(sla
     with pytest.raises(asyncio.CancelledError):
         await login
     assert not process.exists()
-    assert set(Path("/proc/self/fd").iterdir()) <= files
+    assert open_files() <= files
 
 
 async def test_the_machine_s_ldap_conf_counts_for_nothing(slapd, tmp_path, monkeypatch):

@@ -23,7 +23,10 @@ THREE = ("ada",) * 3
 
 @pytest.fixture
 async def office():
-    return await Office().begin(OFFICE, "ops", "staff")
+    """ada has logged in at ``HOME``, and bob never."""
+    made = await Office().begin(OFFICE, "ops", "staff")
+    await made.log_in("ada")
+    return made
 
 
 class TestOwnProvider(DirectoryContract):
@@ -70,13 +73,19 @@ async def test_after_three_wrong_passwords_none_is_sent_for_thirty_minutes(offic
     assert await office.guess(*THREE) == [401] * 3
     calls = len(office.provider.calls)
     office.wait(minutes=29)
-    refused = await office.log_in("ada")
+    refused = await office.log_in("ada", address=ELSEWHERE)
     assert refusal(refused).endswith("try again in 1 min")
     assert (refused.status_code, refused.headers["Retry-After"]) == (429, "60")
     assert len(office.provider.calls) == calls
     assert (await office.log_in("bob")).status_code == 201
     office.wait(minutes=1)
-    assert (await office.log_in("ada")).status_code == 201
+    assert (await office.log_in("ada", address=ELSEWHERE)).status_code == 201
+
+
+async def test_a_name_that_may_be_one_of_two_gets_half_of_the_guesses(office):
+    assert await office.guess("bob", "bob", "bob") == [401, 401, 429]
+    await office.begin({**OFFICE, "name": "other", "person": "uid={},dc=example,dc=test"})
+    assert await office.guess(*["cleo"] * 4, provider="other") == [401] * 3 + [429]
 
 
 async def test_the_pause_counts_from_the_last_wrong_password(office):
@@ -103,24 +112,21 @@ async def test_number_and_pause_are_settings(office):
 
 
 async def test_strangers_keep_nobody_out_at_a_known_address(office):
-    await office.log_in("ada")
     for name in ("ada", "ada@elsewhere.test"):
-        await office.guess(name, name, name)
+        await office.guess(name, name, name, "ada")
         assert (await office.log_in("ada", address=ELSEWHERE)).status_code == 429
         assert (await office.log_in("ada")).status_code == 201
     # Guesses by a name that may be another person's still count, and the spare try is back.
-    assert (await office.log_in("ada", address=ELSEWHERE)).status_code == 429
+    assert await office.guess("ada", "ada") == [401, 429]
     assert (await office.log_in("ada")).status_code == 201
 
 
 async def test_a_known_address_has_one_spare_try(office):
-    await office.log_in("ada")
     assert await office.guess(*THREE, *THREE, address=HOME) == [401] * 4 + [429] * 2
     assert office.provider.wrong["ada"] == 4
 
 
 async def test_another_person_s_address_gives_no_spare_try(office):
-    await office.log_in("ada")
     await office.log_in("bob", address=ELSEWHERE)
     assert await office.guess(*THREE, "ada") == [401] * 3 + [429]
 
@@ -156,8 +162,7 @@ async def test_a_late_right_answer_forgets_no_later_guess(office):
     await office.guess("ada", "ada")
     answered.set()
     assert (await login).status_code == 201
-    await office.guess(*THREE)
-    assert office.provider.wrong["ada"] <= 3
+    assert await office.guess("ada") == [429]
 
 
 @pytest.mark.parametrize("fault", ["slow", "unknown"])
@@ -193,7 +198,6 @@ async def test_a_directory_that_is_away_costs_no_guess(office):
 
 
 async def test_thousands_of_guessed_names_keep_only_new_people_out_for_a_while(office):
-    await office.log_in("ada")
     await office.guess("nobody")
     (first,) = office.state.all_of(Guesses)
     assert b"nobody" not in pack(first.record)
@@ -247,9 +251,9 @@ async def test_add_login_joins_an_account_and_its_guesses_count(office):
     wish = {"provider": "office", "password": own["password"]}
     begun = await office.ask_api("POST", "/me/actions/add-login", wish, token=token)
     joining = {"provider": None, "sign_on": {"handle": begun.json()["handle"]}}
-    assert await office.guess("bob", "bob", **joining) + await office.guess("bob") == [401] * 3
-    assert await office.guess("bob", **joining) == [429]
+    assert await office.guess("ada", "ada", **joining) + await office.guess("ada") == [401] * 3
+    assert await office.guess("ada", **joining) == [429]
 
-    assert (await office.log_in("ada", **joining)).json()["user"] == made.json()["id"]
-    assert (await office.log_in("ada")).json()["user_name"] == "lovelace"
+    assert (await office.log_in("bob", **joining)).json()["user"] == made.json()["id"]
+    assert (await office.log_in("bob")).json()["user_name"] == "lovelace"
     assert (await office.ask_api("POST", "/sessions", own, token=None)).status_code == 401

@@ -27,12 +27,15 @@ ANSWER_WITHIN = timedelta(seconds=30)
 class Guess(Struct, frozen=True, kw_only=True):
     """A password for one person; ``is_at_home``: from where they have logged in before.
 
-    ``name`` is a digest of the name that it comes with.
+    ``name`` is a digest of the name that it comes with. ``may_have_alias``: the account may have
+    a second name, whose guesses count apart. Those of an Active Directory have two, such as ada and
+    a.lovelace@example.com, and only a login shows that they belong together.
     """
 
     id: str
     name: str
     is_known: bool
+    may_have_alias: bool
     is_at_home: bool
 
     def counted(self, known: Guesses | None, settings: SignOnSettings, now: datetime) -> Guesses:
@@ -41,7 +44,11 @@ class Guess(Struct, frozen=True, kw_only=True):
             known = Guesses(id=self.id, count=0, expires_at=now)
         if known.waits_until is not None and known.waits_until > now:
             raise TooManyAttempts("another login of this name is under way: try again soon", 1)
-        is_spare = known.count >= settings.wrong_passwords
+        allowed = settings.wrong_passwords
+        if self.may_have_alias:
+            # Both names together get what a known person gets with the spare try.
+            allowed = (allowed + 1) // 2
+        is_spare = known.count >= allowed
         if is_spare and (known.spare_used or not self.is_at_home):
             left_s = (known.expires_at - now).total_seconds()
             raise TooManyAttempts(

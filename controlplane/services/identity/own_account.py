@@ -32,13 +32,11 @@ from controlplane.services.schemas.login_views import (
     MeView,
     NewPassword,
     PasswordChange,
-    PasswordCheck,
     RecoveryCodes,
     SecondFactorSecret,
     TenantRole,
 )
 from controlplane.services.scope import needs
-from controlplane.services.sign_on.directories import proven_at_directory
 from controlplane.state import ClusterState
 from shared.errors import FieldError, Forbidden, StateConflict, ValidationFailed
 from shared.identity import WHOLE_CLUSTER, Role, ServiceAccount, Session, Tenant, User
@@ -142,24 +140,6 @@ async def confirm_second_factor(
     )
     await context.execute(command)
     return RecoveryCodes(recovery_codes=codes)
-
-
-@needs(Permission.ME_WRITE)
-async def end_own_second_factor(
-    context: Context, principal: Principal, check: PasswordCheck
-) -> UserView:
-    """Let the caller log in with the password alone: their own, or else that of their directory.
-
-    Raises Forbidden, TooManyAttempts, ProviderFailed.
-    """
-    user, proven = own_user(context, principal), None
-    if needs_provider(user):
-        proven = await proven_at_directory(context, principal.address, user, check.password)
-    if proven is None:
-        await proven_user(context, principal, check.password)
-    context = proven or context
-    command = EndSecondFactor(user_id=user.id, by=principal.author)
-    return item_after(context, USERS, await context.execute(command))
 
 
 @needs(write_permission(User))

@@ -6,14 +6,12 @@ from contextlib import suppress
 
 from controlplane.commands.identity.logins import sign_on_settings
 from controlplane.commands.sign_on.guesses import ANSWER_WITHIN, CountGuess, Guess, SettleGuess
-from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context
 from controlplane.services.passwords import network_of
 from controlplane.sign_on.directory_names import plain_name, realm_of, short_name, whole_name
 from controlplane.sign_on.providers import Contact
 from controlplane.tokens import digest
 from shared.errors import (
-    Forbidden,
     OutcomeUnknown,
     ProviderFailed,
     SignOnRefused,
@@ -54,32 +52,6 @@ async def person_in_directory(
             return await _bound(context, contact, directory, guess, name, password)
 
 
-async def proven_at_directory(
-    context: Context, address: str, user: User, password: str
-) -> Context | None:
-    """Check a user's password at the first of their directories; return None without one.
-
-    Otherwise returns the context for the request's own command. Raises Forbidden, and what
-    ``person_in_directory`` does.
-    """
-    for login in user.logins:
-        provider = context.state.find(IdentityProvider, login.provider)
-        name = next(filter(None, map(plain_name, login.names)), None)
-        if provider is None or name is None:
-            continue
-        assert isinstance(context.execute, ConditionalWrite), "it is the request of a client"
-        context, _ = context.execute.split()
-        try:
-            person = await person_in_directory(context, address, provider, name, password)
-        except (WrongPassword, SignOnRefused) as refused:
-            # A client would take their status for the end of its session.
-            raise Forbidden(f"{provider.name} refuses {name}: {refused}") from refused
-        if person.subject != login.subject:
-            raise Forbidden(f"{name} is now somebody else at {provider.name}: log in again")
-        return context
-    return None
-
-
 async def _bound(
     context: Context, contact: Contact, directory: Directory, guess: Guess, name: str, password: str
 ) -> Person:
@@ -106,10 +78,7 @@ async def _settle(context: Context, command: SettleGuess) -> None:
 
 
 def _guess(context: Context, directory: Directory, name: str, address: str) -> Guess:
-    """Return a guess that counts for the person, by whichever name and provider it comes.
-
-    Only a login shows that two names belong to one person: until then, they count apart.
-    """
+    """Return a guess that counts for the person, by whichever name and provider it comes."""
     realm = realm_of(directory)
     providers = (each.record for each in context.state.all_of(IdentityProvider))
     alike = {each.id for each in providers if each.directory and realm_of(each.directory) == realm}
@@ -124,6 +93,7 @@ def _guess(context: Context, directory: Directory, name: str, address: str) -> G
         id=f"guesses-{digest(f'{realm} {first}')[:32]}",
         name=_name_digest(name),
         is_known=bool(named),
+        may_have_alias=not named and not directory.person,
         is_at_home=any(network_of(address) in each.places for each in named),
     )
 
