@@ -11,7 +11,7 @@ import asyncio
 import enum
 
 from controlplane.api.answer import Exchange
-from controlplane.commands.upgrade import STORAGE_LEVEL
+from controlplane.services.cluster.settings import request_limits
 from controlplane.services.passwords import network_of
 from controlplane.state import ClusterState
 from controlplane.telemetry.exporter import Metrics
@@ -77,7 +77,7 @@ class Pacer:
         TooManyRequests, which counts nothing.
         """
         exchange.is_counted = True
-        limits = self._limits()
+        limits = request_limits(self._state)
         if limits is None or pace is Pace.FREE:
             return False
         name = _name(exchange, address, pace)
@@ -88,7 +88,7 @@ class Pacer:
         is_admitted = allowance.waiting < WAITING_MAX and await self._wait(allowance, limits)
         self._metrics.request_paced(is_refused=not is_admitted)
         if not is_admitted:
-            raise _refusal(exchange, allowance, self._limits() or limits)
+            raise _refusal(exchange, allowance, request_limits(self._state) or limits)
         return True
 
     def count_rows(self, exchange: Exchange, address: str, rows: int) -> None:
@@ -99,19 +99,12 @@ class Pacer:
         if allowance is not None:
             allowance.left -= rows // ROWS_PER_REQUEST
 
-    def _limits(self) -> RequestLimits | None:
-        """Return the limits; None until an upgrade is finalized, as nobody could raise them."""
-        cluster = self._state.cluster()
-        if cluster is None or cluster.schema_level < STORAGE_LEVEL:
-            return None
-        return cluster.requests
-
     async def _wait(self, allowance: _Allowance, limits: RequestLimits) -> bool:
         """Wait behind the earlier requests of a name; return whether the turn came in time."""
         allowance.waiting += 1
         try:
             async with asyncio.timeout(WAIT_S), allowance.turn:
-                while allowance.grow(limits := self._limits() or limits) < 1:
+                while allowance.grow(limits := request_limits(self._state) or limits) < 1:
                     missing_s = (1 - allowance.left) / limits.per_second
                     await asyncio.sleep(min(max(missing_s, _SLEEP_MIN_S), _SLEEP_MAX_S))
                 allowance.left -= 1

@@ -31,15 +31,15 @@ def refuse(page: Page, url: str, until: Callable[[], bool] = lambda: True) -> li
     return times
 
 
-def test_list_stream_and_change_wait_as_told(
+def test_list_stream_and_change_wait_for_retry_after(
     cell: ServedWorld, open_page: Open, expected: list[str]
 ) -> None:
     expected += ["429 for GET", "429 for POST"]
     page = open_page(cell, "/healthz")
     lists = refuse(page, "**/api/v1/vms?*")
     streams = refuse(page, "**/api/v1/events?objects=*")
-    is_told = False
-    changes = refuse(page, "**/api/v1/{batches,vms/*/actions/*}", lambda: is_told)
+    is_shown = False
+    changes = refuse(page, "**/api/v1/{batches,vms/*/actions/*}", lambda: is_shown)
     vm_id = vm_named(cell, "build-1")
 
     page.goto(f"{cell.url}/vms")
@@ -48,7 +48,7 @@ def test_list_stream_and_change_wait_as_told(
     with page.expect_response(lambda answer: answer.request.method == "POST" and answer.ok):
         page.get_by_role("button", name="Shut down").click()
         expect(page.locator("main")).to_contain_text("your change waits for its turn")
-        is_told = True
+        is_shown = True
 
     assert cell.world.state.vms[vm_id].record.request_number == 1
     assert [times[1] - times[0] >= AFTER_S for times in (lists, streams, changes)] == [True] * 3

@@ -51,7 +51,7 @@ def client(api: FakeApi, cell: CellFiles, terminal: Sleeper) -> Iterator[Client]
     made.close()
 
 
-def test_write_waits_as_told_under_one_key_and_says_so_once(
+def test_write_waits_as_asked_under_one_key_and_says_so_once(
     api: FakeApi, client: Client, terminal: Sleeper
 ) -> None:
     api.on("POST", "vms", *[over_limit()] * ATTEMPTS, {"id": "op-1"})
@@ -64,12 +64,12 @@ def test_write_waits_as_told_under_one_key_and_says_so_once(
 
 
 @pytest.mark.parametrize(
-    ("told", "waited"), [("soon", 1), ("0", 1), ("9" * 5000, 60)], ids=["word", "none", "huge"]
+    ("header", "waited"), [("soon", 1), ("0", 1), ("9" * 5000, 60)], ids=["word", "none", "huge"]
 )
 def test_odd_retry_after_gives_a_sensible_wait(
-    api: FakeApi, client: Client, terminal: Sleeper, told: str, waited: int
+    api: FakeApi, client: Client, terminal: Sleeper, header: str, waited: int
 ) -> None:
-    api.on("GET", "me", over_limit(told), {})
+    api.on("GET", "me", over_limit(header), {})
 
     client.get_once("/api/v1/me")
 
@@ -118,7 +118,7 @@ def ansible(terminal: Sleeper) -> Any:
     return module
 
 
-def test_ansible_waits_as_told_at_the_same_replica(
+def test_ansible_waits_as_asked_at_the_same_replica(
     api: FakeApi, cell: CellFiles, ansible: Any, terminal: Sleeper
 ) -> None:
     api.on("POST", "vms", over_limit(), over_limit("2"), {"id": "op-1"})

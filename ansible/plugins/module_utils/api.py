@@ -198,6 +198,6 @@ def _refusal(error):
         problem = {}
     messages = [problem.get("detail") or problem.get("title") or f"HTTP {error.code}"]
     messages += [f"{fault['pointer']}: {fault['message']}" for fault in problem.get("errors", [])]
-    told = error.headers.get("Retry-After", "")[:9]
-    after_s = min(max(int(told), 1), RETRY_AFTER_MAX_S) if told.isdecimal() else 1
+    header = error.headers.get("Retry-After", "")[:9]
+    after_s = min(max(int(header), 1), RETRY_AFTER_MAX_S) if header.isdecimal() else 1
     return ApiError("; ".join(messages), error.code, problem, after_s)

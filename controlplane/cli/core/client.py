@@ -130,7 +130,7 @@ class Client:
         self._tls = _tls_context(context.ca)
         self._connection: http.client.HTTPSConnection | None = None
         self._revision = ""
-        self._has_told_limit = False
+        self._has_reported_limit = False
 
     @property
     def address(self) -> str:
@@ -324,8 +324,8 @@ class Client:
                 until_s = until_s or now_s + OVER_LIMIT_S
                 if now_s >= until_s:
                     raise
-                if not self._has_told_limit:
-                    self._has_told_limit = True
+                if not self._has_reported_limit:
+                    self._has_reported_limit = True
                     self._terminal.tell(f"{error}; waiting")
                 self.close()
                 self._terminal.sleep(error.after_s)
@@ -480,8 +480,8 @@ def _refusal(answer: Response, reason: str) -> ApiProblem:
     problem, trace = _problem(answer, reason), _trace_in(answer.headers.get("traceparent", ""))
     if problem.code != TooManyRequests.code:
         return ApiProblem(problem, trace=trace)
-    told = answer.headers.get("retry-after", "")[:9]
-    after_s = int(told) if told.isdecimal() else 1
+    header = answer.headers.get("retry-after", "")[:9]
+    after_s = int(header) if header.isdecimal() else 1
     return OverLimit(problem, min(max(after_s, 1), RETRY_AFTER_MAX_S), trace)
 
 

@@ -14,6 +14,7 @@ from controlplane.commands.vm.cpu import model_here, node_cpu, ungrouped_cpus
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.scope import needs
+from controlplane.state import ClusterState
 from shared.cluster_settings import (
     AuditSettings,
     BackupSlots,
@@ -99,6 +100,14 @@ async def change_settings(
         require_level(context.state, STORAGE_LEVEL, part)
     await context.execute(ChangeSettings(patch=patch, by=principal.author))
     return await _show(context, principal)
+
+
+def request_limits(state: ClusterState) -> RequestLimits | None:
+    """Return the limits on requests; None until an upgrade lets admins raise them."""
+    cluster = state.cluster()
+    if cluster is None or cluster.schema_level < STORAGE_LEVEL:
+        return None
+    return cluster.requests
 
 
 async def _show(context: Context, principal: Principal) -> SettingsView:
