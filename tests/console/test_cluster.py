@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from playwright.sync_api import expect
 
 from tests.console.conftest import Open
@@ -29,3 +30,44 @@ def test_a_join_token_comes_with_its_command(cell: ServedWorld, open_page: Open)
     expect(form.locator("pre")).to_contain_text("novacron-agent join --token-file -")
     form.get_by_role("button", name="Close").last.click()
     expect(page.get_by_role("row").filter(has_text="n9")).to_be_visible()
+
+
+@pytest.mark.long
+def test_the_public_url_and_the_proxies_are_set_and_removed(
+    site: ServedWorld, open_page: Open, expected: list[str]
+) -> None:
+    expected.append("422 for PATCH")
+    page = open_page(site, "/cluster?tab=settings")
+    card, form = page.locator(".card", has_text="Name and proxies"), page.get_by_role("dialog")
+
+    def change(url: str, proxies: str) -> None:
+        form.get_by_label("Public URL").fill(url)
+        form.get_by_label("Trusted proxies").fill(proxies)
+        form.get_by_role("button", name="Change").click()
+
+    card.get_by_role("button", name="Change").click()
+    change("http://cloud.example.com", "10.0.0.5 proxy")
+    expect(form.locator("[aria-invalid=true]")).to_have_count(2)
+    change("https://cloud.example.com", "10.0.0.5, 10.1.0.0/24")
+    expect(card).to_contain_text("https://cloud.example.com")
+    expect(card).to_contain_text("10.1.0.0/24")
+
+    card.get_by_role("button", name="Change").click()
+    change("", "")
+    expect(card).to_contain_text("each replica names its own address")
+    expect(card).not_to_contain_text("10.0.0.5")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["requests.per_second", "sign_on.hours"])
+def test_a_limit_of_requests_or_sign_ons_is_changed(
+    site: ServedWorld, open_page: Open, name: str
+) -> None:
+    page = open_page(site, "/cluster?tab=settings")
+    row, form = page.get_by_role("row").filter(has_text=name), page.get_by_role("dialog")
+
+    row.get_by_role("button", name="Change").click()
+    form.get_by_label("Value").fill("24")
+    form.get_by_role("button", name="Change").click()
+
+    expect(row.get_by_role("cell").nth(1)).to_have_text("24")

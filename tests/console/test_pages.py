@@ -10,7 +10,7 @@ import json
 import re
 
 import pytest
-from playwright.sync_api import Page, Route
+from playwright.sync_api import Page, Route, expect
 
 from shared.identity import Role
 from tests.console.accessibility import barriers
@@ -100,6 +100,17 @@ def test_a_narrow_page_has_no_barriers(sights: ServedWorld, open_page: Open, pat
     page = open_page(sights, path, viewport=NARROW)
 
     assert barriers(page) == {}
+    assert _is_within(page)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "path", ["/login", "/access?tab=providers", "/access?tab=providers&provider=office"]
+)
+def test_a_narrow_page_with_providers_fits(sights: ServedWorld, open_page: Open, path: str) -> None:
+    page = open_page(sights, path, viewport=NARROW)
+    expect(page.get_by_text("company").first).to_be_visible()
+
     assert _is_within(page)
 
 

@@ -2,11 +2,13 @@
 
 import { h } from "../vendor/ui.js";
 import { tenant } from "./core/api.js";
+import { loaded } from "./core/modules.js";
 import { choose, chosen } from "./core/prefs.js";
 import { go } from "./core/router.js";
 import { chooseTenant, findMe, logOut, me, seesCell } from "./core/session.js";
 import { tables } from "./core/store.js";
 import { withValue } from "./parts/fields.js";
+import { attempt } from "./parts/notices.js";
 import { openMenu } from "./parts/overlay.js";
 
 /** @param {Event} event */
@@ -23,6 +25,7 @@ export function openAccountMenu(event) {
     event,
     [
       { label: "Your account", icon: "user", run: () => go("/access?tab=me") },
+      { label: "Log in from a terminal", run: logInTerminal },
       themeItem("", "Colours of the system"),
       themeItem("light", "Light"),
       themeItem("dark", "Dark"),
@@ -37,9 +40,26 @@ export function openAccountMenu(event) {
         run: () => choose("singleKeys", !chosen("singleKeys", true)),
       },
       { label: "Manual", icon: "info", run: () => void open("/docs", "_blank", "noopener") },
-      { label: "Log out", icon: "lock", run: logOut },
+      { label: "Log out", icon: "lock", run: leave },
     ],
     "Account",
+  );
+}
+
+function logInTerminal() {
+  return attempt("Log in from a terminal", async () => {
+    const { showTerminalLogin } = await loaded(() => import("./actions/own_login.js"));
+    await showTerminalLogin();
+  });
+}
+
+/** Log out. After a sign-on that is a question, unless it cannot be asked. */
+function leave() {
+  const provider = me.peek()?.provider;
+  return attempt("Log out", () =>
+    provider
+      ? import("./actions/own_login.js").then((own) => own.endSignOn(provider)).catch(logOut)
+      : logOut(),
   );
 }
 

@@ -15,7 +15,7 @@ import { may } from "./session.js";
 /**
  * Kinds whose names are those of their lists and permissions.
  * @typedef {LibraryKind | "tenant" | "user" | "service-account" | "vault" | "backup-target"
- *   | "backup-plan" | "standby" | "import-source" | "import"} PlainKind
+ *   | "backup-plan" | "standby" | "import-source" | "import" | "identity-provider"} PlainKind
  */
 /** @typedef {"vm" | "node" | "operation" | "alert" | PlainKind} Kind */
 /**
@@ -274,6 +274,7 @@ export const tables = {
   // A stream takes at most 17 kinds, and the phase of an import changes without its record.
   "import-source": plain("import-source", true),
   import: plain("import", true),
+  "identity-provider": plain("identity-provider", true),
 };
 
 /**

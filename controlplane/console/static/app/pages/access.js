@@ -1,4 +1,4 @@
-/** Who may do what: the caller's account, API keys, users, service accounts and tenants. */
+/** Who may do what: the caller's account, API keys, users, service accounts, providers, tenants. */
 
 import { h } from "../../vendor/ui.js";
 import { place } from "../core/router.js";
@@ -7,6 +7,7 @@ import { PageHead, Tabs } from "../parts/page.js";
 import { ServiceAccounts, Users } from "./access/accounts.js";
 import { ApiKeys } from "./access/api_keys.js";
 import { OwnAccount } from "./access/own_account.js";
+import { Providers } from "./access/providers.js";
 import { Tenants } from "./access/tenants.js";
 
 const TABS = [
@@ -31,6 +32,13 @@ const TABS = [
     needs: "service-accounts:read",
     draw: ServiceAccounts,
     command: "novacron service-account ls",
+  },
+  {
+    id: "providers",
+    label: "Identity providers",
+    needs: "identity-providers:read",
+    draw: Providers,
+    command: "novacron identity-provider ls",
   },
   {
     id: "tenants",

@@ -273,6 +273,7 @@ const LISTS = /** @type {Record<string, string>} */ ({
   cluster: "/cluster",
   image: "/library?tab=image",
   import: "/imports",
+  "identity-provider": "/access?tab=providers",
   "api-key": "/access?tab=keys",
 });
 

@@ -169,6 +169,11 @@ const OTHERS = {
   "import.created": () => "has begun",
   "import.deleted": () => "has ended",
   "import_source.deleted": () => "was removed",
+  "identity_provider.role_granted": (data) => `gives its group ${data.group} a role`,
+  "identity_provider.role_revoked": (data) => `took a role from its group ${data.group}`,
+  "user.login_added": (data) => `can now log in at ${data.provider}`,
+  "service_account.trusted": () => "trusts tokens of an identity provider",
+  "service_account.untrusted": () => "has lost a trust",
   "image.ready": () => "is ready",
   "image.failed": (data) => `was not read${because(data.detail ?? data.why)}`,
 };
@@ -249,6 +254,10 @@ const PATHS = {
   node: (name) => `/nodes/${segment(name)}`,
   cluster: () => "/cluster",
   standby: () => "/standbys",
+  "identity-provider": (name) => `/access?tab=providers&provider=${segment(name)}`,
+  user: () => "/access?tab=users",
+  "service-account": () => (may("service-accounts:read") ? "/access?tab=service-accounts" : ""),
+  "api-key": () => "/access?tab=keys",
   import: (name) => `/imports?import=${segment(name)}`,
   "import-source": (name) => `/imports?source=${segment(name)}`,
   ...Object.fromEntries(

@@ -29,3 +29,17 @@ export function listing({ answer, head, row, empty, label }) {
     ),
   );
 }
+
+/**
+ * Return a table of the store as the answer for `listing`.
+ * @template {{id: string}} Row
+ * @param {import("../core/store.js").Table<Row>} table
+ */
+export function tableAnswer(table) {
+  const items = table.all();
+  return {
+    data: table.state.value === "ready" ? { items } : undefined,
+    problem: table.problem.value,
+    reload: () => table.reload(),
+  };
+}

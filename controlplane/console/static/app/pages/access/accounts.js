@@ -2,57 +2,47 @@
 
 import { h } from "../../../vendor/ui.js";
 import { segment, send } from "../../core/api.js";
-import { forbidden, seesCell } from "../../core/session.js";
+import { forbidden, may } from "../../core/session.js";
 import { table } from "../../core/store.js";
 import { Badge } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
 import { openForm } from "../../parts/form.js";
-import { listing } from "../../parts/listing.js";
+import { listing, tableAnswer } from "../../parts/listing.js";
 import { attempt } from "../../parts/notices.js";
 import { ask, openMenu } from "../../parts/overlay.js";
 import { Ago, Card, Empty } from "../../parts/page.js";
+import { placeOf, ROLE_FIELDS, usualRole } from "./roles.js";
+import { Trusts } from "./trusts.js";
 
 /** @import { ServiceAccountView, UserView } from "../../api" */
+/** @import { Table } from "../../core/store.js" */
+/** @typedef {import("../../parts/form.js").FormField} FormField */
 /** @typedef {"user" | "service-account"} AccountKind */
 /** @typedef {UserView | ServiceAccountView} Account */
-
-const ROLES = [
-  { value: "viewer", label: "viewer: sees" },
-  { value: "operator", label: "operator: creates and changes" },
-  { value: "tenant-admin", label: "tenant-admin: also gives roles (in a tenant)" },
-  { value: "cluster-admin", label: "cluster-admin: everything (in the whole cluster)" },
-];
-const WHOLE_CLUSTER = "the whole cluster";
 
 export function Users() {
   return h(Accounts, {
     kind: "user",
     title: "Users",
     about:
-      "People who log in with a name and a password. Each gets roles in tenants, or in the whole cluster.",
+      "People who log in with a password, or at an identity provider. Each gets roles in tenants, or in the whole cluster.",
   });
 }
 
 export function ServiceAccounts() {
-  return h(Accounts, {
+  const accounts = h(Accounts, {
     kind: "service-account",
     title: "Service accounts",
     about:
       "Programs that use API keys. Each gets a role of its own, so that it can do no more than it needs.",
   });
+  return h("div", null, accounts, may("identity-providers:read") && h(Trusts, {}));
 }
 
 /** @param {{kind: AccountKind, title: string, about: string}} props */
 function Accounts({ kind, title, about }) {
-  const accounts = table(kind);
-  /** @type {Account[]} */
-  const rows = accounts.all();
+  const answer = tableAnswer(/** @type {Table<Account>} */ (table(kind)));
   const not = forbidden(`${kind}s:write`);
-  const answer = {
-    data: accounts.state.value === "ready" ? { items: rows } : undefined,
-    problem: accounts.problem.value,
-    reload: () => accounts.reload(),
-  };
   const noun = title.toLowerCase().replace(/s$/, "");
   const add = h(Button, { icon: "plus", not, onClick: () => create(kind, noun) }, `Add ${noun}`);
   return h(
@@ -61,15 +51,12 @@ function Accounts({ kind, title, about }) {
     listing({
       answer,
       label: title,
-      head: ["Name", "Roles", "", "Created", ""],
+      head: ["Name", "Roles", ...(kind === "user" ? ["Logs in with"] : []), "", "Created", ""],
       empty: h(Empty, null, about),
       row: (account) => [
         h("span", null, account.name, h("small", { class: "quiet" }, ` ${account.description}`)),
-        account.roles.length
-          ? account.roles
-              .map((each) => `${each.role} in ${each.tenant_name ?? WHOLE_CLUSTER}`)
-              .join(", ")
-          : h("span", { class: "warn" }, "none: it can do nothing yet"),
+        rolesOf(account),
+        ...("has_password" in account ? [waysIn(account)] : []),
         account.disabled
           ? h(Badge, { look: "idle", icon: "lock" }, "Disabled")
           : hasSecondFactor(account) && h(Badge, { look: "good", icon: "lock" }, "Second factor"),
@@ -86,6 +73,31 @@ function Accounts({ kind, title, about }) {
   );
 }
 
+/** Return the roles that were given by hand, then those of groups. @param {Account} account */
+function rolesOf(account) {
+  const own = account.roles.map((each) => `${each.role} in ${placeOf(each)}`).join(", ");
+  const ofGroups = "group_roles" in account ? account.group_roles : [];
+  if (!own && !ofGroups.length) return h("span", { class: "warn" }, "none: it can do nothing yet");
+  /** @param {string} role @param {string} source */
+  const line = (role, source) => h("div", null, role, h("small", { class: "quiet" }, source));
+  return [
+    own && line(own, ofGroups.length ? " by hand" : ""),
+    ofGroups.map((each) =>
+      line(
+        `${each.role} in ${placeOf(each)}`,
+        ` by the group ${each.label || each.group} of ${each.provider_name}`,
+      ),
+    ),
+  ];
+}
+
+/** @param {UserView} user */
+function waysIn(user) {
+  // A replica of 0.5 sends no logins.
+  const providers = (user.logins ?? []).map((each) => each.provider_name ?? "a deleted provider");
+  return [...(user.has_password ? ["a password"] : []), ...providers].join(", ") || "API keys only";
+}
+
 /** Whether it logs in with one; service accounts have none. @param {Account} account */
 function hasSecondFactor(account) {
   return "second_factor" in account && account.second_factor;
@@ -100,24 +112,51 @@ function create(kind, noun) {
     fields: [
       { name: "name", label: "Name", required: true },
       { name: "description", label: "Description" },
-      ...(kind === "user"
-        ? [
-            {
-              name: "password",
-              label: "First password",
-              type: /** @type {const} */ ("password"),
-              hint: "they can change it after their first login",
-              required: true,
-            },
-          ]
-        : []),
+      ...(kind === "user" ? loginFields() : []),
     ],
-    send: ({ name, description = "", password }, key) =>
-      send("POST", `/${kind}s`, { name, description, ...(password ? { password } : {}) }, { key }),
+    send: ({ name, description = "", provider, subject, password }, key) => {
+      const wayIn = provider ? { login: { provider, subject: subject.trim() } } : { password };
+      return send("POST", `/${kind}s`, { name, description, ...wayIn }, { key });
+    },
     after: (account) => {
       if (!forbidden("service-accounts:write")) grant(`/${kind}s/${segment(account.id)}`, account);
     },
   });
+}
+
+/** Return the fields that say how a new user logs in. @returns {FormField[]} */
+function loginFields() {
+  const providers = () =>
+    table("identity-provider")
+      .all()
+      .filter(({ kind }) => kind !== "programs")
+      .map(({ name }) => ({ value: name, label: `the provider ${name}` }));
+  return [
+    {
+      name: "provider",
+      label: "Logs in with",
+      type: "choice",
+      options: () => [{ value: "", label: "a password" }, ...providers()],
+      pointer: "/login/provider",
+      when: () => providers().length > 0,
+    },
+    {
+      name: "password",
+      label: "First password",
+      type: "password",
+      hint: "they can change it after their first login",
+      required: true,
+      when: ({ provider }) => !provider,
+    },
+    {
+      name: "subject",
+      label: "Subject",
+      hint: "who they are at the provider: a refused sign-on shows it, after the colon",
+      pointer: "/login/subject",
+      required: true,
+      when: ({ provider }) => !!provider,
+    },
+  ];
 }
 
 /**
@@ -132,9 +171,8 @@ function itemsFor(kind, account) {
   /** @type {import("../../parts/overlay.js").Item[]} */
   const items = [{ label: "Give a role…", not: notGive, run: () => grant(path, account) }];
   for (const each of account.roles) {
-    const place = each.tenant_name ?? WHOLE_CLUSTER;
     items.push({
-      label: `Take the role in ${place}`,
+      label: `Take the role in ${placeOf(each)}`,
       not: notGive,
       run: () =>
         attempt(`Take the role of ${account.name}`, () =>
@@ -188,21 +226,12 @@ function itemsFor(kind, account) {
 
 /** @param {string} path @param {Account} account */
 function grant(path, account) {
-  const places = () => {
-    const tenants = table("tenant").all();
-    const names = new Set(["default", ...tenants.map((each) => each.name)]);
-    const options = [...names].map((name) => ({ value: name, label: `tenant ${name}` }));
-    return seesCell.value ? [...options, { value: "", label: WHOLE_CLUSTER }] : options;
-  };
   openForm({
     title: `Give ${account.name} a role`,
     verb: "Give",
-    values: { role: "operator", tenant: "default" },
+    values: usualRole(),
     text: "One role in each tenant, and one in the whole cluster, which holds in every tenant.",
-    fields: [
-      { name: "role", label: "Role", type: "choice", options: ROLES },
-      { name: "tenant", label: "In", type: "choice", options: places },
-    ],
+    fields: ROLE_FIELDS,
     send: ({ role, tenant }, key) =>
       send("POST", `${path}/actions/grant`, { role, tenant: tenant || null }, { key }),
   });

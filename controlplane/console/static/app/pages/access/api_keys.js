@@ -40,12 +40,24 @@ export function ApiKeys() {
         key.owner_name || "novacron init",
         key.tenant_name ?? "all",
         key.scopes ? key.scopes.join(", ") : "all that its account may",
-        key.expires_at ? fullTime(key.expires_at) : "never",
+        endOf(key),
         key.used_at ? h(Ago, { at: key.used_at }) : "never",
         h(Button, { look: "danger", not, onClick: () => remove(key, answer.reload) }, "Delete"),
       ],
     }),
   );
+}
+
+/** Return when a key ends, and when it stops before that. @param {ApiKeyView} key */
+function endOf({ expires_at: end, stops_at: stop }) {
+  const ends = end ? fullTime(end) : "never";
+  if (!stop || (end && Date.parse(end) <= Math.max(Date.parse(stop), Date.now()))) return ends;
+  return [
+    ends,
+    Date.parse(stop) > Date.now()
+      ? h("div", { class: "quiet" }, `stops ${fullTime(stop)} without another sign-on`)
+      : h("div", { class: "warn" }, "stopped until its owner signs on again"),
+  ];
 }
 
 /** @param {() => unknown} reload */

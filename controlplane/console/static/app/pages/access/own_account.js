@@ -1,4 +1,4 @@
-/** The caller's own account: roles, password, second factor, sessions. */
+/** The caller's own account: roles, logins, password, second factor, sessions. */
 
 import { h } from "../../../vendor/ui.js";
 import { ApiProblem, segment, send } from "../../core/api.js";
@@ -11,13 +11,21 @@ import { listing } from "../../parts/listing.js";
 import { attempt } from "../../parts/notices.js";
 import { Ago, Card, Empty, Facts } from "../../parts/page.js";
 import { showSecret } from "../../parts/secret.js";
+import { Logins } from "./logins.js";
 
-/** @import { SessionView } from "../../api" */
+/** @import { MeView, SessionView } from "../../api" */
 
 export function OwnAccount() {
   const person = me.value;
+  const isUser = person?.kind === "user";
+  // A replica of 0.5 knows neither logins nor providers.
+  const logins = person?.logins;
+  const providers = useRead(isUser && logins ? "/login-options" : null).data?.providers ?? [];
   if (!person) return null;
-  const isUser = person.kind === "user";
+  const hasPassword = isUser && (person.has_password || !logins?.length);
+  const hasDirectory = providers.some(
+    ({ name, kind }) => kind === "directory" && logins?.some((each) => each.provider_name === name),
+  );
   return [
     h(
       "div",
@@ -31,33 +39,60 @@ export function OwnAccount() {
             ["In the cluster", person.cluster_role],
             ["In tenants", person.tenants.map((each) => `${each.name}: ${each.role}`).join(", ")],
             ["Works in", person.tenant_name],
+            ["Signed on at", person.provider],
             ["Login ends", person.expires_at && fullTime(person.expires_at)],
           ],
         }),
       ),
-      isUser &&
-        h(
-          Card,
-          { title: "Password and second factor" },
-          h(
-            "p",
-            null,
-            person.second_factor
-              ? "Each login needs your password and a one-time password of your app."
-              : "Each login needs your password alone. An app with one-time passwords makes it safer.",
-          ),
-          h(
-            "p",
-            { class: "buttons" },
-            h(Button, { onClick: changePassword }, "Change the password"),
-            person.second_factor
-              ? h(Button, { onClick: endSecondFactor }, "End the second factor")
-              : h(Button, { onClick: beginSecondFactor }, "Add a second factor"),
-          ),
-        ),
+      hasPassword ? h(Password, { person }) : hasDirectory && h(DirectoryFactor, { person }),
     ),
+    !!(providers.length || logins?.length) && h(Logins, { key: "logins", person, providers }),
     h(Sessions, { key: "sessions" }),
   ];
+}
+
+/** @param {{person: MeView}} props */
+function Password({ person }) {
+  return h(
+    Card,
+    { title: "Password and second factor" },
+    h(
+      "p",
+      null,
+      person.second_factor
+        ? "A login with your password also needs a one-time password of your app."
+        : "Your password alone lets you in. An app with one-time passwords makes it safer.",
+    ),
+    h(
+      "p",
+      { class: "buttons" },
+      h(Button, { onClick: changePassword }, "Change the password"),
+      person.second_factor
+        ? h(Button, { onClick: endSecondFactor }, "End the second factor")
+        : h(Button, { onClick: beginSecondFactor }, "Add a second factor"),
+    ),
+  );
+}
+
+/** The second factor of a person whose only password is a directory's. @param {{person: MeView}} props */
+function DirectoryFactor({ person }) {
+  return h(
+    Card,
+    { title: "Second factor" },
+    h(
+      "p",
+      null,
+      person.second_factor
+        ? "A login with the directory's password also needs a one-time password of your app. An administrator can end that."
+        : "The directory's password alone lets you in. An app with one-time passwords makes it safer.",
+    ),
+    !person.second_factor &&
+      h(
+        "p",
+        { class: "buttons" },
+        h(Button, { onClick: beginSecondFactor }, "Add a second factor"),
+      ),
+  );
 }
 
 function changePassword() {
@@ -118,7 +153,7 @@ function endSecondFactor() {
 }
 
 function Sessions() {
-  const answer = useRead("/sessions", [], { query: { limit: 100 } });
+  const answer = useRead("/sessions", [me.value], { query: { limit: 100 } });
   /** @param {SessionView} session */
   const end = (session) =>
     attempt("End the session", async () => {

@@ -3,12 +3,13 @@
 import { h } from "../../../vendor/ui.js";
 import { segment, send } from "../../core/api.js";
 import { gib, mib } from "../../core/format.js";
+import { useRead } from "../../core/read.js";
 import { forbidden } from "../../core/session.js";
 import { table } from "../../core/store.js";
 import { Button } from "../../parts/button.js";
 import { numberOf, openForm } from "../../parts/form.js";
-import { listing } from "../../parts/listing.js";
-import { ask } from "../../parts/overlay.js";
+import { listing, tableAnswer } from "../../parts/listing.js";
+import { ask, Dialog, openDialog } from "../../parts/overlay.js";
 import { Card, Empty } from "../../parts/page.js";
 
 /** @import { Quota, TenantView } from "../../api" */
@@ -27,20 +28,16 @@ const LIMITS = [
 ];
 /** The tenant of a cell that needs no teams. */
 const DEFAULT = "default";
+const MEMBERS_SHOWN = 500;
 const UNITS = /** @type {Record<string, string>} */ ({
   memory_mib: " in MiB",
   disk_gib: " in GiB",
 });
 
 export function Tenants() {
-  const tenants = table("tenant");
-  const rows = tenants.all();
+  const answer = tableAnswer(table("tenant"));
   const not = forbidden("tenants:write");
-  const answer = {
-    data: tenants.state.value === "ready" ? { items: rows } : undefined,
-    problem: tenants.problem.value,
-    reload: () => tenants.reload(),
-  };
+  const notSee = forbidden("service-accounts:read");
   return h(
     Card,
     { title: "Tenants", actions: h(Button, { icon: "plus", not, onClick: create }, "Add tenant") },
@@ -59,6 +56,7 @@ export function Tenants() {
         h(
           "span",
           { class: "buttons" },
+          h(Button, { not: notSee, onClick: () => showMembers(tenant) }, "Members"),
           h(Button, { not, onClick: () => setLimits(tenant) }, "Limits"),
           h(
             Button,
@@ -89,6 +87,35 @@ function usage(tenant) {
   return parts.length
     ? parts.flatMap((part, index) => (index ? [" · ", part] : [part]))
     : "nothing";
+}
+
+/** @param {TenantView} tenant */
+function showMembers(tenant) {
+  openDialog((close) => h(Members, { tenant, close }));
+}
+
+/** @param {{tenant: TenantView, close: () => void}} props */
+function Members({ tenant, close }) {
+  const answer = useRead(`/tenants/${segment(tenant.id)}/members`, [], {
+    query: { limit: MEMBERS_SHOWN },
+  });
+  return h(
+    Dialog,
+    { title: `Members of ${tenant.name}`, onClose: close },
+    listing({
+      answer,
+      label: "Members",
+      head: ["Name", "Kind", "Role", "Given"],
+      empty: h(Empty, null, "Nobody has a role in this tenant alone."),
+      row: (member) => [
+        member.disabled ? `${member.name} (disabled)` : member.name,
+        member.kind.replace("-", " "),
+        member.role,
+        member.by_group ? "by a provider's group" : "by hand",
+      ],
+    }),
+    answer.data?.next_cursor && h("p", { class: "quiet" }, `These are the first ${MEMBERS_SHOWN}.`),
+  );
 }
 
 function create() {

@@ -39,6 +39,13 @@ const VERBS = {
   "node.fence": "Switch off",
   "node.power_test": "Test the power devices of",
   "node.remove_lost": "Remove the lost",
+  "identity_provider.grant_role": "Give a role to a group of",
+  "identity_provider.revoke_role": "Take a role from a group of",
+  "service_account.trust": "Add a trust to",
+  "service_account.untrust": "End a trust of",
+  "user.add_login": "Add a login to",
+  "user.lose_groups": "Take the groups from",
+  "user.log_out_at_provider": "Log out at the provider:",
   "session.open": "Log in:",
   "session.end": "Log out:",
 };

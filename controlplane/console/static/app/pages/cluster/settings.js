@@ -39,6 +39,8 @@ export function Settings() {
         ],
       }),
     ),
+    // A replica of 0.5 has no such settings.
+    settings.trusted_proxies && h(ProxySettings, { key: "proxy", settings, not, reload }),
     h(
       Card,
       { key: "limits", title: "Times and limits" },
@@ -57,6 +59,53 @@ export function Settings() {
       }),
     ),
   ];
+}
+
+/** @param {{settings: SettingsView, not: string, reload: () => unknown}} props */
+function ProxySettings({ settings, not, reload }) {
+  return h(
+    Card,
+    {
+      title: "Name and proxies",
+      actions: h(Button, { not, onClick: () => changeProxy(settings, reload) }, "Change"),
+    },
+    h(Facts, {
+      facts: [
+        ["Public URL", settings.public_url || "none: each replica names its own address"],
+        ["Trusted proxies", settings.trusted_proxies.join(", ") || "none"],
+      ],
+    }),
+  );
+}
+
+/** @param {SettingsView} settings @param {() => unknown} reload */
+function changeProxy(settings, reload) {
+  openForm({
+    title: "Name and proxies",
+    verb: "Change",
+    values: { url: settings.public_url, proxies: settings.trusted_proxies.join(" ") },
+    text: "Links, consoles, sign-on and alerts use the URL. Enter a new one at the identity providers, too.",
+    fields: [
+      {
+        name: "url",
+        label: "Public URL",
+        hint: "such as https://cloud.example.com",
+        pointer: "/proxy/public_url",
+      },
+      {
+        name: "proxies",
+        label: "Trusted proxies",
+        hint: "addresses or subnets; X-Forwarded-For counts from these alone",
+        pointer: "/proxy/trusted_proxies",
+      },
+    ],
+    send: ({ url, proxies }, key) => {
+      const trusted = proxies.split(/[\s,]+/).filter(Boolean);
+      const proxy = { public_url: url.trim(), trusted_proxies: trusted };
+      return send("PATCH", "/cluster/settings", { proxy }, { key });
+    },
+    after: () => reload(),
+  });
 }
 
 /** @param {SettingsView} settings @param {() => unknown} reload */

@@ -1,0 +1,74 @@
+/** The rules of an identity provider: which of its groups has which role. */
+
+import { h } from "../../../vendor/ui.js";
+import { send } from "../../core/api.js";
+import { forbidden } from "../../core/session.js";
+import { Button } from "../../parts/button.js";
+import { openForm } from "../../parts/form.js";
+import { listing } from "../../parts/listing.js";
+import { ask } from "../../parts/overlay.js";
+import { Card, Empty } from "../../parts/page.js";
+import { providerPath, refresh } from "./provider_dialogs.js";
+import { placeOf, ROLE_FIELDS, usualRole } from "./roles.js";
+
+/** @import { GroupRoleView, IdentityProviderView } from "../../api" */
+
+/** @param {{provider: IdentityProviderView}} props */
+export function Rules({ provider }) {
+  const not = forbidden("service-accounts:write");
+  const items = provider.rules.map((rule) => ({ ...rule, id: `${rule.tenant} ${rule.group}` }));
+  return h(
+    Card,
+    {
+      title: `Rules of ${provider.name}`,
+      actions: h(Button, { icon: "plus", not, onClick: () => grant(provider) }, "Add rule"),
+    },
+    listing({
+      answer: { data: { items }, problem: null, reload: refresh },
+      label: `Rules of ${provider.name}`,
+      head: ["Group", "Role", "In", ""],
+      empty: h(Empty, null, "A rule gives a group's people a role. Without a role nobody gets in."),
+      row: (rule) => [
+        h("span", null, rule.group, h("small", { class: "quiet" }, ` ${rule.label}`)),
+        rule.role,
+        placeOf(rule),
+        h(Button, { look: "danger", not, onClick: () => revoke(provider, rule) }, "Revoke"),
+      ],
+    }),
+  );
+}
+
+/** @param {IdentityProviderView} provider */
+function grant(provider) {
+  openForm({
+    title: `Give a group of ${provider.name} a role`,
+    verb: "Give",
+    values: usualRole(),
+    text: "Its people have the role from their next sign-on. It replaces the group's role in that place.",
+    fields: [
+      { name: "group", label: "Group", hint: "as the provider sends it", required: true },
+      { name: "label", label: "Label", hint: "what the group is, if its name is a number" },
+      ...ROLE_FIELDS,
+    ],
+    send: ({ group, label, role, tenant }, key) =>
+      send(
+        "POST",
+        `${providerPath(provider)}/actions/grant`,
+        { group: group.trim(), label: label || null, role, tenant: tenant || null },
+        { key },
+      ),
+    after: refresh,
+  });
+}
+
+/** @param {IdentityProviderView} provider @param {GroupRoleView} rule */
+function revoke(provider, rule) {
+  const { group, tenant } = rule;
+  ask({
+    title: `Revoke the role of ${rule.label || group}?`,
+    text: `Its people lose the role ${rule.role} in ${placeOf(rule)} within seconds. Roles given by hand stay.`,
+    verb: "Revoke",
+    run: () =>
+      send("POST", `${providerPath(provider)}/actions/revoke`, { group, tenant }).then(refresh),
+  });
+}
