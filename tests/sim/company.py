@@ -60,6 +60,7 @@ from shared.errors import (
     NovacronError,
     OutcomeUnknown,
     SignOnRefused,
+    StoreFull,
     Unavailable,
     UpgradeUnfinished,
 )
@@ -87,6 +88,8 @@ OTHER_CLAIMS, WRONG_PASSWORD = "the claims of another program", "a wrong passwor
 SIGN_ON_LASTS, PROGRAM_LASTS, KEYS_LAST = timedelta(hours=12), timedelta(hours=1), timedelta(30)
 # The directory forgets no wrong password, and the dates of two leaders may be two hours apart.
 SETTINGS = SettingsPatch(sign_on=SignOnPatch(pause_minutes=180))
+# What the faults of replicas and of etcd cause, for a while.
+OF_THE_CLUSTER = (Unavailable, OutcomeUnknown, StoreFull)
 HELD_MAX = 5
 AGAIN_S = 10.0
 
@@ -413,7 +416,7 @@ class Company:
         while True:
             try:
                 return await order()
-            except (Unavailable, OutcomeUnknown, UpgradeUnfinished) as error:
+            except (*OF_THE_CLUSTER, UpgradeUnfinished) as error:
                 self.outcomes[f"sign-on: {use_case.__name__} {error.code}"] += 1
                 await asyncio.sleep(AGAIN_S)
 

@@ -15,7 +15,7 @@ from contextlib import suppress
 from controlplane.services.identity.accounts import LoginOrder, NewUser, create_user
 from controlplane.services.schemas.sign_on import NewProvider
 from controlplane.services.sign_on.providers import create_provider
-from shared.errors import NovacronError, OutcomeUnknown, SignOnRefused, Unavailable
+from shared.errors import NovacronError, SignOnRefused
 from shared.identity import Role
 from shared.model import DEFAULT_TENANT
 from tests.sign_on.own_provider import COMPANY
@@ -23,6 +23,7 @@ from tests.sim.cluster import SimCluster
 from tests.sim.company import (
     AT_DIRECTORY,
     JOINS,
+    OF_THE_CLUSTER,
     OTHER_CLAIMS,
     PROGRAM,
     RULES,
@@ -52,7 +53,9 @@ CALM_S, TROUBLE_S = (30.0, 150.0), (5.0, 45.0)
 GUESSES = 8
 # The teams have made their tenants by then, unless there are faults.
 BEGIN_S = 5.0
-EVERYBODY = (*SIGN_ON, *AT_DIRECTORY, JOINS, PROGRAM)
+# Guesses soon keep the last person of the directory out; the others can always sign on.
+*SIGNING_ON, GUESSED = (*SIGN_ON, *AT_DIRECTORY)
+EVERYBODY = (*SIGNING_ON, GUESSED, JOINS, PROGRAM)
 
 
 class SignOns:
@@ -154,7 +157,7 @@ class SignOns:
         self._act(STAYS, STAYS_AT_DIRECTORY)
         try:
             held = await company.by_password(STAYS)
-        except (Unavailable, OutcomeUnknown):
+        except OF_THE_CLUSTER:
             raise
         except NovacronError as error:
             self._cluster.observe(TurnedAway(f"the password of {STAYS}", error.code))
@@ -219,15 +222,15 @@ class SignOns:
 
     async def _guess(self) -> None:
         """Send wrong passwords for one person, by all their names, at once or one by one."""
-        person, within_s = AT_DIRECTORY[-1], self._rng.choice((0.0, 5.0))
+        person, within_s = GUESSED, self._rng.choice((0.0, 5.0))
 
-        async def guess() -> None:
+        async def wrong_password() -> None:
             await asyncio.sleep(self._rng.uniform(0.0, within_s))
             name = self._rng.choice((person, person.upper(), f"{person}@example.test"))
             address = self._rng.choice((HOME, "198.51.100.7"))
             await self.company.at_directory(person, WRONG_PASSWORD, name=name, address=address)
 
-        await asyncio.gather(*(self._step(guess) for _ in range(GUESSES)))
+        await asyncio.gather(*(self._step(wrong_password) for _ in range(GUESSES)))
 
     async def _revoke(self) -> None:
         """End a group's role, or lower it, for a while."""
@@ -241,7 +244,7 @@ class SignOns:
 
     async def _leave_group(self) -> None:
         """A person loses one group or all of them, and signs on."""
-        person, groups = self._rng.choice((*SIGN_ON, *AT_DIRECTORY)), self.company.provider.groups
+        person, groups = self._rng.choice(SIGNING_ON), self.company.provider.groups
         groups[person] = self._rng.choice(([], ["staff"]))
         try:
             await self._entered(person)
@@ -252,7 +255,7 @@ class SignOns:
         await self._after_the_end(person)
 
     async def _disable(self) -> None:
-        person = self._rng.choice((*SIGN_ON, *AT_DIRECTORY))
+        person = self._rng.choice(SIGNING_ON)
         account = (await self._entered(person)).account
         await self.company.set_disabled(account, disabled=True)
         with suppress(NovacronError):
@@ -287,7 +290,7 @@ class SignOns:
         await self._after_the_end(person)
 
     async def _stop_keys(self) -> None:
-        person, left_s = self._rng.choice((*SIGN_ON, *AT_DIRECTORY)), self._rng.uniform(*LEFT_S)
+        person, left_s = self._rng.choice(SIGNING_ON), self._rng.uniform(*LEFT_S)
         held = await self._entered(person)
         await asyncio.sleep(1.0)
         await self.company.make_key(person, held)

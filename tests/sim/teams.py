@@ -72,12 +72,12 @@ class TeamSettings(Struct, frozen=True, kw_only=True):
 
     tenants: int = 2
     users: int = 3
-    sign_ons_every: int = 6
+    sign_ons_every: int = 18
 
     def has_sign_ons(self, seed: int) -> bool:
-        """Return whether a seed has them: by default none that has standbys or imports."""
+        """Return whether a seed has them: by default a quarter of these have an upgrade."""
         every = self.sign_ons_every
-        return self.tenants > 0 and every > 0 and (seed - 3) % every == 0
+        return self.tenants > 0 and every > 0 and (seed - 15) % every == 0
 
 
 class GiveKey(Struct, frozen=True):

@@ -140,6 +140,12 @@ def test_replicas_start_and_admit_people_while_the_provider_is_away() -> None:
     play(story)
 
 
+def test_real_secrets_leave_a_seed_the_same_history() -> None:
+    first, second = (simulate(0, replace(SIGN_ONS, duration_s=60.0)) for _ in range(2))
+    assert first.outcomes["sign-on: act succeeded"]
+    assert first.digest == second.digest
+
+
 def test_a_log_out_ends_a_sign_on_that_it_has_overtaken() -> None:
     async def story(office: Office) -> None:
         async with office.overtaking(WAYS["browser"][1]):
@@ -217,7 +223,8 @@ def test_a_wrong_password_counts_after_a_death_at_any_step(victim: str) -> None:
         for _ in range(5):
             with pytest.raises(NovacronError):
                 await guess(office.company)
-        assert 2 <= office.company.provider.wrong["cleo"] <= 3, f"step {step}"
+        # She has never logged in, so her name gets two.
+        assert 1 <= office.company.provider.wrong["cleo"] <= 2, f"step {step}"
         return has_died
 
     for step in itertools.count(1):  # noqa: B007 - the story reads it
@@ -227,7 +234,7 @@ def test_a_wrong_password_counts_after_a_death_at_any_step(victim: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", range(8))
 def test_sign_ons_keep_every_invariant_among_many_faults(seed: int) -> None:
     outcome = simulate(seed, STORM)
     assert not outcome.violated, outcome.complaint

@@ -204,9 +204,12 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(
         signing_on.guess_is_counted_after_it_is_sent,
         sign_ons.directory_locks_nobody,
+        first=1,
         among=SIGN_ONS,
     ),
-    PlantedBug(signing_on.tokens_hold_at_any_time, sign_ons.lies_are_refused, among=SIGN_ONS),
+    PlantedBug(
+        signing_on.tokens_hold_at_any_time, sign_ons.lies_are_refused, first=2, among=SIGN_ONS
+    ),
     PlantedBug(
         signing_on.every_sign_on_makes_an_account,
         sign_ons.one_account_for_a_subject,
