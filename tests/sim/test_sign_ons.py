@@ -60,10 +60,11 @@ class Office(Bench):
         calls.clear()
         visitor.only = follower
         held_up = asyncio.ensure_future(way(self.company))
-        await self.until(lambda: "/token" in calls, look_s=0.001)
+        await self.until(lambda: "/token" in calls or "bind" in calls, look_s=0.001)
         follower.process.pause()
         visitor.only = leader
-        await asyncio.sleep(2)
+        # The next password waits for the answer to this one.
+        await asyncio.sleep(RECOVERY_S if "bind" in calls else 2)
         yield
         follower.process.resume()
         with pytest.raises(SignOnRefused):
@@ -157,15 +158,18 @@ def test_a_log_out_ends_a_sign_on_that_it_has_overtaken() -> None:
     play(story)
 
 
-def test_an_overtaken_sign_on_brings_back_no_group() -> None:
+@pytest.mark.parametrize("name", ["browser", "directory"])
+def test_an_overtaken_sign_on_brings_back_no_group(name: str) -> None:
+    person, way = WAYS[name]
+
     async def story(office: Office) -> None:
         company = office.company
-        await company.in_browser("ada")
-        async with office.overtaking(WAYS["browser"][1]):
-            company.provider.groups["ada"] = []
+        await way(company)
+        async with office.overtaking(way):
+            company.provider.groups[person] = []
             with pytest.raises(SignOnRefused, match="no role"):
-                await company.in_browser("ada")
-        assert await office.acts("ada") == 0
+                await way(company)
+        assert await office.acts(person) == 0
 
     play(story)
 
