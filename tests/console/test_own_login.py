@@ -97,6 +97,7 @@ def test_a_provider_that_is_away_keeps_nobody_logged_in(
     assert not has_cookie(page)
 
 
+@pytest.mark.long
 def test_a_login_is_added_and_the_password_ends(site: ServedWorld, open_page: Open) -> None:
     page, form = adding_login(site, open_page)
 
