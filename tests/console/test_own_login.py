@@ -167,7 +167,7 @@ def test_a_person_of_a_directory_adds_a_second_factor_and_needs_it(
     page.get_by_label("One-time password").fill(recovery_code)
     page.keyboard.press("Enter")
 
-    expect(page.get_by_text("An administrator can end that")).to_be_visible()
+    expect(page.get_by_role("button", name="End the second factor")).to_be_visible()
 
 
 @pytest.mark.long

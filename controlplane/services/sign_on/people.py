@@ -246,7 +246,8 @@ def _without_role(provider: IdentityProvider, person: Person) -> str:
     came = f"your groups {shown}{more} have none" if shown else "no groups came with you"
     login = shlex.quote(f"{provider.name}:{printable(person.subject)}")
     return (
-        f"{provider.name} knows you, but you have no role here: {came}. An administrator can give "
+        f"you have signed on at {provider.name}, but have no role here: {came}. "
+        "An administrator can give "
         f"a group one (novacron identity-provider grant {provider.name} GROUP ROLE --in TENANT), "
         f"or let in just you (novacron user create USER --login {login}, then novacron user grant)"
     )

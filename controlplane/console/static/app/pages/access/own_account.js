@@ -67,9 +67,7 @@ function Password({ person }) {
       "p",
       { class: "buttons" },
       h(Button, { onClick: changePassword }, "Change the password"),
-      person.second_factor
-        ? h(Button, { onClick: endSecondFactor }, "End the second factor")
-        : h(Button, { onClick: beginSecondFactor }, "Add a second factor"),
+      h(SecondFactorButton, { person }),
     ),
   );
 }
@@ -83,16 +81,18 @@ function DirectoryFactor({ person }) {
       "p",
       null,
       person.second_factor
-        ? "A login with the directory's password also needs a one-time password of your app. An administrator can end that."
+        ? "A login with the directory's password also needs a one-time password of your app."
         : "The directory's password alone lets you in. An app with one-time passwords makes it safer.",
     ),
-    !person.second_factor &&
-      h(
-        "p",
-        { class: "buttons" },
-        h(Button, { onClick: beginSecondFactor }, "Add a second factor"),
-      ),
+    h("p", { class: "buttons" }, h(SecondFactorButton, { person })),
   );
+}
+
+/** @param {{person: MeView}} props */
+function SecondFactorButton({ person }) {
+  return person.second_factor
+    ? h(Button, { onClick: endSecondFactor }, "End the second factor")
+    : h(Button, { onClick: beginSecondFactor }, "Add a second factor");
 }
 
 function changePassword() {
