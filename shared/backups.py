@@ -14,6 +14,7 @@ from msgspec import Meta, Struct, field
 from shared.model import DEFAULT_TENANT, Record, Vm
 from shared.names import Labels, Name, OneLine
 from shared.open_enum import OpenEnum
+from shared.schedules import Schedule
 
 VAULTS_MAX = 16
 TARGETS_MAX = 64
@@ -147,12 +148,6 @@ class BackupTarget(Record, frozen=True, kw_only=True):
 
 
 Count = Annotated[int, Meta(ge=0, le=BACKUPS_MAX)]
-TimeOfDay = Annotated[
-    str, Meta(pattern=r"^([01][0-9]|2[0-3]):[0-5][0-9]$", description="a time such as 02:30")
-]
-TimesOfDay = Annotated[tuple[TimeOfDay, ...], Meta(min_length=1, max_length=48)]
-TimeZone = Annotated[str, Meta(max_length=64)]
-WindowMin = Annotated[int, Meta(ge=10, le=1440)]
 
 
 class Keep(Struct, frozen=True, kw_only=True, gc=False):
@@ -162,32 +157,6 @@ class Keep(Struct, frozen=True, kw_only=True, gc=False):
     daily: Count = 7
     weekly: Count = 4
     monthly: Count = 6
-
-
-class Weekday(OpenEnum):
-    MONDAY = "monday"
-    TUESDAY = "tuesday"
-    WEDNESDAY = "wednesday"
-    THURSDAY = "thursday"
-    FRIDAY = "friday"
-    SATURDAY = "saturday"
-    SUNDAY = "sunday"
-    UNKNOWN = "unknown"
-
-
-Weekdays = Annotated[tuple[Weekday, ...], Meta(max_length=7)]
-
-
-class Schedule(Struct, frozen=True, kw_only=True, gc=False):
-    """``at``: the times of day, on ``days``, by default every day, in ``timezone``.
-
-    A backup that has not begun ``window_min`` minutes after its time waits for the next one.
-    """
-
-    at: TimesOfDay = ("01:00",)
-    days: Weekdays = ()
-    timezone: TimeZone = "UTC"
-    window_min: WindowMin = 300
 
 
 class BackupPlan(Record, frozen=True, kw_only=True):

@@ -19,8 +19,7 @@ from msgspec.structs import force_setattr
 from shared.adoption import Adoption
 from shared.attachments import DiskOrigin, DiskState, Port
 from shared.audit import FieldChange
-from shared.backup_work import BackupClaim, BackupJournal, RestoreJournal, VerifyJournal
-from shared.clones import CloneJournal
+from shared.backup_work import BackupClaim
 from shared.cluster_settings import (
     AuditSettings,
     BackupSlots,
@@ -31,23 +30,22 @@ from shared.cluster_settings import (
     SignOnSettings,
 )
 from shared.cpu_models import CpuModel, CpuSettings
-from shared.disk_moves import DiskMoveJournal
 from shared.errors import FieldError
 from shared.failed_starts import FailedStarts
-from shared.fencing import FenceJournal
 from shared.guest_requests import GuestRequest
 from shared.hardware import HardwareSpec, NicSlot
-from shared.import_work import OldSelf, WayBackJournal
+from shared.import_work import OldSelf
 from shared.inventory import Inventory
 from shared.mac_addresses import MacText, plain_mac
-from shared.migration import DrainJournal, Leftover, MigrationClaim, MigrationJournal
+from shared.migration import Leftover, MigrationClaim
 from shared.names import Labels, Name, OneLine
 from shared.nic_places import NicPlaces
 from shared.node_faults import NodeFault, NodeFaultKind
-from shared.node_power import NodeLossSettings, NodeOff, NodePower, PowerTestJournal, ended_boot
+from shared.node_power import NodeLossSettings, NodeOff, NodePower, ended_boot
 from shared.open_enum import OpenEnum
 from shared.ovn import OvnService
 from shared.restores import NodeRecovery, Restored, Unproven
+from shared.saga_journals import Journal
 from shared.spec_parts import (
     CDROMS_MAX,
     DEVICES_MAX,
@@ -67,7 +65,7 @@ from shared.spec_parts import (
     PlacementSpec,
     Vcpus,
 )
-from shared.standby_starts import SalvagedOn, StandbyJournal, StandbyStart
+from shared.standby_starts import SalvagedOn, StandbyStart
 from shared.taints import Taint
 
 # Level 2 (0.2.0): sagas, migration claims, leftovers. Level 3 (0.4.0): images, volumes, networks.
@@ -433,21 +431,6 @@ class Node(Record, frozen=True, kw_only=True):
         """The node's pools that hold the same files on other nodes."""
         pools = () if self.inventory is None else self.inventory.pools
         return frozenset(pool.name for pool in pools if pool.shared)
-
-
-Journal = (
-    MigrationJournal
-    | DrainJournal
-    | FenceJournal
-    | PowerTestJournal
-    | BackupJournal
-    | RestoreJournal
-    | DiskMoveJournal
-    | VerifyJournal
-    | CloneJournal
-    | StandbyJournal
-    | WayBackJournal
-)
 
 
 class OperationStep(Struct, frozen=True, kw_only=True, gc=False):

@@ -16,8 +16,9 @@ from msgspec.structs import replace
 from controlplane.commands.operations import end_operation
 from controlplane.commands.transaction import Author, Transaction
 from shared.errors import StateConflict
-from shared.model import Journal, Operation, OperationState, OperationStep, Problem, StepState
+from shared.model import Operation, OperationState, OperationStep, Problem, StepState
 from shared.problems import problem
+from shared.saga_journals import Journal
 from shared.states import (
     OPERATION_ENDS,
     OPERATION_TRANSITIONS,

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, time, timedelta, tzinfo
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from shared.backups import Schedule, Weekday
+from shared.schedules import Schedule, Weekday
 
 _DAYS = tuple(day for day in Weekday if day is not Weekday.UNKNOWN)
 # A schedule comes at least once a week.

@@ -14,9 +14,10 @@ from controlplane.commands.transaction import Transaction
 from controlplane.services.backup.backup_requests import back_up_vm
 from controlplane.services.schemas.backups import NewBackup
 from controlplane.vaults.simulated import SimulatedVault
-from shared.backups import BackupPlan, BackupTarget, Keep, Schedule, Vault
+from shared.backups import BackupPlan, BackupTarget, Keep, Vault
 from shared.errors import NovacronError
 from shared.model import DEFAULT_TENANT, Vm
+from shared.schedules import Schedule
 from shared.vm_properties import is_deleted
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster

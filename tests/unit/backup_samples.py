@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from shared import backups
+from shared import backups, schedules
 from tests.unit.library_samples import AT
 
 BACKUP = backups.Backup(
@@ -64,9 +64,9 @@ BACKUPS: tuple[Struct, ...] = (
         labels={"tier": "gold"},
         tenants=("acme",),
         targets=("backup-target-1",),
-        schedule=backups.Schedule(
+        schedule=schedules.Schedule(
             at=("02:30",),
-            days=(backups.Weekday.SUNDAY,),
+            days=(schedules.Weekday.SUNDAY,),
             timezone="Europe/Berlin",
             window_min=60,
         ),

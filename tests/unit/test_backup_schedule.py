@@ -11,16 +11,8 @@ from msgspec.structs import replace
 
 from controlplane.vaults.retention import kept_ones, surplus
 from controlplane.vaults.schedule import begins_after, known_zone, last_due, next_due
-from shared.backups import (
-    Backup,
-    BackupMode,
-    BackupPlan,
-    BackupSeries,
-    Keep,
-    Schedule,
-    Verification,
-    Weekday,
-)
+from shared.backups import Backup, BackupMode, BackupPlan, BackupSeries, Keep, Verification
+from shared.schedules import Schedule, Weekday
 
 BERLIN = "Europe/Berlin"
 

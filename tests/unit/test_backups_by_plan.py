@@ -18,17 +18,10 @@ from controlplane.reconcilers.backup.backup_retention import DeleteSurplusBackup
 from controlplane.reconcilers.backup.vaults import SILENT_LOOKS, WatchVaults
 from controlplane.vaults.coverage import is_overdue
 from shared.backup_work import BackupJournal, VerifyJournal
-from shared.backups import (
-    BackupPlan,
-    BackupSeries,
-    BackupTarget,
-    Keep,
-    Schedule,
-    Vault,
-    Verification,
-)
+from shared.backups import BackupPlan, BackupSeries, BackupTarget, Keep, Vault, Verification
 from shared.ids import IdSource
 from shared.model import Operation
+from shared.schedules import Schedule
 from tests.unit.backup_saga_world import OTHER_TARGET, ROOT, TARGET, BackupWorld
 from tests.unit.core_world import CELL
 from tests.unit.term_parts import term_parts

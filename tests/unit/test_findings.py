@@ -19,7 +19,7 @@ from controlplane.services.schemas.finding_views import FindingCode
 from controlplane.store.port import MemberStatus, Room, Store
 from controlplane.telemetry.windows import Rates
 from shared.admission import Admission
-from shared.backups import BackupPlan, BackupTarget, Schedule, Vault
+from shared.backups import BackupPlan, BackupTarget, Vault
 from shared.errors import Unavailable
 from shared.inventory import MigrationFacts, VersionFacts
 from shared.model import (
@@ -37,6 +37,7 @@ from shared.model import (
 from shared.node_faults import NodeFault, NodeFaultKind
 from shared.node_power import NodeOff, NodePower, OffProof, PowerDevice, PowerFault
 from shared.restores import NodeRecovery, Restored, Unproven
+from shared.schedules import Schedule
 from shared.spec_parts import HaSpec
 from shared.states import OperationEvent
 from shared.version import VERSION

@@ -30,11 +30,12 @@ from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState, Versioned, name_of
 from controlplane.vaults.coverage import covers
 from controlplane.vaults.schedule import known_zone, next_due
-from shared.backups import BackupPlan, BackupTarget, Keep, Schedule
+from shared.backups import BackupPlan, BackupTarget, Keep
 from shared.errors import FieldError, ValidationFailed
 from shared.identity import Tenant
 from shared.model import Record
 from shared.names import Labels, Name, OneLine, Reference
+from shared.schedules import Schedule
 
 # More places make each backup dearer and none safer.
 PLAN_TARGETS_MAX = 4

@@ -27,7 +27,6 @@ from shared.model import (
     AuditRecord,
     Condition,
     Event,
-    Journal,
     Node,
     Operation,
     OperationState,
@@ -41,6 +40,7 @@ from shared.model import (
 from shared.names import Labels
 from shared.ovn import OvnService
 from shared.placement_policies import PlacementPolicy
+from shared.saga_journals import Journal
 from shared.standby_starts import SalvagedOn, StandbyStart
 from shared.states import OPERATION_ENDS, vm_phase
 from shared.vm_properties import addresses_of, attempt_generation, cleanups_of, migration_of
