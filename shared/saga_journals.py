@@ -9,6 +9,7 @@ from shared.fencing import FenceJournal
 from shared.import_work import WayBackJournal
 from shared.migration import DrainJournal, MigrationJournal
 from shared.node_power import PowerTestJournal
+from shared.rebalancing import RebalanceJournal
 from shared.standby_starts import StandbyJournal
 
 Journal = (
@@ -23,4 +24,5 @@ Journal = (
     | CloneJournal
     | StandbyJournal
     | WayBackJournal
+    | RebalanceJournal
 )

@@ -179,9 +179,10 @@ class MigrationSpec(Struct, frozen=True, kw_only=True, gc=False):
 
     ``strict``: its guest is resumed on the new node only once the old one is proven stopped, which
     costs more than a second of downtime. ``max_downtime_ms``: QEMU switches over only when it
-    expects to need no longer.
+    expects to need no longer. ``rebalance``: the balancer may move it.
     """
 
     policy: MigrationPolicy = MigrationPolicy.NEVER_DISRUPT
     strict: bool = False
     max_downtime_ms: Annotated[int, Meta(ge=50, le=10_000)] = 300
+    rebalance: bool = True

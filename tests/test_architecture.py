@@ -30,6 +30,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     # Pure: what is placed where follows from records alone.
     "controlplane/scheduler": (
         "shared.attachments",
+        "shared.busy_moments",
         "shared.cluster_settings",
         "shared.cpu_models",
         "shared.identity",
@@ -41,6 +42,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.node_rules",
         "shared.ovn",
         "shared.placement_policies",
+        "shared.rebalancing",
         "shared.sharing",
         "shared.spec_parts",
         "shared.taints",

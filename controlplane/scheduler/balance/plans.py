@@ -1,0 +1,105 @@
+"""Defines what the balancer looks at, and the plan that it returns."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+
+from msgspec import Struct
+
+from controlplane.scheduler.planner import Planner
+from controlplane.scheduler.request import Ruled, unruled
+from shared.busy_moments import BusyMoments
+from shared.model import Node, Vm
+from shared.rebalancing import PlannedMove, RebalanceOrder
+
+
+class Situation(Struct, frozen=True, kw_only=True):
+    """The cluster at one moment; ``planner`` is the balancer's own, which it may change.
+
+    ``vms`` are all that are not deleted. ``at_work`` are the ids of those with an open operation.
+    ``recent_cpus`` has the CPUs that each VM has used in the last half hour, for a relief.
+    """
+
+    order: RebalanceOrder
+    planner: Planner
+    nodes: Mapping[str, Node]
+    vms: Sequence[Vm]
+    now: datetime
+    at_work: frozenset[str] = frozenset()
+    moments: BusyMoments = BusyMoments()
+    recent_cpus: Mapping[str, float] = {}
+    ruled: Ruled = unruled
+
+
+class StayReason(enum.StrEnum):
+    """Why a VM is not moved."""
+
+    NOT_WORTH_IT = "not_worth_it"
+    OPTED_OUT = "opted_out"
+    NOT_RUNNING = "not_running"
+    DEVICES = "devices"
+    TIED = "tied"
+    AT_WORK = "at_work"
+    LOCAL_DISKS = "local_disks"
+    POLICY = "policy"
+    TOO_BUSY = "too_busy"
+    RESTING = "resting"
+    EMULATED = "emulated"
+    NO_FIGURES = "no_figures"
+    NODE_AWAY = "node_away"
+    NO_OTHER_NODE = "no_other_node"
+    NOT_ASKED = "not_asked"
+
+
+class Staying(Struct, frozen=True, kw_only=True):
+    """``count`` VMs stay for one reason; ``message`` says it in words, and ``vms`` names a few."""
+
+    reason: StayReason
+    message: str
+    count: int
+    vms: tuple[str, ...]
+
+
+class NodeBalance(Struct, frozen=True, kw_only=True):
+    """A node's promised memory, and its CPUs at their busiest, as parts of what it has.
+
+    The CPUs are None without figures. ``takes_part`` is False for a silent or cordoned node.
+    """
+
+    node: str
+    name: str
+    takes_part: bool
+    memory_before: float
+    memory_after: float
+    cpu_before: float | None
+    cpu_after: float | None
+
+
+class BrokenRule(Struct, frozen=True, kw_only=True):
+    """A VM that breaks a hard rule where it is; ``kept_by`` says why no move repairs that."""
+
+    vm: str
+    name: str
+    node: str
+    reason: str
+    kept_by: str = ""
+
+
+class BalancePlan(Struct, frozen=True, kw_only=True):
+    """``moves`` are in an order in which each fits, and after any of which the run may stop.
+
+    ``left_out``: more would have helped. ``room_on`` is the node on which the order's VM fits
+    afterwards; empty if there is none. ``notes`` are sentences, such as that only memory counts.
+    """
+
+    moves: tuple[PlannedMove, ...] = ()
+    nodes: tuple[NodeBalance, ...] = ()
+    staying: tuple[Staying, ...] = ()
+    broken: tuple[BrokenRule, ...] = ()
+    unevenness_before: float = 0.0
+    unevenness_after: float = 0.0
+    left_out: bool = False
+    room_on: str = ""
+    notes: tuple[str, ...] = ()
