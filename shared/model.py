@@ -44,6 +44,7 @@ from shared.node_faults import NodeFault, NodeFaultKind
 from shared.node_power import NodeLossSettings, NodeOff, NodePower, ended_boot
 from shared.open_enum import OpenEnum
 from shared.ovn import OvnService
+from shared.rebalance_settings import RebalanceSettings
 from shared.restores import NodeRecovery, Restored, Unproven
 from shared.saga_journals import Journal
 from shared.spec_parts import (
@@ -579,3 +580,4 @@ class Cluster(Record, frozen=True, kw_only=True):
     proxy: ProxySettings = ProxySettings()
     requests: RequestLimits = RequestLimits()
     sign_on: SignOnSettings = SignOnSettings()
+    rebalance: RebalanceSettings = RebalanceSettings()

@@ -40,7 +40,9 @@ from shared.ovn import OvnNetwork, OvnService, OvnState
 from shared.placement_policies import PlacementPolicy, SpareNodes
 from shared.protocol import FilesKept, FilesToDelete
 from shared.quotas import Quota
+from shared.rebalance_settings import RebalanceMode, RebalanceSettings, Relief
 from shared.restores import Restored
+from shared.schedules import Weekday
 from shared.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
 from shared.taints import Taint, TaintEffect
 from tests.unit.import_samples import IMPORTS
@@ -372,5 +374,13 @@ CLUSTER = Cluster(
     proxy=ProxySettings(public_url="https://cloud.example.com", trusted_proxies=("10.0.0.5/32",)),
     requests=RequestLimits(per_second=50, at_once=500),
     sign_on=SignOnSettings(hours=8, key_days=10, wrong_passwords=2, pause_minutes=15),
+    rebalance=RebalanceSettings(
+        mode=RebalanceMode.AUTO,
+        relief=Relief.OFF,
+        at=("02:30",),
+        days=(Weekday.SUNDAY,),
+        timezone="Europe/Berlin",
+        window_min=120,
+    ),
     ovn=OvnService(state=OvnState.FAILED, replica="r1", release="23.03.1", why="hangs", since=AT),
 )
