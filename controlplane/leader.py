@@ -99,6 +99,7 @@ from controlplane.store.informer import Informer
 from controlplane.store.port import Store
 from controlplane.telemetry.exporter import Metrics
 from controlplane.vaults.port import VaultCalls, no_vaults
+from shared.busy_moments import CpuUse, NoCpuUse
 from shared.clock import Clock
 from shared.errors import LeadershipLost, NoLeader, NovacronError
 from shared.executor import Offload
@@ -155,6 +156,7 @@ class LeaderDependencies(Struct, frozen=True):
     own_backup: OwnBackup = NO_BACKUP
     ovn: Databases = NoOvn()
     reserve_ovn: Reserve = contextlib.nullcontext
+    cpu_use: CpuUse = NoCpuUse()
 
 
 class Leader:
@@ -291,6 +293,7 @@ class Leader:
             rng=parts.rng,
             vaults=parts.vaults,
             encryptor=parts.encryptor,
+            cpu_use=parts.cpu_use,
         )
 
     def _serve_ovn(
@@ -322,6 +325,7 @@ class Leader:
             vaults=term.vaults,
             progress=parts.progress,
             addresses=self._replica_addresses,
+            cpu_use=term.cpu_use,
         )
         sagas = SagaEngine(saga_parts, SAGAS)
         ovn.on_change(sagas.wake)

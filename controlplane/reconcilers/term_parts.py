@@ -11,6 +11,7 @@ from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
 from controlplane.vaults.port import VaultCalls
+from shared.busy_moments import CpuUse, NoCpuUse
 from shared.clock import Clock
 from shared.executor import Offload
 from shared.ids import IdSource
@@ -28,3 +29,4 @@ class TermParts(Struct, frozen=True):
     rng: random.Random
     vaults: VaultCalls
     encryptor: Encryptor | None
+    cpu_use: CpuUse = NoCpuUse()

@@ -22,6 +22,7 @@ from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.snapshot import Snapshot
 from controlplane.state import ClusterState
 from controlplane.vaults.port import VaultCalls, no_vaults
+from shared.busy_moments import CpuUse, NoCpuUse
 from shared.clock import Clock
 from shared.errors import NodeUnreachable, NovacronError
 from shared.executor import Offload
@@ -126,6 +127,7 @@ class SagaDependencies(Struct, frozen=True):
     vaults: VaultCalls = no_vaults
     progress: Callable[[MigrationProgress], None] = _ignore
     addresses: Callable[[], dict[str, str]] = dict
+    cpu_use: CpuUse = NoCpuUse()
 
     @property
     def limits(self) -> MigrationLimits:

@@ -33,6 +33,7 @@ from controlplane.telemetry.points import Points
 from controlplane.telemetry.progress import Progress, ProgressFrame
 from controlplane.telemetry.windows import Rates, Series
 from controlplane.vaults.port import VaultCalls, no_vaults
+from shared.busy_moments import CpuUse, NoCpuUse
 from shared.clock import Clock
 from shared.consoles import ConsoleKind, ConsolePass
 from shared.coordination import Replica
@@ -331,6 +332,7 @@ class Context(Struct, frozen=True):
     prometheus: UsageArchive | None = None
     receivers: Receivers = NoReceivers()
     vaults: VaultCalls = no_vaults
+    cpu_use: CpuUse = NoCpuUse()
     untrusted_proxies: UntrustedProxies = field(default_factory=UntrustedProxies)
 
     @property
