@@ -45,6 +45,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.rebalancing",
         "shared.sharing",
         "shared.spec_parts",
+        "shared.states",
         "shared.taints",
         "shared.virtualization",
         "shared.vm_properties",

@@ -21,12 +21,13 @@ _KEEP_ROOM = frozenset({PlacementPolicy.PACK, PlacementPolicy.FIT})
 
 
 def policy_of(snapshot: Snapshot, request: PlacementRequest) -> PlacementPolicy:
-    """Return the policy for a VM: its own, or its tenant's, or the cluster's.
+    """Return the policy for a VM: its own, or its tenant's, or the cluster's."""
+    return first_policy(snapshot, request.tenant, request.policy)
 
-    One of a newer release, which this one does not know, does not count.
-    """
-    tenants = snapshot.policies.get(request.tenant)
-    for policy in (request.policy, tenants, snapshot.settings.policy):
+
+def first_policy(snapshot: Snapshot, tenant: str, own: PlacementPolicy | None) -> PlacementPolicy:
+    """Return the first policy that is set; one that this release does not know does not count."""
+    for policy in (own, snapshot.policies.get(tenant), snapshot.settings.policy):
         if policy is not None and policy is not PlacementPolicy.UNKNOWN:
             return policy
     return PlacementPolicy.SPREAD
