@@ -1,0 +1,96 @@
+"""Begins a rebalancing; the cluster has one at a time."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from msgspec import Struct
+
+from controlplane.commands.sagas import new_saga, open_saga
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from shared.errors import StateConflict
+from shared.model import Cluster, Operation, Power, Vm
+from shared.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
+
+# 200 moves, five at a time, take hours; a plan that is a day old is of another cluster.
+REBALANCE_DEADLINE = timedelta(hours=24)
+
+
+class RequestRebalance(Struct, frozen=True, kw_only=True, tag="request_rebalance"):
+    """Returns the id of the operation, whose target is the cluster.
+
+    Raises UpgradeUnfinished, NotFound, and StateConflict while another run is open or when the
+    order's VM needs no room.
+    """
+
+    order: RebalanceOrder
+    steps: tuple[str, ...]
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        cluster = check_order(transaction, self.order)
+        for other in transaction.operations_on(cluster.id):
+            if other.kind == REBALANCE:
+                raise StateConflict(_one_at_a_time(other))
+        operation = new_saga(
+            transaction,
+            REBALANCE,
+            target=cluster.id,
+            tenant=transaction.tenant_of_cell(),
+            steps=self.steps,
+            no_return=frozenset(),
+            by=self.by,
+            within=REBALANCE_DEADLINE,
+            journal=RebalanceJournal(order=self.order),
+        )
+        open_saga(transaction, operation)
+        transaction.audit(REBALANCE, cluster.id, self.by)
+        transaction.event(
+            "cluster.rebalance_requested", cluster.id, self.by, operation=operation.id
+        )
+        return operation.id
+
+
+class CheckRebalance(Struct, frozen=True, kw_only=True):
+    """Raises what ``RequestRebalance`` raises, except for an open run: plans are always made."""
+
+    order: RebalanceOrder
+
+    def decide(self, transaction: Transaction) -> None:
+        check_order(transaction, self.order)
+
+
+def check_order(transaction: Transaction, order: RebalanceOrder) -> Cluster:
+    """Return the cluster. Raises UpgradeUnfinished, NotFound, StateConflict."""
+    require_level(transaction, STORAGE_LEVEL, "rebalancing")
+    cluster = transaction.cluster()
+    assert cluster is not None, "it has a level"
+    if order.for_vm:
+        vm = transaction.vm(order.for_vm)
+        if why := why_no_room_needed(vm):
+            raise StateConflict(f"{vm.name!r} needs no room: {why}")
+    return cluster
+
+
+def why_no_room_needed(vm: Vm) -> str:
+    """Return why no room is made for a VM; empty for one that waits for a node."""
+    if vm.deleting:
+        return "it is being deleted"
+    if vm.spec.power is Power.STOPPED:
+        return "it is stopped; start it first, so that it waits for a node"
+    return "it has its node" if has_place(vm) else ""
+
+
+def has_place(vm: Vm) -> bool:
+    """Return whether a VM has its room on a node."""
+    return vm.status.node is not None
+
+
+def _one_at_a_time(other: Operation) -> str:
+    if other.undoing:
+        return f"the rebalancing {other.id} is ending: try again when its moves have finished"
+    return (
+        f"{other.id} already rebalances the cluster: wait for it, or cancel it (novacron op "
+        f"cancel {other.id}) and try again"
+    )
