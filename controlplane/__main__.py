@@ -18,7 +18,7 @@ from prometheus_client import CollectorRegistry
 from controlplane.alerts.receivers import ConfiguredReceivers
 from controlplane.api.app import build_app
 from controlplane.api.server import ApiServer, ApiServerSettings
-from controlplane.app import ControlPlane, ReplicaPorts, ReplicaSettings
+from controlplane.app import ControlPlane
 from controlplane.config import DEFAULT_CONFIG, ControlPlaneConfig
 from controlplane.images.download import fetcher
 from controlplane.images.files import ImageFolder
@@ -38,6 +38,7 @@ from controlplane.replica_files import (
     read_key_ring,
 )
 from controlplane.replica_images import ReplicaImagePorts
+from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.cluster.cluster import readiness
 from controlplane.sessions.grpc_server import AgentServer
 from controlplane.sessions.peer_grpc import PeerDialler

@@ -8,29 +8,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import random
-from collections.abc import AsyncGenerator, Callable, Iterator
+from collections.abc import AsyncGenerator, Iterator
 from datetime import datetime
-from pathlib import Path
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.alerts.news import Composer
-from controlplane.alerts.port import NoReceivers, Receivers
 from controlplane.alerts.sender import Sender
 from controlplane.alerts.watch import AlertWatch
 from controlplane.cluster_backup.into_etcd import RESTORING, UNFINISHED
 from controlplane.cluster_backup.take import take
-from controlplane.commands.vm.migrations import MigrationLimits
-from controlplane.election import Election, ElectionSettings
-from controlplane.encryption import Encryptor
-from controlplane.images.settings import ImageSettings
-from controlplane.issuer import CertificateIssuer
-from controlplane.leader import Bootstrap, Leader, LeaderDependencies
+from controlplane.election import Election
+from controlplane.leader import Leader, LeaderDependencies
 from controlplane.operation_log import log_end, log_progress
-from controlplane.ovn.port import Databases, NoOvn
-from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.reconcilers import loop
 from controlplane.reconcilers.alert.unrecorded_alerts import AlertsWithoutStore
 from controlplane.reconcilers.backup.own_backups import OwnBackup
@@ -40,10 +30,10 @@ from controlplane.reconcilers.identity.provider_checks import CheckProviders
 from controlplane.reconcilers.identity.refusals import WriteRefusals
 from controlplane.reconcilers.node.power_checks import CheckPowerDevices
 from controlplane.reconcilers.ovn.copies import KeepOvnCopy
-from controlplane.replica_images import ImageDependencies, ReplicaImagePorts, ReplicaImages
-from controlplane.scheduler.request import SchedulerSettings
+from controlplane.replica_images import ImageDependencies, ReplicaImages
+from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.console_tickets import ConsoleTickets
-from controlplane.services.context import Consoles, Context, Leadership, UsageArchive
+from controlplane.services.context import Consoles, Context, Leadership
 from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.node import admission
@@ -51,41 +41,31 @@ from controlplane.services.passwords import Passwords
 from controlplane.services.public_urls import public_url_or
 from controlplane.services.refusals import Refusals
 from controlplane.services.vm.consoles import take_picture
-from controlplane.sessions import follower_sync
-from controlplane.sessions.agent_sessions import AgentSessions, AgentSessionSettings
+from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.sessions.console_streams import ConsoleStreams
 from controlplane.sessions.follower_sync import Following
-from controlplane.sessions.leader_link import LeaderLink, PeerCall
+from controlplane.sessions.leader_link import LeaderLink
 from controlplane.sessions.peer_messages import AgentList
 from controlplane.sessions.peer_reads import PeerReads
 from controlplane.sessions.peer_tickets import PeerTickets
 from controlplane.sessions.peers import PeerAnswers
 from controlplane.sessions.telemetry import TelemetryServer
-from controlplane.sign_on.port import NoWire, Wire
 from controlplane.sign_on.providers import Providers
 from controlplane.state import ClusterState
-from controlplane.store import comparison
 from controlplane.store.comparison import Comparison
 from controlplane.store.freshness import Freshness
-from controlplane.store.history import History
 from controlplane.store.informer import Informer
 from controlplane.store.keys import key_of
-from controlplane.store.port import ETCD_QUOTA_BYTES, Store
 from controlplane.store.space import StoreSpace
-from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.health import HealthFigures, HealthSources
-from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.node_loads import NodeLoads
 from controlplane.telemetry.progress import ProgressBoard
-from controlplane.telemetry.windows import WINDOW_S, Windows
-from controlplane.vaults.port import VaultCalls, no_vaults
+from controlplane.telemetry.windows import WINDOW_S
 from shared.admission import Issued, Renewal
 from shared.alerts import Alert
-from shared.clock import Clock
 from shared.codec import pack
 from shared.coordination import LeaderKey, Replica
 from shared.errors import NovacronError
-from shared.executor import Offload, inline
 from shared.ids import IdSource
 from shared.model import (
     Cluster,
@@ -109,64 +89,6 @@ REPLICAS_PERIOD_S = 20.0
 EXPIRE_PERIOD_S = 60.0
 # A person turns pages within minutes. Earlier versions are kept for one to two of these periods.
 RECORD_HISTORY_PERIOD_S = 300.0
-
-
-class ReplicaSettings(Struct, frozen=True, kw_only=True):
-    """Identity and timing of a replica; ``incarnation`` is new for each process.
-
-    ``boot_id`` is that of its machine, which is never switched off for a silent agent.
-    ``certificate_ends_at`` is the end of its TLS certificate, ``keys_file`` an encrypted copy of
-    the CAs' keys.
-    """
-
-    name: str
-    incarnation: str
-    url: str
-    agent_address: str
-    version: str
-    election: ElectionSettings = ElectionSettings()
-    sessions: AgentSessionSettings = AgentSessionSettings()
-    scheduler: SchedulerSettings = SchedulerSettings()
-    migrations: MigrationLimits = MigrationLimits()
-    exchange_period_s: float = follower_sync.PERIOD_S
-    comparison_period_s: float = comparison.PERIOD_S
-    store_quota_bytes: int = ETCD_QUOTA_BYTES
-    images: ImageSettings = ImageSettings()
-    boot_id: str = ""
-    certificate_ends_at: datetime | None = None
-    keys_file: Path | None = None
-
-
-class ReplicaPorts(Struct, frozen=True):
-    """A replica's connections to the outside.
-
-    ``settle_memory`` is called after the first listing, whose records stay for long: a process of
-    its own then exempts them from garbage collection. ``issuer`` is set where this replica holds
-    the nodes' CAs, ``encryptor`` where it has a key file. ``hashing`` runs the hashes of passwords.
-    ``receivers`` take the messages about alerts. ``prometheus`` is set if one is configured.
-    """
-
-    store: Store
-    history: History
-    clock: Clock
-    rng: random.Random
-    bootstrap: Bootstrap
-    offload: Offload
-    windows: Windows
-    metrics_history: MetricsHistory
-    metrics: Metrics
-    peers: PeerCall
-    settle_memory: Callable[[], None]
-    images: ReplicaImagePorts
-    issuer: CertificateIssuer | None = None
-    encryptor: Encryptor | None = None
-    power: PowerSwitch = NoPowerDevices()
-    hashing: Offload = inline
-    receivers: Receivers = NoReceivers()
-    prometheus: UsageArchive | None = None
-    vaults: VaultCalls = no_vaults
-    ovn: Databases = NoOvn()
-    providers: Wire = NoWire()
 
 
 class ControlPlane:

@@ -22,7 +22,7 @@ from controlplane.alerts.receivers import ConfiguredReceivers
 from controlplane.alerts.settings import AlertSettings
 from controlplane.api.app import build_app
 from controlplane.api.server import ApiServer, ApiServerSettings
-from controlplane.app import ControlPlane, ReplicaPorts, ReplicaSettings
+from controlplane.app import ControlPlane
 from controlplane.cell_files import SEALING_KEYS, CellFiles
 from controlplane.commands.backup.vaults import EnrolVault
 from controlplane.commands.node.admission import MakeJoinToken
@@ -37,6 +37,7 @@ from controlplane.ovn.simulated import SimulatedOvn
 from controlplane.pki import end_of
 from controlplane.replica_files import read_bootstrap, read_issuer, read_key_ring
 from controlplane.replica_images import ReplicaImagePorts
+from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.sessions.grpc_server import AgentServer
 from controlplane.sessions.peer_grpc import PeerDialler
 from controlplane.store.etcd_pool import EtcdStore

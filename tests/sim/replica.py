@@ -10,8 +10,9 @@ from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from controlplane.app import ControlPlane, ReplicaPorts, ReplicaSettings
+from controlplane.app import ControlPlane
 from controlplane.replica_images import ReplicaImagePorts
+from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.authentication import Authenticator, authenticator_of
 from controlplane.sessions.agent_sessions import GREETING_TIMEOUT_S
 from controlplane.sessions.peer_messages import PEER_METHOD

@@ -1,0 +1,94 @@
+"""Defines what a replica is made of: its settings, and its connections to the outside."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from datetime import datetime
+from pathlib import Path
+
+from msgspec import Struct
+
+from controlplane.alerts.port import NoReceivers, Receivers
+from controlplane.commands.vm.migrations import MigrationLimits
+from controlplane.election import ElectionSettings
+from controlplane.encryption import Encryptor
+from controlplane.images.settings import ImageSettings
+from controlplane.issuer import CertificateIssuer
+from controlplane.leader import Bootstrap
+from controlplane.ovn.port import Databases, NoOvn
+from controlplane.power.port import NoPowerDevices, PowerSwitch
+from controlplane.replica_images import ReplicaImagePorts
+from controlplane.scheduler.request import SchedulerSettings
+from controlplane.services.context import UsageArchive
+from controlplane.sessions import follower_sync
+from controlplane.sessions.agent_sessions import AgentSessionSettings
+from controlplane.sessions.leader_link import PeerCall
+from controlplane.sign_on.port import NoWire, Wire
+from controlplane.store import comparison
+from controlplane.store.history import History
+from controlplane.store.port import ETCD_QUOTA_BYTES, Store
+from controlplane.telemetry.exporter import Metrics
+from controlplane.telemetry.metrics_history import MetricsHistory
+from controlplane.telemetry.windows import Windows
+from controlplane.vaults.port import VaultCalls, no_vaults
+from shared.clock import Clock
+from shared.executor import Offload, inline
+
+
+class ReplicaSettings(Struct, frozen=True, kw_only=True):
+    """Identity and timing of a replica; ``incarnation`` is new for each process.
+
+    ``boot_id`` is that of its machine, which is never switched off for a silent agent.
+    ``certificate_ends_at`` is the end of its TLS certificate, ``keys_file`` an encrypted copy of
+    the CAs' keys.
+    """
+
+    name: str
+    incarnation: str
+    url: str
+    agent_address: str
+    version: str
+    election: ElectionSettings = ElectionSettings()
+    sessions: AgentSessionSettings = AgentSessionSettings()
+    scheduler: SchedulerSettings = SchedulerSettings()
+    migrations: MigrationLimits = MigrationLimits()
+    exchange_period_s: float = follower_sync.PERIOD_S
+    comparison_period_s: float = comparison.PERIOD_S
+    store_quota_bytes: int = ETCD_QUOTA_BYTES
+    images: ImageSettings = ImageSettings()
+    boot_id: str = ""
+    certificate_ends_at: datetime | None = None
+    keys_file: Path | None = None
+
+
+class ReplicaPorts(Struct, frozen=True):
+    """A replica's connections to the outside.
+
+    ``settle_memory`` is called after the first listing, whose records stay for long: a process of
+    its own then exempts them from garbage collection. ``issuer`` is set where this replica holds
+    the nodes' CAs, ``encryptor`` where it has a key file. ``hashing`` runs the hashes of passwords.
+    ``receivers`` take the messages about alerts. ``prometheus`` is set if one is configured.
+    """
+
+    store: Store
+    history: History
+    clock: Clock
+    rng: random.Random
+    bootstrap: Bootstrap
+    offload: Offload
+    windows: Windows
+    metrics_history: MetricsHistory
+    metrics: Metrics
+    peers: PeerCall
+    settle_memory: Callable[[], None]
+    images: ReplicaImagePorts
+    issuer: CertificateIssuer | None = None
+    encryptor: Encryptor | None = None
+    power: PowerSwitch = NoPowerDevices()
+    hashing: Offload = inline
+    receivers: Receivers = NoReceivers()
+    prometheus: UsageArchive | None = None
+    vaults: VaultCalls = no_vaults
+    ovn: Databases = NoOvn()
+    providers: Wire = NoWire()
