@@ -132,6 +132,10 @@ class MigrationJournal(Struct, frozen=True, kw_only=True, tag="migration", gc=Fa
 
     ``companions`` are VMs that must run together with this one and are moved in the same request:
     until they follow, they may be apart. ``stopped``: the files of a stopped VM are copied.
+
+    ``rebalances``: the balancer has asked for it. ``awaited`` is set while it waits in the queue:
+    the nodes that can take the VM, when all of them are busy; empty when it waits for something
+    other than a slot.
     """
 
     source: str
@@ -141,6 +145,8 @@ class MigrationJournal(Struct, frozen=True, kw_only=True, tag="migration", gc=Fa
     figures: MigrationFigures | None = None
     companions: tuple[str, ...] = ()
     stopped: StoppedMove | None = None
+    rebalances: bool = False
+    awaited: tuple[str, ...] | None = None
 
 
 class VmLeft(Struct, frozen=True, kw_only=True, gc=False):

@@ -10,9 +10,9 @@ from __future__ import annotations
 from datetime import timedelta
 
 from controlplane.commands.sagas import unchanged
+from controlplane.commands.vm.migration_queue import admit
 from controlplane.commands.vm.migrations import (
     MIGRATE,
-    admit,
     begin_transfer,
     claim_destination,
     close_claim,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.vm.migration_queue import admit
 from controlplane.commands.vm.migrations import (
-    admit,
     no_slot,
 )
 from controlplane.rules.masks import PlacementRules, applied_to_node

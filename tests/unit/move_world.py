@@ -15,10 +15,10 @@ from controlplane.commands.sagas import (
 )
 from controlplane.commands.sagas import unchanged as nothing
 from controlplane.commands.transaction import Author
+from controlplane.commands.vm.migration_queue import admit
 from controlplane.commands.vm.migrations import (
     MigrationLimits,
     RequestMigration,
-    admit,
     claim_destination,
     close_claim,
     switch,

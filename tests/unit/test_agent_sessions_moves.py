@@ -7,11 +7,11 @@ import asyncio
 import pytest
 
 from controlplane.commands.sagas import Effect, FinishStep, UpdateJournal, unchanged
+from controlplane.commands.vm.migration_queue import admit
 from controlplane.commands.vm.migrations import (
     MigrationLimits,
     RecordCleanup,
     RequestMigration,
-    admit,
     claim_destination,
     close_claim,
     switch,

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from controlplane.commands.sagas import FinishStep
 from controlplane.commands.transaction import Author, Command, Transaction
 from controlplane.commands.vm.attempts import BindVm, EndAttempt, ObserveVm, PermitStart
+from controlplane.commands.vm.migration_queue import admit
 from controlplane.commands.vm.migrations import (
     MigrationLimits,
     RecordCleanup,
-    admit,
     claim_destination,
     close_claim,
     drop_claim,

@@ -90,6 +90,9 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
     new node: all of them are requested, or none. Their operations have this one as their parent, if
     it has none itself. A VM that does not run needs no claim, and the first step alone: that binds
     it to another node. If its disks have to be copied, it takes STOPPED_STEPS.
+
+    ``rebalances``: the balancer asks, so the migration is the last in the queue, and the VM must
+    run. That raises UpgradeUnfinished, too.
     """
 
     vm_id: str
@@ -99,8 +102,11 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
     by: Author
     parent: str | None = None
     companions: dict[str, str] = {}
+    rebalances: bool = False
 
     def decide(self, transaction: Transaction) -> str:
+        if self.rebalances:
+            require_level(transaction, STORAGE_LEVEL, "rebalancing")
         if not self.companions:
             return self._request(transaction, self.vm_id, self.destination, self.parent, ())
         for vm_id in self.companions:
@@ -124,7 +130,8 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
         companions: tuple[str, ...],
     ) -> str:
         vm = transaction.vm(vm_id)
-        is_cold = not companions and _moves_at_rest(transaction, vm, in_drain=parent is not None)
+        is_live = bool(companions) or self.rebalances
+        is_cold = not is_live and _moves_at_rest(transaction, vm, in_drain=parent is not None)
         stopped = _check_free(transaction, vm) if is_cold else None
         if not is_cold:
             check_movable(transaction, vm)
@@ -143,7 +150,11 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
             by=self.by,
             within=MIGRATION_DEADLINE,
             journal=MigrationJournal(
-                source=vm.status.node, requested=destination, companions=companions, stopped=stopped
+                source=vm.status.node,
+                requested=destination,
+                companions=companions,
+                stopped=stopped,
+                rebalances=self.rebalances,
             ),
             parent=parent,
         )
@@ -233,25 +244,15 @@ def check_movable(transaction: Transaction, vm: Vm) -> None:
         )
 
 
-def admit(destination: str, limits: MigrationLimits) -> Effect:
-    """Book the slots of both nodes. Raises StateConflict while there is none."""
+def holds_slot(claim: MigrationClaim, answers: Callable[[str], bool]) -> bool:
+    """Return whether a migration counts towards the limits.
 
-    def effect(transaction: Transaction, operation: Operation) -> Operation:
-        vm, claim = claimed(transaction, operation)
-        others = [each for each in transaction.claims() if each.operation != operation.id]
-        full = no_slot(
-            others,
-            claim.source,
-            destination,
-            limits,
-            lambda node_id: transaction.node(node_id).unheard_since is None,
-        )
-        if full:
-            raise StateConflict(full)
-        _put_claim(transaction, vm, replace(claim, destination=destination))
-        return _journal(operation, destination=destination)
-
-    return effect
+    One whose node does not answer, or that is being undone, may stay open for days without moving
+    anything, so it holds no slot.
+    """
+    if claim.destination is None or claim.stage in MOTIONLESS:
+        return False
+    return answers(claim.source) and answers(claim.destination)
 
 
 def no_slot(
@@ -261,19 +262,8 @@ def no_slot(
     limits: MigrationLimits,
     answers: Callable[[str], bool],
 ) -> str:
-    """Return why a migration has to wait for others; empty when it does not.
-
-    A migration whose node does not answer, or that is being undone, may stay open for days without
-    moving anything, so it holds no slot.
-    """
-    admitted = [
-        c
-        for c in claims
-        if c.destination is not None
-        and c.stage not in MOTIONLESS
-        and answers(c.source)
-        and answers(c.destination)
-    ]
+    """Return why a migration has to wait for others; empty when it does not."""
+    admitted = [each for each in claims if holds_slot(each, answers)]
     if len(admitted) >= limits.cluster:
         return f"{len(admitted)} migrations are running in the cluster (limit {limits.cluster})"
     out = sum(c.source == source for c in admitted)
