@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from datetime import tzinfo
 from typing import Annotated
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from msgspec import Meta, Struct
 
+from shared.errors import FieldError
 from shared.open_enum import OpenEnum
 
 TimeOfDay = Annotated[
@@ -40,3 +44,28 @@ class Schedule(Struct, frozen=True, kw_only=True, gc=False):
     days: Weekdays = ()
     timezone: TimeZone = "UTC"
     window_min: WindowMin = 300
+
+
+def known_zone(name: str) -> tzinfo | None:
+    """Return a time zone, of this machine or of the package tzdata."""
+    try:
+        return ZoneInfo(name)
+    # A folder of time zones, such as Europe, is an OSError.
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        return None
+
+
+def schedule_faults(schedule: Schedule, pointer: str) -> Iterator[FieldError]:
+    """Yield what is wrong with the schedule at ``pointer`` beyond its types."""
+    zone = schedule.timezone
+    if known_zone(zone) is None:
+        message = f"there is no time zone {zone!r}: use a name such as Europe/Berlin, or UTC"
+        yield FieldError(f"{pointer}/timezone", "not_found", message)
+    yield from _repeated(f"{pointer}/at", schedule.at)
+    yield from _repeated(f"{pointer}/days", schedule.days)
+
+
+def _repeated(pointer: str, values: Sequence[str]) -> Iterator[FieldError]:
+    for index, value in enumerate(values):
+        if value in values[:index]:
+            yield FieldError(f"{pointer}/{index}", "duplicate", f"{value} is given twice")

@@ -1,4 +1,4 @@
-"""Computes when backup plans are due. Pure.
+"""Computes when backup plans and nightly rebalancings are due. Pure.
 
 Times of day are those of the plan's time zone. One that a change of the clocks skips comes an hour
 later; one that comes twice counts the first time.
@@ -9,9 +9,8 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterator
 from datetime import UTC, datetime, time, timedelta, tzinfo
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from shared.schedules import Schedule, Weekday
+from shared.schedules import Schedule, Weekday, known_zone
 
 _DAYS = tuple(day for day in Weekday if day is not Weekday.UNKNOWN)
 # A schedule comes at least once a week.
@@ -47,15 +46,6 @@ def window(schedule: Schedule) -> timedelta:
 def zone_of(name: str) -> tzinfo:
     """Return a time zone; UTC if nobody knows it, which is a finding."""
     return known_zone(name) or UTC
-
-
-def known_zone(name: str) -> tzinfo | None:
-    """Return a time zone, of this machine or of the package tzdata."""
-    try:
-        return ZoneInfo(name)
-    # A folder of time zones, such as Europe, is an OSError.
-    except (ZoneInfoNotFoundError, ValueError, OSError):
-        return None
 
 
 def _times(schedule: Schedule, now: datetime) -> Iterator[datetime]:

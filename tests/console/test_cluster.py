@@ -71,3 +71,24 @@ def test_a_limit_of_requests_or_sign_ons_is_changed(
     form.get_by_role("button", name="Change").click()
 
     expect(row.get_by_role("cell").nth(1)).to_have_text("24")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "typed", "shown"),
+    [
+        ("rebalance.days", "saturday, sunday", "saturday,sunday"),
+        ("rebalance.timezone", "Europe/Berlin", "Europe/Berlin"),
+    ],
+)
+def test_a_list_or_text_of_the_night_is_changed(
+    site: ServedWorld, open_page: Open, name: str, typed: str, shown: str
+) -> None:
+    page = open_page(site, "/cluster?tab=settings")
+    row, form = page.get_by_role("row").filter(has_text=name), page.get_by_role("dialog")
+
+    row.get_by_role("button", name="Change").click()
+    form.get_by_label("Value").fill(typed)
+    form.get_by_role("button", name="Change").click()
+
+    expect(row.get_by_role("cell").nth(1)).to_have_text(shown)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from controlplane.services.backup import backup_plans
 from tests.unit.api_world import World, new_vm
 from tests.unit.backup_world import world_with_vault
 
@@ -75,7 +74,7 @@ async def test_a_plan_whose_time_zone_is_gone_can_be_paused(
     body = {"name": "gold", "targets": ["nightly"], "schedule": {"timezone": "US/Eastern"}}
     async with world.client() as client:
         assert (await client.post(PLANS, json=body)).status_code == 201
-        monkeypatch.setattr(backup_plans, "known_zone", lambda name: None)
+        monkeypatch.setattr(schedules, "known_zone", lambda name: None)
         assert (await client.patch(f"{PLANS}/gold", json={"paused": True})).status_code == 200
         other = {"schedule": {"timezone": "Europe/Berlin"}}
         assert (await client.patch(f"{PLANS}/gold", json=other)).status_code == 422

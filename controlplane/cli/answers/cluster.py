@@ -126,6 +126,7 @@ class LimitView(Struct, frozen=True):
     default: float | str = 0.0
     reason: str = ""
     choices: tuple[str, ...] = ()
+    is_list: bool = False
 
 
 class LimitGroup(Struct, frozen=True):

@@ -13,6 +13,11 @@ from controlplane.cli.core.invocation import Invocation, output_option, pass_inv
 from controlplane.cli.core.output import Format
 
 PATH = f"{BASE}/cluster/settings"
+# The settings that are lists; commas part their values.
+LISTS = ("rebalance.at", "rebalance.days")
+
+# The part, the name and the value of a setting.
+Limit = tuple[str, str, float | str | list[str] | None]
 
 
 class CpuGroupOption(click.ParamType[dict[str, Any]]):
@@ -50,20 +55,22 @@ class LimitGroupOption(click.ParamType[dict[str, Any]]):
         return {**numbers, "node_labels": labels}
 
 
-class LimitOption(click.ParamType[tuple[str, str, float | str | None]]):
+class LimitOption(click.ParamType[Limit]):
     """``part.name=value``; without a value the default counts again."""
 
     name = "name=value"
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> tuple[str, str, float | str | None]:
+    ) -> Limit:
         if isinstance(value, tuple):
             return value
         path, equals, text = str(value).partition("=")
         part, dot, name = path.partition(".")
         if not equals or not dot or not name:
             self.fail(f"{value!r} is not of the form node_loss.off_after_s=60", param, ctx)
+        if text and path in LISTS:
+            return part, name, [each.strip() for each in text.split(",")]
         return part, name, _number_or_text(text) if text else None
 
 
@@ -82,8 +89,8 @@ def _number_or_text(text: str) -> float | str:
     "limits",
     type=LimitOption(),
     multiple=True,
-    help="Change a limit, such as node_loss.off_after_s=60 or scheduler.policy=pack; NAME= "
-    "restores its default.",
+    help="Change a limit, such as node_loss.off_after_s=60, scheduler.policy=pack or "
+    "rebalance.days=saturday,sunday; NAME= restores its default.",
 )
 @click.option(
     "--cpu-model",
@@ -129,7 +136,7 @@ def _number_or_text(text: str) -> float | str:
 @pass_invocation
 def settings(
     invocation: Invocation,
-    limits: tuple[tuple[str, str, float | str | None], ...],
+    limits: tuple[Limit, ...],
     cpu_model: str | None,
     groups: tuple[dict[str, Any], ...],
     no_cpu_groups: bool,
@@ -197,4 +204,4 @@ def _limit(each: LimitView) -> str:
 
 
 def _text(value: float | str) -> str:
-    return value if isinstance(value, str) else f"{value:g}"
+    return (value or out.NOTHING) if isinstance(value, str) else f"{value:g}"

@@ -26,12 +26,14 @@ from shared.cluster_settings import (
 from shared.cpu_models import CpuGroup, CpuModel
 from shared.errors import FieldError, Unavailable, ValidationFailed
 from shared.model import Cluster
+from shared.rebalance_settings import RebalancePatch
+from shared.schedules import schedule_faults
 from shared.spec_patch import merged
 
 # Settings have no id; this stands for them in an idempotency record.
 SETTINGS = "settings"
 # The parts of the cluster's record that the previous release would drop.
-_NEW = ("requests", "sign_on", "proxy")
+_NEW = ("requests", "sign_on", "proxy", "rebalance")
 # The parts of the cluster's record that a patch of the same name changes.
 _LIMITS = ("node_loss", "scheduler", "migrations", "audit", "backups", *_NEW)
 
@@ -41,7 +43,7 @@ class SettingsPatch(Struct, frozen=True, kw_only=True):
 
     ``cpu_model``: the CPU of guests from their next start on; ``auto`` takes the best model that
     all nodes have at present. ``cpu_groups``: other models on nodes with certain labels; the first
-    match counts. The limits and ``proxy`` apply at once, on all replicas.
+    match counts. The other parts apply at once, on all replicas.
     """
 
     cpu_model: CpuModel | UnsetType = UNSET
@@ -54,6 +56,7 @@ class SettingsPatch(Struct, frozen=True, kw_only=True):
     requests: RequestLimitsPatch | UnsetType | None = UNSET
     sign_on: SignOnPatch | UnsetType | None = UNSET
     proxy: ProxyPatch | UnsetType | None = UNSET
+    rebalance: RebalancePatch | UnsetType | None = UNSET
 
 
 class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
@@ -74,7 +77,12 @@ class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
             require_level(transaction, STORAGE_LEVEL, part)
         cpu = changed_cpu(transaction, cluster.cpu, self.patch.cpu_model, self.patch.cpu_groups)
         changed = merged(replace(cluster, cpu=cpu), _limits_of(self.patch))
-        if faults := (*_group_faults(changed.scheduler.groups), *proxy_faults(changed.proxy)):
+        faults = (
+            *_group_faults(changed.scheduler.groups),
+            *proxy_faults(changed.proxy),
+            *_night_faults(cluster, changed),
+        )
+        if faults:
             raise ValidationFailed(faults)
         changed = replace(changed, proxy=normalized(changed.proxy))
         if changed != cluster:
@@ -104,6 +112,7 @@ class _LimitsPatch(Struct, frozen=True, kw_only=True):
     requests: RequestLimitsPatch | UnsetType | None = UNSET
     sign_on: SignOnPatch | UnsetType | None = UNSET
     proxy: ProxyPatch | UnsetType | None = UNSET
+    rebalance: RebalancePatch | UnsetType | None = UNSET
 
 
 def _limits_of(patch: SettingsPatch) -> _LimitsPatch:
@@ -124,6 +133,13 @@ def _group_faults(groups: tuple[LimitGroup, ...]) -> Iterator[FieldError]:
         if hidden_by is not None:
             message = f"never counts, since group {hidden_by} fits these nodes, too: swap them"
             yield FieldError(pointer, "duplicate", message)
+
+
+def _night_faults(before: Cluster, after: Cluster) -> list[FieldError]:
+    """Return the new faults: a time zone that this release has lost holds up no other change."""
+    known = tuple(schedule_faults(before.rebalance.schedule, "/rebalance"))
+    found = schedule_faults(after.rebalance.schedule, "/rebalance")
+    return [fault for fault in found if fault not in known]
 
 
 def _changed(before: Cluster, after: Cluster) -> dict[str, object]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from typing import Annotated
 
@@ -29,13 +29,13 @@ from controlplane.services.scope import needs, shown
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState, Versioned, name_of
 from controlplane.vaults.coverage import covers
-from controlplane.vaults.schedule import known_zone, next_due
+from controlplane.vaults.schedule import next_due
 from shared.backups import BackupPlan, BackupTarget, Keep
 from shared.errors import FieldError, ValidationFailed
 from shared.identity import Tenant
 from shared.model import Record
 from shared.names import Labels, Name, OneLine, Reference
-from shared.schedules import Schedule
+from shared.schedules import Schedule, schedule_faults
 
 # More places make each backup dearer and none safer.
 PLAN_TARGETS_MAX = 4
@@ -183,28 +183,12 @@ async def change_backup_plan(
 
 def plan_faults(plan: BackupPlan) -> Iterator[FieldError]:
     """Yield what is wrong with a plan beyond its types."""
-    schedule = plan.schedule
-    if (reason := _zone_fault(schedule.timezone)) is not None:
-        yield FieldError("/schedule/timezone", "not_found", reason)
-    yield from _repeated("/schedule/at", schedule.at)
-    yield from _repeated("/schedule/days", schedule.days)
+    yield from schedule_faults(plan.schedule, "/schedule")
     keep = plan.keep
     if not (keep.last or keep.daily or keep.weekly or keep.monthly):
         yield FieldError("/keep", "not_allowed", "would keep no backup at all")
     if plan.boot and not plan.verify_days:
         yield FieldError("/boot", "not_allowed", "needs verify_days: how often backups are checked")
-
-
-def _zone_fault(name: str) -> str | None:
-    if known_zone(name) is not None:
-        return None
-    return f"there is no time zone {shown(name)}: use a name such as Europe/Berlin, or UTC"
-
-
-def _repeated(pointer: str, values: Sequence[str]) -> Iterator[FieldError]:
-    for index, value in enumerate(values):
-        if value in values[:index]:
-            yield FieldError(f"{pointer}/{index}", "duplicate", f"{value} is given twice")
 
 
 def _ids(

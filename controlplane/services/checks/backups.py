@@ -8,8 +8,8 @@ from datetime import datetime, timedelta
 from controlplane.services.checks.issue import NAME, Issue, minute
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
-from controlplane.vaults.schedule import known_zone
 from shared.backups import BackupPlan, BackupTarget, Vault
+from shared.schedules import known_zone
 
 # Nothing renews a vault's certificate: somebody has to find the time for it.
 CERTIFICATE_WARNING = timedelta(days=60)

@@ -27,6 +27,7 @@ from shared.errors import Unavailable
 from shared.model import Cluster, Node, Vm
 from shared.node_power import NodeLossSettings
 from shared.open_enum import OpenEnum
+from shared.rebalance_settings import RebalanceSettings
 from shared.states import RUNNING_POWERS
 from shared.virtualization import EMULATION, KVM
 
@@ -45,7 +46,8 @@ class RestartView(Struct, frozen=True, kw_only=True):
 class LimitView(Struct, frozen=True, kw_only=True):
     """One limit: ``name`` is its path in a change, ``reason`` says what it is for.
 
-    ``choices``: the values of one that is no number.
+    ``choices``: the values of one that has only a few. ``is_list``: a change gives it as a list of
+    texts, which ``value`` and ``default`` join with commas.
     """
 
     name: str
@@ -53,6 +55,7 @@ class LimitView(Struct, frozen=True, kw_only=True):
     default: float | str
     reason: str
     choices: tuple[str, ...] = ()
+    is_list: bool = False
 
 
 class SettingsView(Struct, frozen=True, kw_only=True):
@@ -139,6 +142,7 @@ def _limits(context: Context, cluster: Cluster) -> tuple[LimitView, ...]:
         "backups": asdict(BackupSlots()),
         "requests": asdict(RequestLimits()),
         "sign_on": asdict(SignOnSettings()),
+        "rebalance": asdict(RebalanceSettings()),
     }
     found = []
     for part, of_part in defaults.items():
@@ -149,13 +153,18 @@ def _limits(context: Context, cluster: Cluster) -> tuple[LimitView, ...]:
             found.append(
                 LimitView(
                     name=f"{part}.{name}",
-                    value=default if value is None else value,
-                    default=default,
+                    value=_flat(default if value is None else value),
+                    default=_flat(default),
                     reason=_reason(reasons[name]),
                     choices=_choices(default),
+                    is_list=isinstance(default, tuple),
                 )
             )
     return tuple(found)
+
+
+def _flat(value: float | str | tuple[str, ...]) -> float | str:
+    return ",".join(value) if isinstance(value, tuple) else value
 
 
 def _choices(value: object) -> tuple[str, ...]:
