@@ -4,9 +4,54 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
 from controlplane.scheduler.request import Load
+from controlplane.scheduler.snapshot import Countable, DeviceView, NodeView
 
 _NOTHING = Load()
+_NO_DEVICES = DeviceView(0)
+
+
+def has_same_facts(before: NodeView, after: NodeView) -> bool:
+    """Whether two states of a node differ only in what its VMs take."""
+    return before.pools.keys() == after.pools.keys() and _facts(before) == _facts(after)
+
+
+def is_only_fuller(before: NodeView, after: NodeView) -> bool:
+    """Whether a VM that did not fit before certainly does not fit now."""
+    return (
+        after.allocated_vcpus >= before.allocated_vcpus
+        and after.allocated_memory_mib >= before.allocated_memory_mib
+        and after.groups == before.groups
+        and has_same_facts(before, after)
+        and all(
+            pool.promised_gib >= before.pools[name].promised_gib
+            and pool.reported_free_gib <= before.pools[name].reported_free_gib
+            and pool.capacity_gib <= before.pools[name].capacity_gib
+            for name, pool in after.pools.items()
+        )
+        and _have_no_more_free(before.devices, after.devices)
+        and _have_no_more_free(before.hugepages, after.hugepages)
+    )
+
+
+def _have_no_more_free(
+    before: dict[Countable, DeviceView], after: dict[Countable, DeviceView]
+) -> bool:
+    return all(each.free <= before.get(key, _NO_DEVICES).free for key, each in after.items())
+
+
+def _facts(view: NodeView) -> NodeView:
+    return replace(
+        view,
+        allocated_vcpus=0,
+        allocated_memory_mib=0,
+        pools={},
+        groups={},
+        devices={},
+        hugepages={},
+    )
 
 
 def frees_room(took: Mapping[str, Load], takes: Mapping[str, Load]) -> bool:

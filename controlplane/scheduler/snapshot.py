@@ -147,9 +147,6 @@ class NodeView(Struct, frozen=True, kw_only=True):
         return 0 if count is None else count.members
 
 
-_NO_DEVICES = DeviceView(0)
-
-
 class Snapshot(Struct, frozen=True):
     """All nodes by id, and the sums over all of them.
 
@@ -328,47 +325,6 @@ def build_snapshot(
         view = views[node_id] = _with_loads(empty, loads[node_id])
         snapshot._add_sums(view, sign=1)
     return snapshot
-
-
-def has_same_facts(before: NodeView, after: NodeView) -> bool:
-    """Whether two states of a node differ only in what its VMs take."""
-    return before.pools.keys() == after.pools.keys() and _facts(before) == _facts(after)
-
-
-def is_only_fuller(before: NodeView, after: NodeView) -> bool:
-    """Whether a VM that did not fit before certainly does not fit now."""
-    return (
-        after.allocated_vcpus >= before.allocated_vcpus
-        and after.allocated_memory_mib >= before.allocated_memory_mib
-        and after.groups == before.groups
-        and has_same_facts(before, after)
-        and all(
-            pool.promised_gib >= before.pools[name].promised_gib
-            and pool.reported_free_gib <= before.pools[name].reported_free_gib
-            and pool.capacity_gib <= before.pools[name].capacity_gib
-            for name, pool in after.pools.items()
-        )
-        and _have_no_more_free(before.devices, after.devices)
-        and _have_no_more_free(before.hugepages, after.hugepages)
-    )
-
-
-def _have_no_more_free(
-    before: dict[Countable, DeviceView], after: dict[Countable, DeviceView]
-) -> bool:
-    return all(each.free <= before.get(key, _NO_DEVICES).free for key, each in after.items())
-
-
-def _facts(view: NodeView) -> NodeView:
-    return replace(
-        view,
-        allocated_vcpus=0,
-        allocated_memory_mib=0,
-        pools={},
-        groups={},
-        devices={},
-        hugepages={},
-    )
 
 
 def loads_of(vm: Vm) -> dict[str, Load]:

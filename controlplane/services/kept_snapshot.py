@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from controlplane.commands.shared_objects import placement_shares
 from controlplane.scheduler.planner import Planner
-from controlplane.scheduler.relief import frees_room, joins_group
+from controlplane.scheduler.relief import frees_room, is_only_fuller, joins_group
 from controlplane.scheduler.request import (
     SchedulerSettings,
     scheduler_settings,
 )
-from controlplane.scheduler.snapshot import Snapshot, build_snapshot, is_only_fuller
+from controlplane.scheduler.snapshot import Snapshot, build_snapshot
 from controlplane.state import ClusterState
 from shared.cpu_models import CpuSettings
 from shared.executor import Offload
