@@ -11,11 +11,12 @@ from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from typing import Protocol, TypeVar
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from controlplane.commands.cluster.settings import migration_limits
 from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Command, Transaction
+from controlplane.commands.vm.migration_queue import CurrentQueue, MigrationQueue
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.fencing.ports import Fencing
 from controlplane.scheduler.planner import Planner
@@ -128,10 +129,15 @@ class SagaDependencies(Struct, frozen=True):
     progress: Callable[[MigrationProgress], None] = _ignore
     addresses: Callable[[], dict[str, str]] = dict
     cpu_use: CpuUse = NoCpuUse()
+    current_queue: CurrentQueue = field(default_factory=CurrentQueue)
 
     @property
     def limits(self) -> MigrationLimits:
         return migration_limits(self.state.cluster(), self.file_limits)
+
+    @property
+    def queue(self) -> MigrationQueue:
+        return self.current_queue.of(self.state, self.limits)
 
 
 class StepContext(Struct, frozen=True):

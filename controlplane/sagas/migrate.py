@@ -48,6 +48,7 @@ from controlplane.sagas.migration_choice import (
 from controlplane.sagas.migration_losses import node_lost, reason_to_wait, trace_of
 from controlplane.sagas.migration_outcome import MigrationOutcome, Trace, verdict
 from controlplane.sagas.migration_refusals import blocked, failure
+from controlplane.sagas.migration_turns import stand_aside
 from controlplane.scheduler.moves import copied_disks
 from shared.errors import NodeUnreachable
 from shared.migration import EndState, MigrationClaim, MigrationStage
@@ -80,13 +81,13 @@ async def _admit(context: StepContext) -> Outcome:
         return await move_cold(context)
     vm, claim = _running(context)
     chosen = await choose(context, vm, claim)
-    if isinstance(chosen, Waits):
+    if not isinstance(chosen, str):
         return chosen
     if journal_of(context.operation).companions:
         try:
             await check_companions(context, vm)
         except NodeUnreachable as unreachable:
-            return _await_answer(context, unreachable)
+            return stand_aside(context, _await_answer(context, unreachable))
     return Done(admit(chosen, context.parts.limits))
 
 
@@ -318,7 +319,7 @@ MIGRATION = Saga(
     kind=MIGRATE,
     steps=(
         # Guards against migrations that start at the same time: the transaction checks again that
-        # a slot is free on both nodes.
+        # a slot is free on both nodes, and that it is nobody else's turn.
         Step(name="admit", action=_admit, undo=_undo_admit),
         # Guards against changes on the nodes that no record shows, such as another libvirt or CPU.
         Step(name="precheck", action=_precheck, why="it only reads"),

@@ -21,6 +21,7 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.sagas.migration_refusals import blocked, unschedulable
+from controlplane.sagas.migration_turns import await_turn, first_free, stand_aside
 from controlplane.sagas.preflight import blockers_of
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.place import Candidate, explain, plan
@@ -31,8 +32,10 @@ from shared.model import Node, Operation, Problem, Vm
 from shared.problems import problem
 
 
-async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | Waits:
+async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | Waits | Writes:
     """Return the best node that has a free slot. Raises StepFailed when no node can take the VM."""
+    if (waits := await_turn(context)) is not None:
+        return waits
     snapshot = context.parts.capacity.current()
     wanted = journal_of(context.operation).requested
     candidates = (
@@ -42,7 +45,9 @@ async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | W
     )
     fitting = [candidate for candidate in candidates if candidate.fits]
     if not fitting:
-        return await no_destination(context, vm, candidates)
+        return stand_aside(context, await no_destination(context, vm, candidates))
+    if claim.destination is None:
+        return first_free(context, (candidate.node for candidate in fitting))
     others = [each for each in _claims(context) if each.operation != context.operation.id]
     full = ""
     for candidate in fitting:
@@ -61,7 +66,7 @@ async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | W
 async def choose_again(context: StepContext, vm: Vm, claim: MigrationClaim) -> Outcome:
     """Book and check another node, because the chosen one has filled up meanwhile."""
     chosen = await choose(context, vm, claim)
-    if isinstance(chosen, Waits):
+    if not isinstance(chosen, str):
         return chosen
     blockers = await ask_blockers(context, vm, claim.source, chosen)
     if blockers:

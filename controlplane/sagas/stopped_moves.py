@@ -10,11 +10,11 @@ from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from functools import wraps
 
+from controlplane.commands.restored import RECOVERING, is_recovering
 from controlplane.commands.sagas import unchanged
-from controlplane.commands.vm.migrations import MIGRATE, no_slot
+from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.commands.vm.stopped_moves import (
     arrive,
-    as_claims,
     begin_copy,
     end_claim,
     journals_of,
@@ -34,6 +34,7 @@ from controlplane.sagas.context import (
 )
 from controlplane.sagas.file_work import copy_files, order_files
 from controlplane.sagas.migration_losses import node_lost
+from controlplane.sagas.migration_turns import await_turn, first_free, stand_aside
 from controlplane.sagas.preflight import resting_files, stopped_blockers
 from controlplane.sagas.vault_work import look_again
 from shared.attachments import PoolFile
@@ -80,9 +81,15 @@ def _patient(action: Callable[[StepContext, Vm], Awaitable[Outcome]]) -> Act:
             if _is_given_up(context):
                 detail = f"a node does not answer, so {vm.name!r} stays where it was: {error}"
                 raise StepFailed(problem("node_unreachable", detail)) from error
-            return await look_again(str(error))
+            return await _aside(context, str(error))
 
     return act
+
+
+async def _aside(context: StepContext, why: str) -> Outcome:
+    """Wait for a moment; a move that is still in the queue holds up no other meanwhile."""
+    outcome = stand_aside(context, Waits(why))
+    return await look_again(why) if isinstance(outcome, Waits) else outcome
 
 
 # Actions and undos, in the order of the steps.
@@ -95,17 +102,22 @@ async def _admit(context: StepContext, vm: Vm) -> Outcome:
     source = _node(context, journal.source)
     if may_run_elsewhere(vm):
         if not context.is_over_limit(AWAY_LIMIT):
-            return Waits("an earlier node has yet to clean up")
+            return stand_aside(context, Waits("an earlier node has yet to clean up"))
         why = f"{vm.name!r} cannot leave its node: an earlier node may still run it"
         raise StepFailed(problem("migration_blocked", why))
+    if is_recovering(context.state.cluster()) or vm.status.unproven is not None:
+        return stand_aside(context, Waits(RECOVERING))
+    if (waits := await_turn(context)) is not None:
+        return waits
     try:
         chosen = _node(context, await choose_cold(context, vm, source, journal.requested))
     except StepFailed:
         if unconnected := context.unconnected():
-            return Waits(f"{unconnected} may still connect")
+            return stand_aside(context, Waits(f"{unconnected} may still connect"))
         raise
-    if full := _no_slot(context, source.id, chosen.id):
-        return await look_again(full)
+    free = first_free(context, (chosen.id,))
+    if not isinstance(free, str):
+        return await look_again(free.why) if isinstance(free, Waits) else free
     ask, query_id = context.nodes.ask, context.operation.id
     found, blockers = await stopped_blockers(ask, query_id, vm, source, chosen, for_move=True)
     if blockers:
@@ -239,20 +251,6 @@ async def _copy(context: StepContext, vm: Vm) -> FileWork:
 def _copy_of(moved: MovedFile) -> FileCopy:
     file, below = PoolFile(pool=moved.pool, name=moved.name), moved.below
     return FileCopy(original=file, copy=file, below=below, original_below=below, image=moved.image)
-
-
-def _no_slot(context: StepContext, source: str, destination: str) -> str:
-    state = context.state
-    live = (state.vms[vm_id].record.status.migration for vm_id in state.claimed_vm_ids())
-    moves = (state.operations[each].record for each in state.saga_ids())
-    vms = (state.find(Vm, each.target) for each in moves if is_stopped_move(each))
-    return no_slot(
-        [*filter(None, live), *as_claims({vm.id: vm for vm in vms if vm}.values())],
-        source,
-        destination,
-        context.parts.limits,
-        lambda node_id: (node := state.find(Node, node_id)) is not None and not node.unheard_since,
-    )
 
 
 def _cleans_up(context: StepContext, vm: Vm | None, node_id: str | None) -> bool:

@@ -68,7 +68,7 @@ migration.add_command(cancel_operations("MIGRATION"))
 
 def _table(migrations: Sequence[MigrationView], now: datetime) -> Table:
     return Table(
-        ("ID", "VM", "FROM", "TO", "STATE", "PHASE", "DONE", "DOWNTIME", "AGE"),
+        ("ID", "VM", "FROM", "TO", "STATE", "PHASE", "DONE", "DOWNTIME", "AGE", "WAITS FOR"),
         tuple(
             (
                 each.id,
@@ -80,6 +80,7 @@ def _table(migrations: Sequence[MigrationView], now: datetime) -> Table:
                 _percent(each),
                 out.NOTHING if each.figures is None else f"{each.figures.downtime_ms} ms",
                 out.age(each.created_at, now),
+                each.waits_for or out.NOTHING,
             )
             for each in migrations
         ),
@@ -105,11 +106,12 @@ def _fields(seen: MigrationView, _: datetime) -> list[tuple[str, str]]:
         ("To", seen.destination_name or seen.destination or out.NOTHING),
         ("State", seen.state),
         ("Phase", seen.phase or out.NOTHING),
+        ("Waits for", seen.waits_for or out.NOTHING),
         ("Done", _percent(seen)),
         ("Steps", describe_steps(seen.steps)),
         ("Took", took),
         ("Error", describe_error(seen.error)),
-        ("Drain", seen.parent or out.NOTHING),
+        ("Part of", seen.parent or out.NOTHING),
         ("By", seen.by or out.NOTHING),
         ("Created", out.stamp(seen.created_at)),
         ("Changed", out.stamp(seen.updated_at)),

@@ -29,8 +29,6 @@ PERSON, DRAIN, BALANCER = range(3)
 Place = tuple[int, str]
 _LAST: Place = (BALANCER + 1, "")
 
-AHEAD = "migrations that are ahead of it in the queue"
-
 
 class Waiter(Struct, frozen=True, kw_only=True):
     """A migration that has no slot yet. It can go to one of ``nodes``; None: it may be any."""
@@ -68,7 +66,7 @@ class MigrationQueue:
             return full
         ahead = [claim for place, claim in self._next if place < waiter.place]
         is_behind = ahead and self._no_slot([*running, *ahead], waiter, destination)
-        return f"the free slots go to {AHEAD}" if is_behind else ""
+        return "other migrations are ahead of it in the queue" if is_behind else ""
 
     def describe(self, operation_id: str) -> str:
         """Return what a migration waits for; empty if it does not wait in the queue."""
@@ -76,16 +74,23 @@ class MigrationQueue:
         if waiter is None:
             return ""
         if not self._answers(waiter.source):
-            return "the source node does not answer"
+            return f"an answer of {self._name(waiter.source)}"
         if waiter.nodes == ():
-            return "a node has yet to answer, or to clean up"
+            return "an answer of a node"
         if full := self.why_waits(waiter, None):
-            return full
-        reasons = [
-            self.why_waits(waiter, node) if self._answers(node) else "the destination is silent"
-            for node in waiter.nodes or ()
-        ]
-        return reasons[0] if reasons and all(reasons) else ""
+            return f"a slot: {full}"
+        reasons = [self._describe_node(waiter, node) for node in waiter.nodes or ()]
+        return "; or ".join(reasons) if all(reasons) else ""
+
+    def _describe_node(self, waiter: Waiter, node_id: str) -> str:
+        if not self._answers(node_id):
+            return f"an answer of {self._name(node_id)}"
+        full = self.why_waits(waiter, node_id)
+        return full and f"a slot on {self._name(node_id)}: {full}"
+
+    def _name(self, node_id: str) -> str:
+        node = self._records.find(Node, node_id)
+        return node_id if node is None else node.name
 
     def _add(self, operation: Operation, journal: MigrationJournal) -> None:
         vm = self._records.find(Vm, operation.target)

@@ -7,8 +7,6 @@ are effects of the steps in ``controlplane/sagas/stopped_moves.py``.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
@@ -17,17 +15,16 @@ from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.free_vms import NodeCheck, left_node, note_rebound
-from controlplane.commands.vm.migrations import MigrationLimits, no_slot
+from controlplane.commands.vm.migration_queue import check_turn
+from controlplane.commands.vm.migrations import MigrationLimits
 from shared.attachments import PoolFile
 from shared.errors import StateConflict
 from shared.file_orders import RestingFiles
 from shared.free_vms import is_at_rest, unshared_disks
 from shared.migration import (
     Leftover,
-    MigrationClaim,
     MigrationFigures,
     MigrationJournal,
-    MigrationStage,
     StoppedMove,
 )
 from shared.model import Operation, Power, Vm
@@ -54,22 +51,6 @@ def why_superseded(vm: Vm, operation: Operation) -> str:
     return ""
 
 
-def as_claims(vms: Iterable[Vm]) -> list[MigrationClaim]:
-    """Return the copying of stopped VMs among ``vms`` as migrations that hold a slot."""
-    return [
-        MigrationClaim(
-            operation=left.fetch,
-            stage=MigrationStage.TRANSFER,
-            source=vm.status.node or "",
-            source_generation=0,
-            destination=left.node,
-        )
-        for vm in vms
-        for left in vm.status.leftovers
-        if left.fetch and left.fetch == stopped_move_of(vm)
-    ]
-
-
 def begin_copy(
     destination: str, found: RestingFiles, check: NodeCheck, limits: MigrationLimits
 ) -> Effect:
@@ -79,15 +60,7 @@ def begin_copy(
         vm, (journal, move) = _claimed(transaction, operation), journals_of(operation)
         check_recovered(transaction, vm)
         check(transaction, vm, destination)
-        near = {x.id: x for end in (journal.source, destination) for x in transaction.vms_on(end)}
-        if full := no_slot(
-            [*transaction.claims(), *as_claims(near.values())],
-            journal.source,
-            destination,
-            limits,
-            lambda node_id: transaction.node(node_id).unheard_since is None,
-        ):
-            raise StateConflict(full)
+        check_turn(transaction, operation, destination, limits)
         # It tells this cleanup from earlier ones on that node, and after a restore of the cluster
         # the new node from the old one.
         generation = vm.status.generation + 1
@@ -108,7 +81,9 @@ def begin_copy(
         )
         put_vm(transaction, replace(vm, status=status))
         move = replace(move, generation=generation, files=found.files, stamp=found.stamp)
-        saga = replace(journal, destination=destination, generation=generation, stopped=move)
+        saga = replace(
+            journal, destination=destination, generation=generation, stopped=move, awaited=None
+        )
         return replace(operation, saga=saga)
 
     return effect

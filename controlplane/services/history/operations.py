@@ -30,7 +30,7 @@ from controlplane.state import ClusterState
 from controlplane.store.history_filter import CELL, OperationFilter, kind_matches, owner_of
 from shared.errors import FieldError, NotFound
 from shared.ids import created_at_of, looks_like_id
-from shared.migration import DrainJournal
+from shared.migration import DrainJournal, MigrationJournal
 from shared.model import FinishedOperation, Operation
 from shared.states import OPERATION_ENDS
 
@@ -198,6 +198,8 @@ def show_operation(context: Context, principal: Principal, operation: Operation)
 
 def narrowed_operation(principal: Principal, view: OperationView) -> OperationView:
     """Return an operation as its reader may see it: with the reasons of nodes, or their numbers."""
+    if not principal.sees_cell and isinstance(view.details, MigrationJournal):
+        view = replace(view, details=replace(view.details, awaited=None))
     if principal.sees_cell or view.error is None:
         return view
     counts = Counter(each.code for each in view.error.errors if each.pointer.startswith(_NODES))

@@ -14,7 +14,8 @@ from shared.model import OperationState, OperationStep, Problem
 class MigrationView(Struct, frozen=True, kw_only=True):
     """A migration; nodes are given by id, and by name if it is known.
 
-    ``id`` is that of the operation; ``figures`` is null until the guest has moved.
+    ``id`` is that of the operation; ``figures`` is null until the guest has moved. ``waits_for``
+    says why it has not begun yet; it is empty unless the migration waits in the queue.
     """
 
     id: str
@@ -28,6 +29,7 @@ class MigrationView(Struct, frozen=True, kw_only=True):
     generation: int
     state: OperationState
     phase: str
+    waits_for: str
     steps: tuple[OperationStep, ...]
     progress: Progress | None
     figures: MigrationFigures | None

@@ -9,6 +9,8 @@ from collections import Counter
 
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.settings import migration_limits
+from controlplane.commands.vm.migration_queue import MigrationQueue
 from controlplane.commands.vm.migrations import MIGRATE, RequestMigration
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.migrate import MIGRATION
@@ -116,8 +118,12 @@ async def list_migrations(
         kind=(MIGRATE,),
     )
     found = await list_operations(context, principal, wanted)
+    queue = _queue(context)
     return MigrationList(
-        items=tuple(migration_view(context.state, each) for each in found.items),
+        items=tuple(
+            migration_view(context.state, each, _wait(principal, queue, each.id))
+            for each in found.items
+        ),
         next_cursor=found.next_cursor,
         revision=found.revision,
     )
@@ -129,10 +135,24 @@ async def get_migration(context: Context, principal: Principal, operation_id: st
     operation = await find_operation(context, principal, operation_id)
     if operation is None or operation.kind != MIGRATE:
         raise NotFound(f"there is no migration {shown(operation_id)}")
-    return migration_view(context.state, show_operation(context, principal, operation))
+    waits_for = _wait(principal, _queue(context), operation.id)
+    return migration_view(context.state, show_operation(context, principal, operation), waits_for)
 
 
-def migration_view(state: ClusterState, operation: OperationView) -> MigrationView:
+def _queue(context: Context) -> MigrationQueue:
+    limits = migration_limits(context.state.cluster(), context.file_migrations)
+    return MigrationQueue(context.state, limits)
+
+
+def _wait(principal: Principal, queue: MigrationQueue, operation_id: str) -> str:
+    """Return what a migration waits for; a tenant's users learn only that it does."""
+    why = queue.describe(operation_id)
+    return "its turn" if why and not principal.sees_cell else why
+
+
+def migration_view(
+    state: ClusterState, operation: OperationView, waits_for: str = ""
+) -> MigrationView:
     """Return a migration's operation as a migration, with names of VM and nodes."""
     journal = operation.details
     assert isinstance(journal, MigrationJournal), "a migration's journal"
@@ -148,6 +168,7 @@ def migration_view(state: ClusterState, operation: OperationView) -> MigrationVi
         destination_name=_node_name(state, journal.destination),
         generation=journal.generation,
         figures=journal.figures,
+        waits_for=waits_for,
     )
 
 
