@@ -79,7 +79,7 @@ def plan_restarts(
     """Place VMs, each with its lost node, in order and each beside those before it.
 
     ``refused`` has the nodes that do not accept a VM at present, by the VM's id; ``asked`` has
-    requests that are known already.
+    requests that are known already. Room that is held for another VM is taken last.
     """
     planner.lose({lost.id for _, lost in waiting})
     left = _leave_groups(planner, waiting)
@@ -98,7 +98,12 @@ def plan_restarts(
             planner.take_away(loads)
         else:
             loads = planner.remove(vm)
+        held = planner.snapshot.held
+        is_own = planner.release(vm.id) is not None
         placement = planner.place(request)
+        if placement.node is None and planner.snapshot.held is not None:
+            planner.hold(None)
+            placement = planner.place(request)
         company = groups.left_with(vm)
         if placement.node is not None and company:
             requests = [(vm, request), *((each, request_for(each, node)) for each, node in company)]
@@ -108,6 +113,8 @@ def plan_restarts(
             planner.put_back(loads)
         else:
             planner.add(request, placement.node)
+        if planner.snapshot.held is not held and not (is_own and placement.node is not None):
+            planner.hold(held)
         yield Restart(vm, lost, request, placement)
 
 

@@ -20,7 +20,13 @@ from controlplane.scheduler.columns import FITS, Columns, Floats, Mask, Nodes, R
 from controlplane.scheduler.filters import FILTERS, Filter, filters_for
 from controlplane.scheduler.policies import decided, with_loads, with_sizes
 from controlplane.scheduler.reasons import ReasonCode, context_of
-from controlplane.scheduler.request import Load, PlacementRequest, domain_labels, load_of_request
+from controlplane.scheduler.request import (
+    HeldRoom,
+    Load,
+    PlacementRequest,
+    domain_labels,
+    load_of_request,
+)
 from controlplane.scheduler.scores import Score, scores_for, total
 from controlplane.scheduler.snapshot import NodeView, Snapshot
 from shared.cpu_models import CpuSettings
@@ -176,6 +182,29 @@ class Planner:
         self.snapshot.add(loads)
         self._loads_changed(loads)
 
+    def assign(self, request: PlacementRequest) -> Placement:
+        """Place a VM, and count it there from now on. It may take room that is held for it."""
+        held = self.release(request.vm_id)
+        placement = self.place(request)
+        if placement.node is not None:
+            self.add(request, placement.node)
+        elif held is not None:
+            self.hold(held)
+        return placement
+
+    def hold(self, held: HeldRoom | None) -> None:
+        """Hold other room than before, or none."""
+        self.take_away(self.snapshot.held_loads())
+        self.snapshot = replace(self.snapshot, held=held)
+        self.put_back(self.snapshot.held_loads())
+
+    def release(self, vm_id: str) -> HeldRoom | None:
+        """Free the room that is held for a VM, and return it; None if there is none."""
+        held = self.snapshot.held_for(vm_id)
+        if held is not None:
+            self.hold(None)
+        return held
+
     def remove(self, vm: Vm) -> dict[str, Load]:
         """Count a VM nowhere, to plan a new place for it; return what ``put_back`` needs."""
         loads = self.snapshot.remove(vm)
@@ -203,6 +232,8 @@ class Planner:
 
     def undo(self, before: Snapshot) -> None:
         """Let VMs count where they did in ``before``; lost nodes stay lost."""
+        if self.snapshot.held is not before.held:
+            self.snapshot = replace(self.snapshot, held=before.held)
         now = self.snapshot
         now.group_members.clear()
         now.group_members.update(before.group_members)

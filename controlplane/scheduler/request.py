@@ -205,6 +205,14 @@ class Load(Struct, frozen=True, kw_only=True, gc=False):
     hugepages: dict[int, int] = {}
 
 
+class HeldRoom(Struct, frozen=True):
+    """What a waiting VM takes on a node for all others, while a rebalancing makes room there."""
+
+    vm: Vm
+    node: str
+    load: Load
+
+
 def request_of(vm: Vm) -> PlacementRequest:
     """Return the request of ``vm``; a bound one requires its node, and no new disks."""
     spec = vm.spec

@@ -20,6 +20,7 @@ These rules define what counts as taken on a node:
 - A migrating VM takes all of this on both of its nodes, from the moment the second one has a
   generation until the first one has cleaned up; where only files are left, only their space.
 - A VM that is unproven since a restore takes all of this on every node that may have it.
+- A waiting VM for which a rebalancing makes room takes that room already (``held_room.py``).
 - A VM belongs to its groups on a node exactly where it takes CPU and memory.
 - A running domain that NovaCron does not manage, watched or not, takes what its node reports.
   Resources that the machine has beyond those for VMs are used for these domains first.
@@ -36,6 +37,7 @@ from msgspec.structs import replace
 from controlplane.scheduler.busy_nodes import BusyNodes
 from controlplane.scheduler.request import (
     GroupKey,
+    HeldRoom,
     Load,
     PlacementRequest,
     SchedulerSettings,
@@ -154,6 +156,7 @@ class Snapshot(Struct, frozen=True):
     in each shared pool, by its name; kept as a sum, so that no candidate has to add up all nodes.
     ``shares`` are those of nodes and pools, by their ids, and ``policies`` those of tenants.
     ``mix`` has the usual sizes of VMs, and ``busy`` how busy nodes are, if that is known.
+    The figures of the nodes include the room that is ``held``.
     """
 
     settings: SchedulerSettings
@@ -165,6 +168,7 @@ class Snapshot(Struct, frozen=True):
     policies: dict[str, PlacementPolicy] = {}
     mix: VmMix | None = None
     busy: BusyNodes | None = None
+    held: HeldRoom | None = None
 
     def with_shares(self, shares: dict[str, Share]) -> Snapshot:
         """Return the snapshot with other shares of nodes and pools."""
@@ -173,6 +177,23 @@ class Snapshot(Struct, frozen=True):
     def with_policies(self, policies: dict[str, PlacementPolicy]) -> Snapshot:
         """Return the snapshot with other policies of tenants."""
         return self if policies == self.policies else replace(self, policies=policies)
+
+    def with_held(self, held: HeldRoom | None) -> Snapshot:
+        """Return the snapshot with other room held, or none."""
+        if held == self.held:
+            return self
+        changed = replace(self.copy(), held=held)
+        changed.add(self.held_loads(), sign=-1)
+        changed.add(changed.held_loads())
+        return changed
+
+    def held_loads(self) -> dict[str, Load]:
+        """Return the room that is held, by node."""
+        held = self.held
+        return {held.node: held.load} if held is not None and held.node in self.nodes else {}
+
+    def held_for(self, vm_id: str) -> HeldRoom | None:
+        return self.held if self.held is not None and self.held.vm.id == vm_id else None
 
     def of_cluster(self, cluster: Cluster | None) -> Snapshot:
         """Return the snapshot with the settings of the cluster's record."""
@@ -209,7 +230,7 @@ class Snapshot(Struct, frozen=True):
 
         A request of a VM that is in the snapshot must be planned on this, or the VM counts twice.
         """
-        changed = self.copy()
+        changed = self.with_held(None) if self.held_for(vm.id) else self.copy()
         changed.remove(vm)
         return changed
 
@@ -247,7 +268,7 @@ class Snapshot(Struct, frozen=True):
         before = self.nodes.get(node.id)
         self.nodes[node.id] = empty
         counted = (_counted_once(loads_of(vm), self.nodes) for vm in vms)
-        taken = [loads[node.id] for loads in counted if node.id in loads]
+        taken = [loads[node.id] for loads in (*counted, self.held_loads()) if node.id in loads]
         view = self.nodes[node.id] = _with_loads(empty, [foreign_load(node, vms), *taken])
         if before is not None:
             self._add_sums(before, sign=-1)

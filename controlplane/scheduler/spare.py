@@ -88,7 +88,17 @@ class SpareRoom:
     def _unabsorbed(
         self, planner: Planner, nodes: Sequence[Node], here: _OnNodes, ruled: Ruled
     ) -> Loss | None:
-        """Return a node whose VMs would lack room elsewhere, if there is one."""
+        """Return a node whose VMs would lack room elsewhere, if there is one.
+
+        A new VM for which room is held counts as placed: others must leave its spare room too.
+        """
+        held = planner.snapshot.held
+        if held is not None and held.vm.status.node is None:
+            planner, loads = planner.copy(), planner.snapshot.held_loads()
+            planner.hold(None)
+            planner.put_back(loads)
+            placed = restarting([_as_bound(held.vm, held.node)]).get(held.node, ())
+            here = {**here, held.node: [*here.get(held.node, ()), *placed]}
         for loss in self._losses.of_each(planner, nodes, here, ruled, self._first):
             if any(each.lacks_room for each in loss.stranded):
                 self._first = loss.node.id
@@ -103,11 +113,11 @@ def _place(
     placements, bound, has_new = [], [], False
     for vm, request in asked:
         is_new = not may_have_disks(vm)
-        placement = refused.get(shape_of(request)) if is_new else None
-        placement = placement or planner.place(request)
+        is_like_others = is_new and planner.snapshot.held_for(vm.id) is None
+        placement = refused.get(shape_of(request)) if is_like_others else None
+        placement = placement or planner.assign(request)
         placements.append(placement)
         if placement.node is not None:
-            planner.add(request, placement.node)
             bound.append(_as_bound(vm, placement.node))
             has_new = has_new or is_new
     after = {node: [*here.get(node, ()), *vms] for node, vms in restarting(bound).items()}

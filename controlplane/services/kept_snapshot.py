@@ -9,9 +9,11 @@ from typing import Any, Protocol, cast
 from msgspec.structs import replace
 
 from controlplane.commands.shared_objects import placement_shares
+from controlplane.scheduler.held_room import held_room
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.relief import frees_room, is_only_fuller, joins_group
 from controlplane.scheduler.request import (
+    HeldRoom,
     SchedulerSettings,
     scheduler_settings,
 )
@@ -20,8 +22,9 @@ from controlplane.state import ClusterState
 from shared.cpu_models import CpuSettings
 from shared.executor import Offload
 from shared.identity import Share, Tenant
-from shared.model import AttemptState, Cluster, Node, NodeState, Record, Vm
+from shared.model import AttemptState, Cluster, Node, NodeState, Operation, Record, Vm
 from shared.placement_rules import PlacementRule
+from shared.rebalancing import REBALANCE
 from shared.vm_properties import keeps_reservation, nodes_of
 
 # With ten VMs each, this many nodes are read in 7 ms.
@@ -77,6 +80,8 @@ class KeptSnapshot:
         # Count the changes by which a VM that fitted nowhere could fit, and those that only help
         # VMs with rules on where the others are.
         self._relief = self._company = 0
+        # The ids of open rebalancings, which may hold room.
+        self._runs = {i for i in state.saga_ids() if state.operations[i].record.kind == REBALANCE}
         state.observe(self._record_changed)
         sessions.on_trust_change(self._read_again)
 
@@ -137,6 +142,11 @@ class KeptSnapshot:
         return self._planner.copy()
 
     @property
+    def held(self) -> HeldRoom | None:
+        """The room that a rebalancing holds for a VM."""
+        return held_room(self._state, self._runs)
+
+    @property
     def reliefs(self) -> tuple[int, int]:
         """Return what changes whenever ``relief`` does for any VM."""
         self._refresh()
@@ -153,6 +163,8 @@ class KeptSnapshot:
     def _refresh(self) -> None:
         while self._dirty:
             self._read_nodes(len(self._dirty))
+        if self._runs or self._planner.snapshot.held is not None:
+            self._hold(self.held)
         has_new_sizes = self._planner.put_sizes(self._state.common_sizes())
         if self._planner.put_loads(self._loads()) or has_new_sizes:
             self._copy = None
@@ -165,6 +177,15 @@ class KeptSnapshot:
         if self._planner.put_rules(cpu, shares, policies):
             self._copy = None
             self._relief += 1
+
+    def _hold(self, held: HeldRoom | None) -> None:
+        before = self._planner.snapshot
+        if held == before.held:
+            return
+        took = before.held_loads()
+        self._planner.hold(held)
+        self._copy = None
+        self._relief += took != self._planner.snapshot.held_loads()
 
     def _read_nodes(self, count: int) -> None:
         """Read some of the nodes that have changed."""
@@ -217,6 +238,8 @@ class KeptSnapshot:
             self._relief += 1
         elif isinstance(record, Vm):
             self._vm_changed(cast(Vm | None, before), cast(Vm | None, after))
+        elif isinstance(record, Operation) and record.kind == REBALANCE:
+            (self._runs.discard if after is None else self._runs.add)(record.id)
 
     def _vm_changed(self, before: Vm | None, after: Vm | None) -> None:
         if before is not None and after is not None and _room_of(before) == _room_of(after):

@@ -11,6 +11,7 @@ from controlplane.commands.shared_objects import placement_shares
 from controlplane.commands.transaction import Transaction
 from controlplane.reconcilers.placement.domains import depends_on_domains, with_domains
 from controlplane.rules.masks import applied_to_node
+from controlplane.scheduler.held_room import held_room
 from controlplane.scheduler.moves import (
     cold_request,
     move_request,
@@ -20,6 +21,7 @@ from controlplane.scheduler.moves import (
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.reasons import Reason
 from controlplane.scheduler.request import (
+    HeldRoom,
     PlacementRequest,
     request_of,
 )
@@ -27,7 +29,7 @@ from controlplane.scheduler.snapshot import Snapshot, build_snapshot
 from controlplane.services.kept_snapshot import KeptSnapshot, has_others
 from shared.errors import StateConflict
 from shared.identity import Share
-from shared.model import Node, Vm
+from shared.model import Node, Operation, Vm
 from shared.vm_properties import nodes_of
 
 
@@ -72,6 +74,7 @@ class Capacity(KeptSnapshot):
     def check_room(self, transaction: Transaction, node_id: str, more_gib: dict[str, int]) -> None:
         """Raise StateConflict unless the node's pools can promise so much more to a standby."""
         snapshot = self._alone(transaction, transaction.node(node_id))
+        snapshot = snapshot.with_held(self._held_in(transaction))
         view = snapshot.nodes[node_id]
         for pool, size_gib in sorted(more_gib.items()):
             if pool not in view.pools or snapshot.free_gib(view, pool) < size_gib:
@@ -82,20 +85,33 @@ class Capacity(KeptSnapshot):
     ) -> None:
         node = self._as_trusted(transaction.node(node_id))
         request = applied_to_node(self._state, vm, request, node)
-        snapshot = self._alone(transaction, node)
+        held = self._held_against(transaction, vm)
+        snapshot = self._alone(transaction, node).with_held(held)
         snapshot.remove(vm)
         snapshot = snapshot.of_cluster(transaction.cluster())
         snapshot = snapshot.with_shares(self._shares_in(transaction))
         if request.disks_gib.keys() & snapshot.nodes[node_id].shared_pools:
-            snapshot = replace(snapshot, shared_gib=self._shared_gib(transaction, vm))
+            snapshot = replace(snapshot, shared_gib=self._shared_gib(transaction, vm, held))
         rules = (*request.affinity, *request.anti_affinity)
         # To look at all groups takes a millisecond where there are many.
         if rules and (self._planner.has_domains or any(rule.label is not None for rule in rules)):
-            cluster = self._planner.snapshot
+            cluster = self._planner.snapshot.with_held(held)
             if depends_on_domains(cluster, request):
                 snapshot, request = with_domains(snapshot, cluster, transaction, vm, request)
         if reasons := reasons_against(snapshot, request, node_id):
             raise DoesNotFit(vm, node, reasons)
+
+    def _held_in(self, transaction: Transaction) -> HeldRoom | None:
+        changed = (after.id for _, after in transaction.changes_of(Operation) if after is not None)
+        return held_room(transaction, (*self._runs, *changed))
+
+    def _held_against(self, transaction: Transaction, vm: Vm) -> HeldRoom | None:
+        """Return the room that a VM must leave to another one; one of a lost node need not."""
+        held = self._held_in(transaction)
+        if held is None or held.vm.id == vm.id:
+            return None
+        own = transaction.find(Node, vm.status.node or "")
+        return None if own is not None and own.is_off else held
 
     def _alone(self, transaction: Transaction, node: Node) -> Snapshot:
         """Return a node as if there were no other, with the transaction's changes.
@@ -120,11 +136,13 @@ class Capacity(KeptSnapshot):
             return placement_shares(transaction)
         return self._planner.snapshot.shares
 
-    def _shared_gib(self, transaction: Transaction, vm: Vm) -> dict[str, int]:
+    def _shared_gib(
+        self, transaction: Transaction, vm: Vm, held: HeldRoom | None
+    ) -> dict[str, int]:
         """Return the space in shared pools promised to all VMs but ``vm``, with the draft's
         changes.
         """
-        snapshot, shared = self._planner.snapshot, set[str]()
+        snapshot, shared = self._planner.snapshot.with_held(held), set[str]()
         for before, after in transaction.changes_of(Node):
             node = before or after
             pools = [frozenset() if each is None else each.shared_pools for each in (before, after)]

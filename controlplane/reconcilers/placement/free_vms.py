@@ -26,7 +26,7 @@ from controlplane.scheduler.evacuation import turn
 from controlplane.scheduler.moves import cold_request
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.planner import Placement, Planner
-from controlplane.scheduler.request import Ruled
+from controlplane.scheduler.request import HeldRoom, Load, Ruled
 from shared.errors import NotFound, StateConflict
 from shared.free_vms import (
     NODES_TRIED_MAX,
@@ -86,6 +86,8 @@ class SeekOtherNodes:
         self._given_up: dict[str, datetime] = {}
         self._sought_since: dict[str, datetime] = {}
         self._explained: set[str] = set()
+        # The cluster's state at the last search for a VM for which room is held.
+        self._relief = 0
 
     def holds_back(self, vm: Vm) -> bool:
         """Return whether a VM is not to start on its own node before others were looked at."""
@@ -238,6 +240,10 @@ class SeekOtherNodes:
             vm_id: since for vm_id, since in self._sought_since.items() if vm_id in waiting
         }
         self._explained &= waiting
+        held = self._capacity.held
+        if held is not None and self._relief != (relief := self._capacity.relief(held.vm)):
+            self._relief = relief
+            self._given_up.pop(held.vm.id, None)
 
 
 def _why_it_waits(wanted: _Wanted, now: datetime) -> str:
@@ -261,21 +267,27 @@ def _plan(
     """Place VMs in order, each beside the ones before it."""
     found = []
     for each in wanted:
-        loads, why = planner.remove(each.vm), each.why
+        loads, why, held = planner.remove(each.vm), each.why, planner.release(each.vm.id)
         if not why:
             own = ruled(each.vm, cold_request(each.vm, each.node, stays=True))
             reasons = reasons_against(planner.snapshot, own, each.node.id)
             why = f"{each.node.name} cannot take it ({'; '.join(one.lasting for one in reasons)})"
             if not reasons:
-                planner.put_back(loads)
+                _put_back(planner, loads, held)
                 found.append(_Found(Placement(None, {}), stays=True))
                 continue
         request = ruled(each.vm, cold_request(each.vm, each.node))
         request = replace(request, left_behind=(*request.left_behind, *refused[each.vm.id]))
         placement = planner.place(request)
         if placement.node is None:
-            planner.put_back(loads)
+            _put_back(planner, loads, held)
         else:
             planner.add(request, placement.node)
         found.append(_Found(placement, why))
     return found
+
+
+def _put_back(planner: Planner, loads: dict[str, Load], held: HeldRoom | None) -> None:
+    planner.put_back(loads)
+    if held is not None:
+        planner.hold(held)

@@ -223,11 +223,4 @@ def _note_of(vm: Vm, placement: Placement) -> NotePlacement:
 
 def _place_all(planner: Planner, vms: list[Vm], ruled: Ruled) -> list[Placement]:
     """Place VMs in order, each beside the ones before it."""
-    placements = []
-    for vm in vms:
-        request = ruled(vm, request_of(vm))
-        placement = planner.place(request)
-        if placement.node is not None:
-            planner.add(request, placement.node)
-        placements.append(placement)
-    return placements
+    return [planner.assign(ruled(vm, request_of(vm))) for vm in vms]

@@ -52,7 +52,8 @@ def memory(request: PlacementRequest, node: NodeView, context: PlacementContext)
     return Reason(
         ReasonCode.INSUFFICIENT_MEMORY,
         f"the VM needs {needed_mib} MiB of memory ({request.memory_mib} and {overhead_mib} of "
-        f"overhead), but only {node.free_memory_mib} of {node.memory_limit_mib} MiB are free",
+        f"overhead), but only {max(node.free_memory_mib, 0)} of {node.memory_limit_mib} MiB are "
+        f"free{_held_note(node, context)}",
         needed_mib,
         node.free_memory_mib,
         "MiB of memory",
@@ -80,12 +81,18 @@ def cpu(request: PlacementRequest, node: NodeView, context: PlacementContext) ->
     overcommit = context.snapshot.settings.on(node.labels).cpu_overcommit
     return Reason(
         ReasonCode.INSUFFICIENT_CPU,
-        f"the VM needs {request.vcpus} vCPUs, but only {node.free_vcpus} of {node.vcpus_limit} "
-        f"are free ({node.cpus} CPUs, {overcommit:g} vCPUs for each)",
+        f"the VM needs {request.vcpus} vCPUs, but only {max(node.free_vcpus, 0)} of "
+        f"{node.vcpus_limit} are free ({node.cpus} CPUs, {overcommit:g} vCPUs for each)"
+        f"{_held_note(node, context)}",
         request.vcpus,
         node.free_vcpus,
         "vCPUs",
     )
+
+
+def _held_note(node: NodeView, context: PlacementContext) -> str:
+    is_held = node.id in context.snapshot.held_loads()
+    return ", while a rebalancing holds room there for another VM" if is_held else ""
 
 
 def disk_space(

@@ -15,6 +15,7 @@ from controlplane.commands.vm.disks import (
     TakeSnapshot,
     snapshot_of,
 )
+from controlplane.scheduler.held_room import held_room
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.operation_starts import start_operation
@@ -146,7 +147,8 @@ def check_room(context: Context, principal: Principal, vm: Vm, pool: str, more_g
     if stored is None:
         return
     vms = [each.record for each in context.state.vms_on(stored.record.id)]
-    snapshot = build_snapshot([stored.record], vms, context.scheduler)
+    held = held_room(context.state, context.state.saga_ids())
+    snapshot = build_snapshot([stored.record], vms, context.scheduler).with_held(held)
     node = snapshot.nodes[stored.record.id]
     if pool not in node.pools:
         raise StateConflict(f"node {node.name!r} has no storage pool {pool!r}")
