@@ -76,6 +76,7 @@ from controlplane.reconcilers.ovn.status import RecordOvnStatus
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.free_vms import SeekOtherNodes
 from controlplane.reconcilers.placement.placement import PlaceVms
+from controlplane.reconcilers.placement.rests import EndRests
 from controlplane.reconcilers.placement.starts import PermitStarts
 from controlplane.reconcilers.resources.image_release import ReleaseImages
 from controlplane.reconcilers.resources.temporary_snapshots import DropTemporarySnapshots
@@ -375,6 +376,7 @@ class Leader:
             TrimCopiedHistory(term, parts.copied),
             CompactStore(parts.store, parts.state),
             ForgetOldKeys(term),
+            EndRests(term),
             Recover(term),
             DeleteVolumes(term),
             PlaceStandbys(term, capacity),

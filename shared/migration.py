@@ -59,6 +59,7 @@ class MigrationClaim(Struct, frozen=True, kw_only=True, gc=False):
     ``copied`` names the disks whose content is copied; the others are on shared storage. Of these,
     ``over_images`` are to lie over images on the destination, and do once it is ready.
     ``unclean``: the destination accepts nothing any more, but has not deleted all yet.
+    ``rebalances``: the balancer has asked, so the guest pauses no longer than is usual.
     """
 
     operation: str
@@ -71,6 +72,7 @@ class MigrationClaim(Struct, frozen=True, kw_only=True, gc=False):
     copied: tuple[str, ...] = ()
     over_images: tuple[str, ...] = ()
     unclean: bool = False
+    rebalances: bool = False
 
 
 class Leftover(Struct, frozen=True, kw_only=True, gc=False):

@@ -133,6 +133,7 @@ class MigrationOrder(Struct, frozen=True, kw_only=True, gc=False):
     destination that has files to copy gets ``files``. ``purge``: the VM is being deleted, with its
     console log. ``over_images`` are the copied disks to lay over images; only a destination whose
     agent has announced it gets any. ``fetch`` and ``left_files``: see ``Leftover``.
+    ``rebalances``: see ``MigrationClaim``.
     """
 
     operation: str
@@ -150,6 +151,7 @@ class MigrationOrder(Struct, frozen=True, kw_only=True, gc=False):
     files: FilesOffer | None = None
     fetch: str = ""
     left_files: tuple[PoolFile, ...] = ()
+    rebalances: bool = False
 
 
 class MigrationReport(Struct, frozen=True, kw_only=True, gc=False):

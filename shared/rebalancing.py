@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from msgspec import Struct
 
@@ -11,6 +11,7 @@ from shared.open_enum import OpenEnum
 REBALANCE = "cluster.rebalance"
 # The condition of a VM whose guest wrote too fast to be moved; the balancer leaves it for a week.
 TOO_BUSY = "TooBusyToMove"
+TOO_BUSY_REST = timedelta(days=7)
 # Of one run: its journal is one record, which each step writes again.
 MOVES_MAX = 200
 

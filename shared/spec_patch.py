@@ -61,6 +61,7 @@ class MigrationPatch(Struct, frozen=True, kw_only=True, gc=False):
     policy: MigrationPolicy | UnsetType | None = UNSET
     strict: bool | UnsetType | None = UNSET
     max_downtime_ms: Annotated[int, Meta(ge=50, le=10_000)] | UnsetType | None = UNSET
+    rebalance: bool | UnsetType | None = UNSET
 
 
 class BootPatch(Struct, frozen=True, kw_only=True, gc=False):

@@ -10,6 +10,7 @@ from __future__ import annotations
 import enum
 
 from agent.hypervisor.port import Transfer
+from shared.spec_parts import MigrationSpec
 
 # The steps begin at half of QEMU's own limit of 300 ms: most guests never need more.
 DOWNTIME_FIRST_MS = 150
@@ -25,6 +26,12 @@ STALL_LIMIT_S = 150.0
 class AbortReason(enum.Enum):
     TIMED_OUT = "timed out"
     STALLED = "stalled"
+
+
+def downtime_limit_ms(spec: MigrationSpec, *, rebalances: bool) -> int:
+    """Return a VM's longest pause; for the balancer never more than that of other VMs."""
+    usual_ms = MigrationSpec().max_downtime_ms
+    return min(spec.max_downtime_ms, usual_ms) if rebalances else spec.max_downtime_ms
 
 
 class Convergence:

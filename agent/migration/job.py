@@ -12,7 +12,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from agent.hypervisor.port import Hypervisor, Transfer
-from agent.migration.convergence import Convergence
+from agent.migration.convergence import Convergence, downtime_limit_ms
 from shared.errors import HypervisorUnavailable, NovacronError
 from shared.migration import EndState
 from shared.model import Problem
@@ -87,7 +87,7 @@ async def _watch(
     loop = asyncio.get_running_loop()
     name, generation = desired.domain_name, order.source_generation
     convergence = Convergence(
-        max_downtime_ms=desired.spec.migration.max_downtime_ms,
+        max_downtime_ms=downtime_limit_ms(desired.spec.migration, rebalances=order.rebalances),
         timeout_s=order.timeout_s,
         began_s=loop.time(),
     )

@@ -379,7 +379,9 @@ class SimulatedDriver:
         return await self._call("transfer", name, read)
 
     async def set_max_downtime(self, name: str, generation: int, max_downtime_ms: int) -> None:
-        await self._act("set_max_downtime", name, generation, lambda domain: None)
+        await self._act(
+            "set_max_downtime", name, generation, lambda it: it.allow_pause(max_downtime_ms)
+        )
 
     async def figures(self, name: str) -> MigrationFigures | None:
         return await self._call("figures", name, lambda: self._state.figures.get(name))

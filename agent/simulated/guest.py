@@ -131,6 +131,9 @@ class SimulatedDomain:
         self._halted_at: float | None = None
         # How far the guest's clock is behind, because the guest was paused.
         self.behind_s = 0.0
+        # The pause that a switchover needs for what the guest keeps writing to its memory.
+        self.needs_pause_ms = 0
+        self.max_downtime_ms = 300
         self._booted = False
         self._counted = 0
         self._due: list[tuple[float, str]] = []
@@ -263,6 +266,9 @@ class SimulatedDomain:
         self._continue()
         self._set_power(ObservedPower.RUNNING)
 
+    def allow_pause(self, max_downtime_ms: int) -> None:
+        self.max_downtime_ms = max_downtime_ms
+
     def arrive(self, origin: SimulatedDomain, *, paused: bool) -> None:
         """Continue with the guest of ``origin``, which is paused."""
         self._guest_s = origin._guest_s
@@ -270,6 +276,7 @@ class SimulatedDomain:
         self._counted = origin._counted
         self._halted_at = origin._halted_at
         self.behind_s = origin.behind_s
+        self.needs_pause_ms = origin.needs_pause_ms
         self._due = list(origin._due)
         self.incoming = False
         self.arrived = True

@@ -73,7 +73,7 @@ class SimulatedMigration:
             bytes_done=done,
             bytes_total=total,
             bytes_remaining=total - done,
-            iteration=1,
+            iteration=1 + int(elapsed_s / times.transfer_s) if self._is_outrun() else 1,
             bytes_per_s=total / times.transfer_s,
         )
 
@@ -134,9 +134,19 @@ class SimulatedMigration:
         self._arrival.virtualization = self._domain.virtualization
         self._after(self._fabric.times.transfer_s, self._switch)
 
+    def _is_outrun(self) -> bool:
+        """Return whether the guest writes more than the allowed pause can carry."""
+        domain = self._domain
+        is_busy = domain.needs_pause_ms > domain.max_downtime_ms
+        return is_busy and domain.power is ObservedPower.RUNNING
+
     def _switch(self) -> None:
-        if self._reachable(self._switch):
-            times = self._fabric.times
+        if not self._reachable(self._switch):
+            return
+        times = self._fabric.times
+        if self._is_outrun():
+            self._after(times.transfer_s, self._switch)
+        else:
             self._domain.pause_for_switchover()
             self._after(times.switch_s - times.stays_s, self._persist)
 

@@ -198,6 +198,8 @@ def check_spec(records: KnowsCluster, spec: VmSpec) -> None:
         require_level(records, HARDWARE_LEVEL, "spec.placement.policy")
     if spec.hardware != HardwareSpec() or any(nic.slot is not None for nic in spec.nics):
         require_level(records, STORAGE_LEVEL, "spec.hardware, or a slot of a NIC")
+    if not spec.migration.rebalance:
+        require_level(records, STORAGE_LEVEL, "spec.migration.rebalance")
 
 
 def _behind(pointer: str, code: str, who: str, version: str) -> FieldError:

@@ -191,6 +191,7 @@ def _order(vm: Vm, claim: MigrationClaim, role: MigrationRole, name_of: NodeName
         copied=claim.copied,
         over_images=claim.over_images if role is MigrationRole.DESTINATION else (),
         timeout_s=_timeout_s(vm, claim.copied),
+        rebalances=claim.rebalances,
     )
 
 

@@ -15,6 +15,7 @@ from msgspec import Struct, inspect
 
 from controlplane.api.routes import ROUTES
 from controlplane.api.stream import Place
+from controlplane.services.schemas.rebalances import RebalancePlanView, RebalanceView
 from controlplane.services.schemas.views import PlanView
 from shared.model import Problem
 
@@ -31,6 +32,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "node": ("NodeView", "NodeRow", "AdmissionView", "NewJoinTokenView"),
     "cluster": ("ClusterView", "FindingList", "SettingsView"),
     "capacity": ("CapacityView", "FitView", "SummaryView"),
+    "rebalance": ("RebalancePlanView", "RebalanceView"),
     "usage": ("SeriesView", "UsageView"),
     "alert": ("AlertRouteView", "AlertView", "SilenceView"),
     "backup": ("BackupPlanView", "BackupTargetView", "BackupView", "VaultView"),
@@ -64,6 +66,8 @@ NAMES: dict[type[inspect.Type], str] = {
     inspect.StrType: "str",
 }
 EMPTY = {"str": '""', "int": "0", "float": "0.0", "bool": "False", "tuple": "()", "dict": "{}"}
+# Flags that hold for a release that does not send them.
+TRUE_IF_ABSENT = frozenset({"rebalance"})
 COLUMNS = 100
 HEAD = '''\
 """Defines answers of the API as the command reads them.
@@ -95,7 +99,7 @@ def places() -> dict[type[Struct], str]:
 
 def _answers() -> list[type[Struct]]:
     views = [view for route in ROUTES for view in (route.view, route.rows) if view is not None]
-    return [*views, PlanView, Place, Problem]
+    return [*views, PlanView, RebalancePlanView, RebalanceView, Place, Problem]
 
 
 def _parts_of(kinds: list[type[Struct]]) -> dict[type[Struct], None]:
@@ -184,6 +188,8 @@ def _default(field: inspect.Field) -> str:
     annotation = _annotation(field.type)
     if annotation.endswith("None") or annotation == "Any":
         return "None"
+    if annotation == "bool" and field.name in TRUE_IF_ABSENT:
+        return "True"
     plain = re.split(r"\W", annotation)[0]
     return EMPTY.get(plain, f"{plain}()")
 

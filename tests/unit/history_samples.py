@@ -33,6 +33,8 @@ OPERATION = model.Operation(
         destination="node-k3f9q2000000000000000000dd",
         generation=8,
         figures=FIGURES,
+        rebalances=True,
+        awaited=("node-k3f9q2000000000000000000dd",),
     ),
     undoing=True,
     parent="op-k3f9q2000000000000000000ff",

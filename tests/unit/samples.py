@@ -19,6 +19,7 @@ from controlplane.commands.transaction import Author
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.sessions import peer_messages
 from controlplane.telemetry.progress import Progress, ProgressFrame
+from controlplane.telemetry.quarter_hours import QuarterTotal
 from controlplane.telemetry.windows import Rates, Series
 from shared import (
     attachments,
@@ -228,6 +229,7 @@ VM = model.Vm(
             generation=8,
             boot_id="boot-2",
             copied=("root",),
+            rebalances=True,
         ),
         kept_gib={"default": 3},
         leftovers=(
@@ -316,6 +318,7 @@ DESIRED = protocol.Desired(
         timeout_s=450.0,
         target=TARGET,
         files=OFFER,
+        rebalances=True,
     ),
     has_run=True,
     ports=(PORT,),
@@ -544,6 +547,15 @@ SAMPLES: tuple[Struct, ...] = (
     *LIBRARY,
     *BACKUPS,
     backups.ArchivedVm(vm=VM, tenant_name="acme"),
+    peer_messages.ReadCpuUse(week_before=2, quarter=1),
+    peer_messages.CpuUseRead(
+        totals=(
+            QuarterTotal(
+                quarter=1, used_s=2.0, covered_vcpu_s=3.0, running_vcpus=4, replicas=("r1",)
+            ),
+        ),
+        rows=b"rows",
+    ),
     peer_messages.ReadImageDigests(image="image-1"),
     peer_messages.ReadImage(image="image-1", offset=1, length=2),
     peer_messages.ImagePart(data=b"content"),

@@ -39,7 +39,10 @@ SPEC = model.VmSpec(
     ),
     ha=spec_parts.HaSpec(restart=False, on_node_loss=node_power.NodeLoss.WAIT, priority=7),
     migration=spec_parts.MigrationSpec(
-        policy=spec_parts.MigrationPolicy.NEVER_DISRUPT, strict=True, max_downtime_ms=500
+        policy=spec_parts.MigrationPolicy.NEVER_DISRUPT,
+        strict=True,
+        max_downtime_ms=500,
+        rebalance=False,
     ),
     guest=spec_parts.GuestSpec(
         hostname="web", ssh_keys=("ada",), watchdog=spec_parts.Watchdog.RESET

@@ -31,6 +31,7 @@ class MigrationView(Struct, frozen=True):
     generation: int = 0
     state: str = ""
     phase: str = ""
+    waits_for: str = ""
     steps: tuple[OperationStep, ...] = ()
     progress: Progress | None = None
     figures: MigrationFigures | None = None

@@ -92,6 +92,7 @@ class MigrationSpec(Struct, frozen=True):
     policy: str = ""
     strict: bool = False
     max_downtime_ms: int = 0
+    rebalance: bool = True
 
 
 class GuestSpec(Struct, frozen=True):

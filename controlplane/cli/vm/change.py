@@ -15,7 +15,7 @@ from controlplane.cli.core.invocation import Invocation, output_option, pass_inv
 from controlplane.cli.core.output import Format
 from controlplane.cli.vm.explain import at_odds
 from controlplane.cli.vm.hardware import HardwareOption
-from controlplane.cli.vm.options import Document, GroupOption, Size, option_hint
+from controlplane.cli.vm.options import Document, GroupOption, Size, option_hint, rebalance_option
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
 from shared.placement_policies import POLICY_NAMES
 
@@ -91,6 +91,7 @@ _OPTION_OF_POINTER = {
     help="Choice among the nodes that can run the VM, from its next start or move on; none: the "
     "tenant's or cluster's.",
 )
+@rebalance_option
 @output_option
 @pass_invocation
 def set_fields(
@@ -110,6 +111,7 @@ def set_fields(
     anti_affinity: tuple[Document, ...],
     no_anti_affinity: bool,
     policy: str | None,
+    rebalance: bool | None,
     form: str | None,
 ) -> None:
     """Change the name, description, size or hardware of a VM, or the nodes that it may use."""
@@ -126,6 +128,7 @@ def set_fields(
     if policy is not None:
         placement["policy"] = None if policy == NO_POLICY else policy
     spec = _given(vcpus=vcpus, memory_mib=memory, hardware=hardware, placement=placement or None)
+    spec |= _given(migration=_given(rebalance=rebalance) or None)
     body = _given(name=name, description=description, spec=spec or None)
     if not body:
         raise click.UsageError("nothing to change: add an option, such as --name")

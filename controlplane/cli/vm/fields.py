@@ -50,6 +50,7 @@ def spec_fields(seen: VmView | PlannedSpec) -> list[tuple[str, str]]:
         ("Affinity", _rules(spec.placement.affinity)),
         ("Anti-affinity", _rules(spec.placement.anti_affinity)),
         ("Policy", spec.placement.policy or "the tenant's or cluster's"),
+        ("Rebalancing", "may move it" if spec.migration.rebalance else "leaves it alone"),
     ]
 
 

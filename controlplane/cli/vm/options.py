@@ -52,6 +52,7 @@ _OPTION_OF_POINTER = {
     "/spec/guest/ssh_keys": "--ssh-key",
     "/spec/guest/watchdog": "--watchdog",
     "/spec/ha/on_node_loss": "--on-node-loss",
+    "/spec/migration/rebalance": "--no-rebalance",
     "/spec/hot_plug_ports": "--hot-plug-ports",
     "/spec/cpu": "--cpu",
     "/spec/devices": "--device",
@@ -177,6 +178,12 @@ class GroupOption(click.ParamType[Document]):
         rule |= {"label": label} if label else {}
         return rule | ({"max_skew": int(skew)} if skew else {})
 
+
+rebalance_option = click.option(
+    "--rebalance/--no-rebalance",
+    default=None,
+    help="Let rebalancing move the VM, or keep it away; drains and vm migrate still move it.",
+)
 
 _OPTIONS = (
     click.option("--flavor", help="Flavor, which sets the size; --vcpus and --memory override it."),
@@ -307,6 +314,7 @@ _OPTIONS = (
         type=click.Choice(["restart", "wait"]),
         help="Start on another node once the VM's node is off, or wait for it.  [default: restart]",
     ),
+    rebalance_option,
     click.option("--stopped", is_flag=True, help="Do not start the VM."),
     click.option(
         "--file",
@@ -390,6 +398,7 @@ def body_from_options(options: Document) -> Document:
         devices=list(options["devices"]),
         hugepages_mib=HUGEPAGES_MIB.get(options["hugepages"]),
         ha=_given(on_node_loss=options["on_node_loss"]),
+        migration=_given(rebalance=options["rebalance"]),
         guest=_given(
             hostname=options["hostname"],
             ssh_keys=list(options["ssh_keys"]),

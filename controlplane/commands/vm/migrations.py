@@ -17,6 +17,7 @@ from controlplane.commands.operations import open_operation_id, put_vm, vm_gone_
 from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_level, require_level
+from controlplane.commands.vm.balanced_guests import after_failed_move, check_balancer_may_move
 from controlplane.commands.vm.conditions import with_condition, without_condition
 from shared.backup_work import BackupClaim
 from shared.errors import StateConflict
@@ -48,6 +49,7 @@ from shared.model import (
     VmPhase,
     VmStatus,
 )
+from shared.rebalancing import TOO_BUSY
 from shared.states import vm_phase
 from shared.vm_properties import (
     LOCATED,
@@ -107,6 +109,8 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
     def decide(self, transaction: Transaction) -> str:
         if self.rebalances:
             require_level(transaction, STORAGE_LEVEL, "rebalancing")
+            for vm_id in (self.vm_id, *self.companions):
+                check_balancer_may_move(transaction.vm(vm_id))
         if not self.companions:
             return self._request(transaction, self.vm_id, self.destination, self.parent, ())
         for vm_id in self.companions:
@@ -170,6 +174,7 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
                 stage=MigrationStage.REQUESTED,
                 source=vm.status.node,
                 source_generation=attempt_generation(vm),
+                rebalances=self.rebalances,
             )
             _put_claim(transaction, vm, claim)
         return operation.id
@@ -368,7 +373,7 @@ def switch(power_seen: ObservedPower) -> Effect:
 def _switch(transaction: Transaction, operation: Operation, power_seen: ObservedPower) -> Operation:
     vm, claim = claimed(transaction, operation)
     assert claim.destination is not None, "it was claimed"
-    vm = _with_disks_there(vm, claim)
+    vm = _with_disks_there(replace(vm, status=without_condition(vm.status, TOO_BUSY)), claim)
     attempt = Attempt(
         generation=claim.generation,
         node=claim.destination,
@@ -485,6 +490,8 @@ def drop_claim(transaction: Transaction, operation: Operation) -> Operation:
         leftovers = (*leftovers, left)
         _event(transaction, "vm.leftover", vm, operation.by, node=destination.id)
     status = replace(without_condition(vm.status, LOCATED), migration=None, leftovers=leftovers)
+    if claim.rebalances:
+        status = after_failed_move(status, operation.error, transaction.now)
     put_vm(transaction, replace(vm, status=status))
     return replace(operation, notes=())
 

@@ -64,7 +64,7 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
 
     Raises NotFound, NameTaken, UpgradeUnfinished, ValidationFailed; StateConflict while it is being
     deleted, for a new size or other hardware unless it is stopped, and for migration settings
-    during a migration: both nodes use them.
+    during a migration: both nodes use them, except ``rebalance``.
     """
 
     vm_id: str
@@ -91,7 +91,8 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         if changed.spec.hardware != vm.spec.hardware:
             check_redefinable(transaction, vm, "hardware")
         claim = vm.status.migration
-        if claim is not None and changed.spec.migration != vm.spec.migration:
+        for_nodes = replace(changed.spec.migration, rebalance=vm.spec.migration.rebalance)
+        if claim is not None and for_nodes != vm.spec.migration:
             raise StateConflict(
                 f"the migration settings of {vm.name!r} cannot be changed while {claim.operation} "
                 "migrates it: wait until it has ended, or cancel it (novacron op cancel "

@@ -38,6 +38,7 @@ class StayReason(enum.StrEnum):
 
     NOT_WORTH_IT = "not_worth_it"
     OPTED_OUT = "opted_out"
+    STRICT = "strict"
     NOT_RUNNING = "not_running"
     DEVICES = "devices"
     TIED = "tied"

@@ -11,7 +11,7 @@ from controlplane.scheduler.moves import runs_under
 from controlplane.scheduler.policies import first_policy
 from shared.model import Node, NodeState, Vm, VmPhase
 from shared.placement_policies import PlacementPolicy
-from shared.rebalancing import TOO_BUSY, MovePurpose
+from shared.rebalancing import TOO_BUSY, TOO_BUSY_REST, MovePurpose
 from shared.states import vm_phase
 from shared.virtualization import KVM
 from shared.vm_properties import (
@@ -22,7 +22,6 @@ from shared.vm_properties import (
     migration_blocker,
 )
 
-TOO_BUSY_REST = timedelta(days=7)
 MOVED_REST = timedelta(days=1)
 NAMES_MAX = 5
 
@@ -35,6 +34,10 @@ WORDS: dict[StayReason, str] = {
     StayReason.NOT_WORTH_IT: "a move would bring too little",
     StayReason.OPTED_OUT: (
         "marked with --no-rebalance (novacron vm set NAME --rebalance takes that back)"
+    ),
+    StayReason.STRICT: (
+        "spec.migration.strict holds the guest for more than a second in a move, so only novacron "
+        "vm migrate and drains move it"
     ),
     StayReason.NOT_RUNNING: "not running; only running and paused guests are moved",
     StayReason.DEVICES: (
@@ -95,6 +98,8 @@ def why_stays(situation: Situation, vm: Vm, purpose: MovePurpose) -> StayReason 
     node = situation.nodes.get(status.node or "")
     if not vm.spec.migration.rebalance:
         return StayReason.OPTED_OUT
+    if vm.spec.migration.strict:
+        return StayReason.STRICT
     if migration_blocker(vm) or data_elsewhere(vm):
         return StayReason.TIED
     attempt = status.attempt

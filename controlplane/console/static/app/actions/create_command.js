@@ -45,6 +45,7 @@ function optionsOf(order) {
     cdroms,
     nics,
     ha,
+    migration,
     boot,
     guest,
     placement,
@@ -54,7 +55,8 @@ function optionsOf(order) {
   const { hostname, ssh_keys: keys, ...otherGuest } = guest ?? {};
   const { firmware, ...otherBoot } = boot ?? {};
   const { on_node_loss: loss, ...otherHa } = ha ?? {};
-  const unknown = { ...others, ...otherGuest, ...otherBoot, ...otherHa };
+  const { rebalance, ...otherMigration } = migration ?? {};
+  const unknown = { ...others, ...otherGuest, ...otherBoot, ...otherHa, ...otherMigration };
   const ofDisks = disksOf(disks ?? []);
   if (isEmptied || Object.keys(unknown).length || !ofDisks) return null;
   const rule = (/** @type {GroupRuleInput} */ each) =>
@@ -86,6 +88,7 @@ function optionsOf(order) {
     ...many("--anti-affinity", (placement?.anti_affinity ?? []).map(rule)),
     ...option("--firmware", firmware),
     ...option("--on-node-loss", loss),
+    ...(rebalance === false ? ["--no-rebalance"] : []),
     ...(power === "stopped" ? ["--stopped"] : []),
   ];
 }

@@ -27,6 +27,7 @@
  * @property {boolean} isStopped
  * @property {boolean} isUefi
  * @property {boolean} waitsForNode
+ * @property {boolean} staysPut
  */
 /**
  * What a VM is made from.
@@ -62,6 +63,7 @@ export const EMPTY_FORM = {
   isStopped: false,
   isUefi: false,
   waitsForNode: false,
+  staysPut: false,
 };
 export const COUNT_MAX = 100;
 const INSTALLED_GIB = 20;
@@ -101,6 +103,7 @@ export function orderOf(form, source, labels) {
       cdroms: source.kind === "cd" ? [{ image: source.name }] : undefined,
       nics: chosenList(form.networks, hasParts)?.map((network) => ({ network })),
       ha: form.waitsForNode ? { on_node_loss: /** @type {const} */ ("wait") } : undefined,
+      migration: changed(otherParts.migration, { rebalance: form.staysPut ? false : undefined }),
       boot: changed(otherParts.boot, {
         firmware: form.isUefi ? /** @type {const} */ ("uefi") : undefined,
       }),

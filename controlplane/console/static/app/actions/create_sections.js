@@ -290,5 +290,11 @@ function Others({ form, source, fault, change }) {
       checked: form.waitsForNode,
       onChange: (waitsForNode) => change({ waitsForNode }),
     }),
+    h(CheckField, {
+      label: "Rebalancing leaves it alone",
+      hint: "drains still move it",
+      checked: form.staysPut,
+      onChange: (staysPut) => change({ staysPut }),
+    }),
   );
 }

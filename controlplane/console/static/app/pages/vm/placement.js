@@ -267,6 +267,7 @@ function Requirements({ vm }) {
         ["Beside", groups(placement.affinity)],
         ["Apart from", groups(placement.anti_affinity)],
         ["Placement policy", placement.policy],
+        ["Rebalancing", vm.spec.migration.rebalance === false ? "leaves it alone" : ""],
         ["CPU model", cpu],
         ["If its node fails", afterLoss(vm)],
       ],

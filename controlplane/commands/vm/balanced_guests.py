@@ -1,0 +1,55 @@
+"""Keeps the balancer's migrations from troubling guests: none is held, and a busy one rests."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.operations import put_vm
+from controlplane.commands.transaction import Transaction
+from controlplane.commands.vm.conditions import with_condition, without_condition
+from shared.errors import StateConflict
+from shared.model import Condition, Problem, Vm, VmStatus
+from shared.rebalancing import TOO_BUSY, TOO_BUSY_REST
+from shared.vm_properties import condition
+
+_OUTRUN = frozenset({"migration_stalled", "migration_timed_out"})
+
+
+def check_balancer_may_move(vm: Vm) -> None:
+    """Raise StateConflict for a VM whose settings keep the balancer away."""
+    if not vm.spec.migration.rebalance:
+        raise StateConflict(f"{vm.name!r} is marked with --no-rebalance")
+    if vm.spec.migration.strict:
+        raise StateConflict(f"{vm.name!r} migrates strictly, which would hold its guest")
+
+
+def after_failed_move(status: VmStatus, error: Problem | None, now: datetime) -> VmStatus:
+    """Return a VM's status after a migration of the balancer has ended with ``error``."""
+    if error is None or error.code not in _OUTRUN:
+        return status
+    message = (
+        "the guest wrote faster than it could be copied; it runs on, and rebalancing leaves it "
+        "alone for a week"
+    )
+    busy = Condition(type=TOO_BUSY, status=True, reason=error.code, message=message, since=now)
+    return with_condition(status, busy)
+
+
+def has_rested(vm: Vm, now: datetime) -> bool:
+    """Return whether a VM is still marked as too busy, although its rest is over."""
+    busy = condition(vm, TOO_BUSY)
+    return busy is not None and now - busy.since >= TOO_BUSY_REST
+
+
+class EndRest(Struct, frozen=True, kw_only=True):
+    """Removes the condition of a VM that was too busy to move a week ago."""
+
+    vm_id: str
+
+    def decide(self, transaction: Transaction) -> None:
+        vm = transaction.find(Vm, self.vm_id)
+        if vm is not None and has_rested(vm, transaction.now):
+            put_vm(transaction, replace(vm, status=without_condition(vm.status, TOO_BUSY)))

@@ -1,0 +1,21 @@
+"""Ends the week of rest of VMs that were too busy to move."""
+
+from __future__ import annotations
+
+from controlplane.commands.vm.balanced_guests import EndRest, has_rested
+from controlplane.reconcilers.term_parts import TermParts
+
+
+class EndRests:
+    """Runs on a timer only, and seldom: the balancer reads the condition's age by itself."""
+
+    name = "rests of busy guests"
+    period_s = 600.0
+
+    def __init__(self, term: TermParts) -> None:
+        self._term = term
+
+    async def reconcile(self) -> None:
+        now, vms = self._term.clock.now(), self._term.state.vms
+        for vm_id in [vm_id for vm_id, stored in vms.items() if has_rested(stored.record, now)]:
+            await self._term.applier.submit(EndRest(vm_id=vm_id))
