@@ -104,6 +104,8 @@ EXAMPLES = (
     "novacron vm move-disk --from-pool old --pool fast --mib-per-s 50",
     "novacron vm migrate web-1 --to n2",
     "novacron node drain n1 --reason 'new memory'",
+    "novacron cluster rebalance --dry-run",
+    "novacron cluster rebalance --for db-1 --copy-disks",
     "novacron node join-token --node n4 >token",
     "novacron network create prod --bridge br0 --vlan 20",
     "novacron flavor create m.large --vcpus 2 --memory 4GiB --root 20GiB",

@@ -6,6 +6,7 @@ import click
 
 from controlplane.cli.answers.cluster import ClusterView, LeaderView, RestoreView
 from controlplane.cli.cluster.backup import backup
+from controlplane.cli.cluster.rebalance import rebalance
 from controlplane.cli.cluster.restore import restore
 from controlplane.cli.cluster.settings import settings
 from controlplane.cli.core import output as out
@@ -27,7 +28,7 @@ REPAIR_EXTRA_S = 900.0
 
 @click.group()
 def cluster() -> None:
-    """Inspect, back up, restore and upgrade the control plane."""
+    """Inspect, back up, restore and upgrade the control plane; even out the load."""
 
 
 @cluster.command()
@@ -123,6 +124,7 @@ def repair_store(invocation: Invocation, form: str | None) -> None:
 
 
 cluster.add_command(backup)
+cluster.add_command(rebalance)
 cluster.add_command(restore)
 cluster.add_command(settings)
 

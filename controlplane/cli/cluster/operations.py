@@ -24,7 +24,9 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.listing import query_of, show_command, watch_list
 from controlplane.cli.core.output import Format, Output, Table
+from controlplane.cli.core.rebalance_moves import line_of, run_of, summary_of
 from controlplane.cli.core.wait import Waiting, has_ended, run_operations
+from shared.rebalancing import REBALANCE
 
 # The history keeps operations for a month; users usually need the newest.
 DEFAULT_LIMIT = 50
@@ -59,7 +61,9 @@ def op() -> None:
     help="List only this kind, such as vm.start, or vm.* for all of VMs.",
 )
 @click.option("--target", metavar="VM", help="List only operations on this VM.")
-@click.option("--parent", metavar="OPERATION", help="List only the migrations of this drain.")
+@click.option(
+    "--parent", metavar="OPERATION", help="List only the moves of this drain or rebalancing."
+)
 @limit_option
 @all_tenants_option
 @output_option
@@ -133,7 +137,7 @@ def cancel_operations(metavar: str) -> click.Command:
         no_wait: bool,
         timeout: float | None,
     ) -> None:
-        """Cancel running migrations or drains, and wait until they are undone."""
+        """Cancel running migrations, drains or rebalancings, and wait until they have ended."""
         output = invocation.output(form)
 
         def submit(operation_id: str) -> Response:
@@ -213,4 +217,27 @@ def _operation_fields(seen: OperationView, _: datetime) -> list[tuple[str, str]]
     ]
 
 
-op.add_command(show_command("operation", OperationView, _operation_fields))
+def _rebalancing_fields(invocation: Invocation, seen: OperationView) -> list[tuple[str, str]]:
+    if seen.kind != REBALANCE:
+        return []
+    run = run_of(invocation.client, seen)
+    order = run.order
+    asked = (
+        (f"room for {run.for_vm_name}" + (run.room_on and f" on {run.room_on_name}"), order.for_vm),
+        ("relief of a busy node", order.relieves),
+        ("only broken rules", order.rules_only),
+        ("disks may be copied", order.copy_disks),
+        ("automatic", order.automatic),
+    )
+    moves = [summary_of(run.moves), *map(line_of, run.moves)]
+    nothing = "none" if run.planned_at else "not planned yet"
+    return [
+        ("Order", ", ".join(words for words, given in asked if given) or "even out the load"),
+        ("Moves", "\n".join(moves) if run.moves else nothing),
+        *([("Left out", "more moves would have helped")] if run.left_out else []),
+    ]
+
+
+op.add_command(
+    show_command("operation", OperationView, _operation_fields, more=_rebalancing_fields)
+)

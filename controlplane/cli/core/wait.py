@@ -27,7 +27,9 @@ from controlplane.cli.core.errors import (
 )
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.output import Format, Output, printable
+from controlplane.cli.core.rebalance_moves import ENDED, line_of, run_of, summary_of
 from controlplane.cli.core.terminal import Terminal
+from shared.rebalancing import REBALANCE
 
 # One long poll: short enough to show each phase, long enough to cause little load.
 POLL_S = 2
@@ -137,7 +139,7 @@ def await_operation(invocation: Invocation, started: Started, until_s: float | N
 
     Raises WaitTimedOut, Detached, Unreachable, ApiProblem.
     """
-    progress = _Progress(invocation.terminal, started)
+    progress = _Progress(invocation, started)
     try:
         return _until_ended(invocation, started, until_s, progress)
     except KeyboardInterrupt:
@@ -302,18 +304,23 @@ def _title(started: Started) -> str:
 class _Progress:
     """Shows progress: on a terminal in one line that is rewritten, elsewhere a line per phase."""
 
-    def __init__(self, terminal: Terminal, started: Started) -> None:
-        self._terminal = terminal
+    def __init__(self, invocation: Invocation, started: Started) -> None:
+        self._terminal = invocation.terminal
+        self._client = invocation.client
+        self._journal: object = None
+        self._moves = ""
         self._head = f"{started.operation.kind} {started.name}"
         self._name = started.name
-        self._began_s = terminal.monotonic_s()
+        self._began_s = self._terminal.monotonic_s()
         self._printed: set[str] = set()
 
     def show(self, operation: OperationView) -> None:
         elapsed_s = self._terminal.monotonic_s() - self._began_s
         text = f"{self._head}: {_describe(operation)}"
+        if operation.kind == REBALANCE and operation.details != self._journal:
+            self._show_moves(operation)
         if self._terminal.stderr_is_tty:
-            self._terminal.status(f"{text}  {elapsed_s:.0f}s")
+            self._terminal.status(f"{text}{self._moves}  {elapsed_s:.0f}s")
         elif not has_ended(operation):
             self._print_once(text)
         if operation.kind in _IMPORT_STEPS and operation.state not in SUCCEEDED:
@@ -329,6 +336,17 @@ class _Progress:
     def close(self) -> None:
         if self._terminal.stderr_is_tty:
             self._terminal.status("")
+
+    def _show_moves(self, operation: OperationView) -> None:
+        try:
+            moves = run_of(self._client, operation).moves
+        except (Unreachable, ApiProblem):
+            return  # the next poll tries again
+        self._journal = operation.details
+        self._moves = f": {summary_of(moves)}" if moves else ""
+        for move in moves:
+            if move.state in ENDED:
+                self._print_once(line_of(move))
 
     def _show_notes(self, operation: OperationView) -> None:
         if operation.error is not None and not has_ended(operation):
