@@ -561,7 +561,7 @@ class Cluster(Record, frozen=True, kw_only=True):
     """The cell's one record about itself. ``epoch`` changes with every restore of etcd.
 
     ``backed_up_at``: the moment of the last backup that was downloaded whole. ``ovn`` is set while
-    there are overlay networks.
+    there are overlay networks. ``node_lost_at``: when a node was last proven off.
     """
 
     cell: str
@@ -581,3 +581,4 @@ class Cluster(Record, frozen=True, kw_only=True):
     requests: RequestLimits = RequestLimits()
     sign_on: SignOnSettings = SignOnSettings()
     rebalance: RebalanceSettings = RebalanceSettings()
+    node_lost_at: datetime | None = None

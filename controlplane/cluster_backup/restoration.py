@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from controlplane.cluster_backup.format import Header
 from controlplane.commands.audit_chain import AUDIT_LEVEL, end_at, first_after_restore
 from controlplane.commands.backup.restores import with_own_files
+from controlplane.commands.rebalance.journal import all_closed
 from controlplane.commands.sagas import is_past_return
 from controlplane.store import keys
 from controlplane.store.port import Put
@@ -45,6 +46,7 @@ from shared.model import (
 )
 from shared.node_power import ended_boot
 from shared.problems import problem
+from shared.rebalancing import REBALANCE
 from shared.restores import NodeRecovery, Restored, Unproven
 from shared.states import OPERATION_TRANSITIONS, OperationEvent, advance
 from shared.vm_properties import (
@@ -253,6 +255,8 @@ class _Work:
         )
 
     def _operation(self, operation: Operation) -> Operation:
+        if operation.kind == REBALANCE:
+            operation = all_closed(operation, "the cluster was restored: see where the VM runs")
         state = advance(OPERATION_TRANSITIONS, operation.state, OperationEvent.FAILED)
         return replace(operation, state=state, error=self._restored(), updated_at=self._now)
 

@@ -13,6 +13,7 @@ from datetime import timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.rebalance.journal import note_child_end
 from controlplane.commands.rest import while_idle
 from controlplane.commands.transaction import Author, Transaction
 from shared.adoption import AdoptionStage
@@ -215,14 +216,11 @@ def end_operation(
     fault: Problem | None = None,
 ) -> None:
     """End an operation and move it to history."""
-    transaction.finish(
-        replace(
-            operation,
-            state=advance(OPERATION_TRANSITIONS, operation.state, event),
-            error=fault,
-            updated_at=transaction.now,
-        )
-    )
+    state = advance(OPERATION_TRANSITIONS, operation.state, event)
+    ended = replace(operation, state=state, error=fault, updated_at=transaction.now)
+    transaction.finish(ended)
+    if ended.parent is not None:
+        note_child_end(transaction, ended)
 
 
 def request_failed(

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import check_recovered, must_tell
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.commands.vm.conditions import with_condition
 from controlplane.commands.vm.migrations import with_log_on
 from shared.errors import StateConflict
@@ -69,6 +70,10 @@ def record_off(transaction: Transaction, node: Node, proof: OffProof, by: Author
             updated_at=transaction.now,
         )
     )
+    cluster = transaction.cluster()
+    if cluster is not None and has_level(transaction, STORAGE_LEVEL):
+        # The node's own record forgets the loss when the node returns or is removed.
+        transaction.put(replace(cluster, node_lost_at=transaction.now))
 
 
 class LetVmGo(Struct, frozen=True, kw_only=True):

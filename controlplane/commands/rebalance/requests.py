@@ -10,8 +10,9 @@ from controlplane.commands.sagas import new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from shared.errors import StateConflict
-from shared.model import Cluster, Operation, Power, Vm
+from shared.model import AttemptState, Cluster, Operation, Power, Vm
 from shared.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
+from shared.vm_properties import keeps_reservation
 
 # 200 moves, five at a time, take hours; a plan that is a day old is of another cluster.
 REBALANCE_DEADLINE = timedelta(hours=24)
@@ -79,12 +80,14 @@ def why_no_room_needed(vm: Vm) -> str:
         return "it is being deleted"
     if vm.spec.power is Power.STOPPED:
         return "it is stopped; start it first, so that it waits for a node"
-    return "it has its node" if has_place(vm) else ""
+    return "it has its place on a node" if has_place(vm) else ""
 
 
 def has_place(vm: Vm) -> bool:
     """Return whether a VM has its room on a node."""
-    return vm.status.node is not None
+    attempt = vm.status.attempt
+    runs = attempt is not None and attempt.state is not AttemptState.ENDED
+    return not vm.deleting and (runs or keeps_reservation(vm))
 
 
 def _one_at_a_time(other: Operation) -> str:

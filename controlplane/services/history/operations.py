@@ -12,6 +12,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
+from controlplane.commands.rebalance.journal import OPEN
 from controlplane.commands.sagas import CancelOperation
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.history.earlier_names import with_target_name
@@ -32,6 +33,7 @@ from shared.errors import FieldError, NotFound
 from shared.ids import created_at_of, looks_like_id
 from shared.migration import DrainJournal, MigrationJournal
 from shared.model import FinishedOperation, Operation
+from shared.rebalancing import RebalanceJournal
 from shared.states import OPERATION_ENDS
 
 # Finished operations read for one page of a filtered list. So a page may be short, even empty,
@@ -214,8 +216,12 @@ def narrowed_operation(principal: Principal, view: OperationView) -> OperationVi
 
 
 def _progress(context: Context, operation: Operation) -> Progress | None:
-    """Return an open operation's progress; a drain's comes from the VMs left on the node."""
+    """Return an open operation's progress; that of a drain or rebalancing counts VMs."""
     journal = operation.saga
+    if isinstance(journal, RebalanceJournal) and operation.state not in OPERATION_ENDS:
+        ended = sum(move.state not in OPEN for move in journal.moves)
+        percent = round(100.0 * ended / max(len(journal.moves), 1), 1)
+        return Progress(percent=percent, eta_s=None, as_of=context.clock.now())
     if not isinstance(journal, DrainJournal) or operation.state in OPERATION_ENDS:
         return context.progress.latest(operation.id)
     left = len(context.state.vm_ids_on(operation.target))
