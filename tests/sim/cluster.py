@@ -13,6 +13,7 @@ from collections.abc import Callable
 from datetime import datetime
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from agent.hypervisor.port import HypervisorFacts
 from agent.simulated.driver import simulated_facts
@@ -44,9 +45,11 @@ from shared.protocol import (
     TelemetryAnswer,
     TelemetryMessage,
 )
+from shared.virtualization import KVM
 from tests.sim.clocks import HostClock
+from tests.sim.commits import committed
 from tests.sim.etcd import Commit, EtcdHosts
-from tests.sim.ledger import SimEvent, committed
+from tests.sim.ledger import SimEvent
 from tests.sim.network import Kinds, Network, NetworkSettings
 from tests.sim.node import SHARED_POOL, SimNode
 from tests.sim.power import PowerDevices
@@ -91,7 +94,7 @@ class ClusterSettings(Struct, frozen=True, kw_only=True):
     """The cluster's size, and the product's timings. ``telemetry``: agents also send samples.
     ``backups``: they can back VMs up. ``ovn``: nodes have OVN; replicas always have.
 
-    ``held_up_share`` of the calls to libvirt take seconds.
+    ``kvm``: guests are not emulated. ``held_up_share`` of the calls to libvirt take seconds.
     """
 
     replicas: int = 1
@@ -103,6 +106,7 @@ class ClusterSettings(Struct, frozen=True, kw_only=True):
     held_up_share: float = 0.05
     backups: bool = False
     ovn: bool = False
+    kvm: bool = False
     network: NetworkSettings = NetworkSettings()
     election: ElectionSettings = ElectionSettings()
     sessions: AgentSessionSettings = AgentSessionSettings()
@@ -230,12 +234,13 @@ class SimCluster:
 
     def facts(self) -> HypervisorFacts:
         """Return what every node's hypervisor says of itself."""
-        return simulated_facts(
+        facts = simulated_facts(
             cpus=self.settings.node_cpus,
             memory_mib=self.settings.node_memory_mib,
             pools=("default", SHARED_POOL),
             shared_pools=(SHARED_POOL,),
         )
+        return replace(facts, virtualization=KVM) if self.settings.kvm else facts
 
     def _linked(self, one: str, other: str) -> bool:
         """Return whether bytes pass between two nodes: both have power and neither is cut off."""

@@ -10,9 +10,7 @@ from bisect import bisect_right
 
 from msgspec import Struct
 
-from controlplane.store import keys
 from shared.adoption import AdoptionStage
-from shared.codec import unpack
 from shared.coordination import LeaderKey
 from shared.guest_requests import RequestKind
 from shared.idempotency import IdempotencyRecord
@@ -34,6 +32,7 @@ from shared.vm_properties import attempt_generation, files_of, is_deleted
 from shared.volumes import Volume
 from tests.sim.import_events import ImportEvent
 from tests.sim.overlay_events import OverlayEvent
+from tests.sim.rebalance_ledger import RebalanceLedger
 from tests.sim.sign_on_ledger import SignOnEvent
 from tests.sim.team_ledger import TeamLedger
 
@@ -309,6 +308,7 @@ class Ledger:
         self.series: dict[str, StandbySeries] = {}
         self.volumes: dict[str, Volume] = {}
         self.teams = TeamLedger()
+        self.rebalances = RebalanceLedger()
         self.nodes: dict[str, Node] = {}
         # The name of every node there ever was, by id: it outlives a loss of its record.
         self.names: dict[str, str] = {}
@@ -410,6 +410,7 @@ class Ledger:
             facts.clear()
         self.series.clear()
         self.volumes.clear()
+        self.rebalances = RebalanceLedger()
         self.leader = None
         self.restoring = True
 
@@ -470,6 +471,7 @@ class Ledger:
                 if not isinstance(record, Vm) or is_deleted(record):
                     self.unseen.setdefault(record_id, commit.revision)
         self.teams.take(commit.records, commit.time_s)
+        self.rebalances.take(commit.records, commit.time_s)
         for entry in commit.history:
             self.last_seq = max(self.last_seq, entry.seq)
             if isinstance(entry, AuditRecord):
@@ -572,28 +574,3 @@ class Ledger:
 def attempt_is_open(vm: Vm) -> bool:
     attempt = vm.status.attempt
     return attempt is not None and attempt.state is not AttemptState.ENDED
-
-
-def committed(
-    revision: int, writer: str, changes: list[tuple[str, bytes | None]], time_s: float
-) -> Committed:
-    """Decode one revision of etcd; a value of None is a deletion."""
-    leader: LeaderKey | str | None = ""
-    records: list[tuple[type[Record], str, Record | None]] = []
-    history: list[HistoryEntry] = []
-    trimmed: list[int] = []
-    for key, value in changes:
-        if key == keys.LEADER:
-            leader = None if value is None else unpack(value, LeaderKey)
-        elif key.startswith(keys.HISTORY):
-            if value is None:
-                trimmed.append(keys.history_seq(key))
-            else:
-                history.append(unpack(value, HistoryEntry))  # type: ignore[arg-type]
-        elif keys.holds_record(key):
-            kind, record_id = keys.record_of(key)
-            records.append((kind, record_id, None if value is None else unpack(value, kind)))
-    history.sort(key=lambda entry: entry.seq)
-    return Committed(
-        revision, writer, leader, tuple(records), tuple(history), tuple(trimmed), time_s
-    )

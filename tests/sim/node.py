@@ -60,7 +60,7 @@ class SimNode:
     """``is_previous``: its next agent is of the previous release.
 
     ``slow_log_s``: how long a write to the agent's log takes, at least and at most. ``is_gone``:
-    its power never comes back."""
+    its power never comes back. ``labels`` are those of its next agent."""
 
     def __init__(self, cluster: SimCluster, name: str, replicas: tuple[str, ...]) -> None:
         self._cluster = cluster
@@ -80,6 +80,7 @@ class SimNode:
         self.agent: Agent | None = None
         self.is_previous = False
         self.is_gone = False
+        self.labels: dict[str, str] = {}
         self._main: asyncio.Task[None] | None = None
         self.powered = True
         self.libvirtd = self._boot()
@@ -201,7 +202,7 @@ class SimNode:
             name=self.name,
             address=self.name,
             relay_address=self.name,
-            labels={},
+            labels=self.labels,
             boot_id=self.libvirtd.boot_id,
             incarnation=process.incarnation,
             agent_version=VERSION,

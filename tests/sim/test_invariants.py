@@ -44,6 +44,7 @@ from tests.sim.invariants import (
     INVARIANTS,
     Judge,
     Violation,
+    rebalances,
 )
 from tests.sim.invariants.guests import HELD_WITHIN_S, last_copy_is_kept, single_runner
 from tests.sim.invariants.records import key_is_used_once
@@ -338,7 +339,11 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
 }
 
 
-@pytest.mark.parametrize("name", [invariant.__name__ for invariant in INVARIANTS])
+# Those of rebalancing have a module of tests of their own.
+NAMES = [each.__name__ for each in INVARIANTS if each.__module__ != rebalances.__name__]
+
+
+@pytest.mark.parametrize("name", NAMES)
 def test_an_invariant_can_fail(name: str) -> None:
     before, bad = CASES[name]
     judge = Judge()

@@ -30,7 +30,7 @@ I21 brake                 start_has_no_rival, off_is_proven, off_node_has_no_age
 I22 migration             owner_has_the_guest, owner_has_the_files, claim_outlives_the_guest,
                           arrived_guest_is_not_cleaned, last_copy_is_kept
 I23 version skew          all of them, in the seeds that begin with the release before;
-                          sign_on_awaits_the_upgrade
+                          sign_on_awaits_the_upgrade, rebalancing_awaits_the_upgrade
 I24 liveness              no_process_dies_by_itself; at rest: everything_settles; the loop itself
                           finds one that is busy without end
 I25 backups               backup_is_the_disk, backup_has_the_disks_alone
@@ -43,6 +43,9 @@ I30 overlay networks      packets_stay_in_their_network, nic_is_in_one_place,
                           destination_can_connect; at rest: OverlayWitness.complaints
 I31 identity providers    ended_sign_ons_are_refused, lies_are_refused, one_account_for_a_subject,
                           directory_locks_nobody, logins_need_no_provider
+I32 rebalancing           moving_vm_fits_on_both, reserved_room_is_kept, balancer_leaves_alone,
+                          no_move_begins_in_trouble, waiting_vm_is_not_locked, move_is_made_once,
+                          one_run_at_a_time, queue_keeps_its_order; at rest: everything_settles
 """
 
 from __future__ import annotations
@@ -58,6 +61,7 @@ from tests.sim.invariants import (
     losses,
     moves,
     overlays,
+    rebalances,
     records,
     sign_ons,
     standbys,
@@ -148,6 +152,15 @@ INVARIANTS: tuple[Invariant, ...] = (
     sign_ons.logins_need_no_provider,
     sign_ons.sign_on_awaits_the_upgrade,
     records.within_capacity,
+    rebalances.moving_vm_fits_on_both,
+    rebalances.reserved_room_is_kept,
+    rebalances.balancer_leaves_alone,
+    rebalances.no_move_begins_in_trouble,
+    rebalances.waiting_vm_is_not_locked,
+    rebalances.move_is_made_once,
+    rebalances.one_run_at_a_time,
+    rebalances.queue_keeps_its_order,
+    rebalances.rebalancing_awaits_the_upgrade,
     records.written_by_the_leader,
     records.history_is_dense,
     records.changes_are_audited,

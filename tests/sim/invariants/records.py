@@ -55,7 +55,7 @@ def within_capacity(before: Ledger, event: SimEvent) -> Iterator[str]:
             and vm.status.attempt is not None
             and vm.status.attempt.node == node_id
         ]
-        yield from _overrun(node, load)
+        yield from overrun(node, load)
 
 
 def written_by_the_leader(before: Ledger, event: SimEvent) -> Iterator[str]:
@@ -209,7 +209,7 @@ def nothing_grows_without_bound(before: Ledger, event: SimEvent) -> Iterator[str
         yield f"{event.incarnation} has {event.count} {event.what}, {event.limit} at most"
 
 
-def _overrun(node: Node, vms: list[Vm]) -> Iterator[str]:
+def overrun(node: Node, vms: list[Vm]) -> Iterator[str]:
     """Recount what the attempts on a node take, by the scheduler's settings as they are shipped."""
     assert node.inventory is not None, "only a known node is counted"
     settings = SchedulerSettings()
