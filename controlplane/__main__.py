@@ -27,6 +27,7 @@ from controlplane.pki import end_of
 from controlplane.power.fence_agents import FenceAgents
 from controlplane.replica_files import (
     audit_directory,
+    cpu_week_directory,
     etcd_tls,
     history_file,
     images_directory,
@@ -47,6 +48,7 @@ from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.etcd_pool import connect
 from controlplane.store.history import History
 from controlplane.store.timed import TimedStore
+from controlplane.telemetry.cpu_week import WeekFiles
 from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.point_files import PointFolder
@@ -126,6 +128,7 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
         offload=planning_thread,
         windows=windows,
         metrics_history=MetricsHistory(windows, points, metrics_thread, clock),
+        week_files=WeekFiles(PointFolder(cpu_week_directory(config.data_dir)), metrics_thread),
         metrics=metrics,
         peers=peers,
         settle_memory=settle_memory,

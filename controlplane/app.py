@@ -18,6 +18,7 @@ from controlplane.alerts.sender import Sender
 from controlplane.alerts.watch import AlertWatch
 from controlplane.cluster_backup.into_etcd import RESTORING, UNFINISHED
 from controlplane.cluster_backup.take import take
+from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.election import Election
 from controlplane.leader import Leader, LeaderDependencies
 from controlplane.operation_log import log_end, log_progress
@@ -45,6 +46,7 @@ from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.sessions.console_streams import ConsoleStreams
 from controlplane.sessions.follower_sync import Following
 from controlplane.sessions.leader_link import LeaderLink
+from controlplane.sessions.peer_cpu_use import ClusterCpuUse
 from controlplane.sessions.peer_messages import AgentList
 from controlplane.sessions.peer_reads import PeerReads
 from controlplane.sessions.peer_tickets import PeerTickets
@@ -57,6 +59,7 @@ from controlplane.store.freshness import Freshness
 from controlplane.store.informer import Informer
 from controlplane.store.keys import key_of
 from controlplane.store.space import StoreSpace
+from controlplane.telemetry.cpu_week import CpuWeek
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from controlplane.telemetry.node_loads import NodeLoads
 from controlplane.telemetry.progress import ProgressBoard
@@ -115,6 +118,7 @@ class ControlPlane:
         self._reads = PeerReads(
             ports.windows, ports.metrics_history, self._peer_addresses, ports.peers
         )
+        self._cpu_week, self._cpu_use = self._cpu_figures()
         self._copy = CopyHistory(self.state, ports.history, self._reads)
         self._forget = ForgetHistory(self.state, ports.history, ports.clock)
         self._me = LeaderKey(
@@ -158,6 +162,34 @@ class ControlPlane:
         self.health = HealthFigures(self.state, self._health_sources())
         self.peers = self._peer_answers()
 
+    def _cpu_figures(self) -> tuple[CpuWeek, ClusterCpuUse]:
+        """Return this replica's week of CPU use, and what gathers those of all replicas."""
+        ports = self._ports
+        week = CpuWeek(
+            self.state,
+            ports.windows,
+            ports.week_files,
+            ports.clock,
+            ports.offload,
+            lambda: sorted(self.informer.replicas),
+            self._may_rebalance,
+        )
+        return week, ClusterCpuUse(
+            self._settings.name,
+            self.state,
+            week,
+            self._reads,
+            self.replicas,
+            ports.peers,
+            self._cpus,
+            ports.clock,
+            ports.offload,
+        )
+
+    def _may_rebalance(self) -> bool:
+        cluster = self.state.cluster()
+        return cluster is not None and cluster.schema_level >= STORAGE_LEVEL
+
     def _peer_answers(self) -> PeerAnswers:
         return PeerAnswers(
             self._ports.bootstrap.cluster.cell,
@@ -173,6 +205,7 @@ class ControlPlane:
             self._loads,
             self.alert_watch,
             self._freshness.is_current,
+            self._cpu_week,
         )
 
     def _follower_sync(self) -> Following:
@@ -249,6 +282,7 @@ class ControlPlane:
             ovn=ports.ovn,
             reserve_ovn=self._ovn_copy.reserved,
             replica=settings.name,
+            cpu_use=self._cpu_use,
         )
 
     def _own_backup(self, cluster: Cluster, now: datetime) -> AsyncGenerator[bytes]:
@@ -279,6 +313,7 @@ class ControlPlane:
             tasks.create_task(self._election.run(self.leader.lead, self.leader.unfit))
             tasks.create_task(self._following.run())
             tasks.create_task(loop.run_periodically(self._loads))
+            tasks.create_task(loop.run_periodically(self._cpu_week))
             tasks.create_task(loop.run_periodically(self.health))
             tasks.create_task(loop.run_periodically(self.alert_watch))
             tasks.create_task(self._unrecorded_sender().run())
@@ -362,6 +397,7 @@ class ControlPlane:
             prometheus=self._ports.prometheus,
             receivers=self._ports.receivers,
             vaults=self._ports.vaults,
+            cpu_use=self._cpu_use,
         )
 
     async def renew(self, name: str, serial: str, renewal: Renewal) -> Issued:

@@ -39,6 +39,10 @@ def metrics_directory(data_dir: Path) -> Path:
     return data_dir / "metrics"
 
 
+def cpu_week_directory(data_dir: Path) -> Path:
+    return data_dir / "cpu-week"
+
+
 def images_directory(data_dir: Path) -> Path:
     return data_dir / "images"
 

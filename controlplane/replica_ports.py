@@ -28,6 +28,7 @@ from controlplane.sign_on.port import NoWire, Wire
 from controlplane.store import comparison
 from controlplane.store.history import History
 from controlplane.store.port import ETCD_QUOTA_BYTES, Store
+from controlplane.telemetry.cpu_week import WeekFiles
 from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.windows import Windows
@@ -79,6 +80,7 @@ class ReplicaPorts(Struct, frozen=True):
     offload: Offload
     windows: Windows
     metrics_history: MetricsHistory
+    week_files: WeekFiles
     metrics: Metrics
     peers: PeerCall
     settle_memory: Callable[[], None]

@@ -44,6 +44,7 @@ from controlplane.store.etcd_pool import EtcdStore
 from controlplane.store.history import History
 from controlplane.store.model_etcd import ModelEtcd
 from controlplane.store.model_member import ModelMember
+from controlplane.telemetry.cpu_week import WeekFiles
 from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.point_files import PointMemory
@@ -155,6 +156,7 @@ class _Replica:
             offload=inline,
             windows=windows,
             metrics_history=MetricsHistory(windows, PointMemory(), inline, SystemClock()),
+            week_files=WeekFiles(PointMemory(), inline),
             metrics=metrics,
             peers=PeerDialler(self._tls),
             settle_memory=_leave_memory,

@@ -116,10 +116,12 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.store.applier",
         # What peers ask each other for, besides changes.
         "controlplane.store.history",
+        "controlplane.telemetry.cpu_week",
         "controlplane.telemetry.metrics_history",
         "controlplane.telemetry.node_loads",
         "controlplane.telemetry.points",
         "controlplane.telemetry.progress",
+        "controlplane.telemetry.quarter_hours",
         "controlplane.telemetry.windows",
         # The token by which an agent finds who waits for a console.
         "controlplane.tokens",

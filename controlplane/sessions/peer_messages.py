@@ -1,8 +1,8 @@
 """Defines the requests and answers between replicas: one answer for each request.
 
 A request goes to the leader (``ForwardedCommand``, ``AskNode``, ``Exchange``) or to any replica
-(``ReadFigures``, ``ReadHistory``, ``RedeemTicket``). A peer that cannot serve a request answers
-with a problem.
+(``ReadFigures``, ``ReadCpuUse``, ``ReadHistory``, ``RedeemTicket``). A peer that cannot serve a
+request answers with a problem.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from controlplane.alerts.watch import FaultReport
 from controlplane.commands.forwardable import Forwardable
 from controlplane.commands.preconditions import Expected, RequestKey
 from controlplane.telemetry.progress import ProgressFrame
+from controlplane.telemetry.quarter_hours import QuarterTotal
 from controlplane.telemetry.windows import Rates, Series
 from shared.codec import unpack
 from shared.consoles import ConsolePass
@@ -77,6 +78,16 @@ class ReadFigures(Struct, frozen=True, kw_only=True, tag="read_figures"):
     whole: bool = False
     since: float = 0.0
     period_min: int = 0
+
+
+class ReadCpuUse(Struct, frozen=True, kw_only=True, tag="read_cpu_use"):
+    """Ask for the totals of the week before a quarter hour, or for the VMs' rows of one.
+
+    With neither, ask for the rows of the last half hour. Release 0.5 does not know this request.
+    """
+
+    week_before: int | None = None
+    quarter: int | None = None
 
 
 class ReadHistory(Struct, frozen=True, kw_only=True, tag="read_history"):
@@ -152,6 +163,13 @@ class FiguresRead(Struct, frozen=True, kw_only=True, tag="figures_read"):
     points: dict[str, bytes] = {}
 
 
+class CpuUseRead(Struct, frozen=True, kw_only=True, tag="cpu_use_read"):
+    """``rows`` are encoded by ``telemetry.quarter_hours``: at most 2.7 MB, with full windows."""
+
+    totals: tuple[QuarterTotal, ...] = ()
+    rows: bytes = b""
+
+
 class Segment(Struct, frozen=True, kw_only=True, tag="segment"):
     """Packed history entries, in order and without a gap, and the SHA-256 of the packed bytes."""
 
@@ -186,6 +204,7 @@ PeerRequest = (
     | AskNode
     | Exchange
     | ReadFigures
+    | ReadCpuUse
     | ReadHistory
     | ReadImageDigests
     | ReadImage
@@ -196,6 +215,7 @@ PeerAnswer = (
     | NodeAnswered
     | Exchanged
     | FiguresRead
+    | CpuUseRead
     | Segment
     | ImagePart
     | TicketRedeemed

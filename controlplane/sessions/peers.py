@@ -16,6 +16,7 @@ from controlplane.alerts.watch import AlertWatch
 from controlplane.commands.preconditions import Conditional
 from controlplane.images.contents import ImageContents
 from controlplane.sessions.leader_link import Here
+from controlplane.sessions.peer_cpu_use import answer_cpu_use
 from controlplane.sessions.peer_messages import (
     IMAGE_PART_MAX,
     OBJECTS_MAX,
@@ -32,6 +33,7 @@ from controlplane.sessions.peer_messages import (
     PeerAnswer,
     PeerRefused,
     PeerRequest,
+    ReadCpuUse,
     ReadFigures,
     ReadHistory,
     ReadImage,
@@ -42,6 +44,7 @@ from controlplane.sessions.peer_messages import (
 )
 from controlplane.state import ClusterState
 from controlplane.store.history import History
+from controlplane.telemetry.cpu_week import CpuWeek
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.node_loads import NodeLoads
 from controlplane.telemetry.points import encode
@@ -85,6 +88,7 @@ class PeerAnswers:
         loads: NodeLoads,
         alert_watch: AlertWatch,
         can_write: Callable[[], bool],
+        cpu_week: CpuWeek,
     ) -> None:
         """``redeem`` uses up a ticket of this replica at a time of the event loop.
 
@@ -103,6 +107,7 @@ class PeerAnswers:
         self._redeem = redeem
         self._loads = loads
         self._alert_watch = alert_watch
+        self._cpu_week = cpu_week
         self.copied = CopiedByPeers()
 
     async def answer(self, request: PeerRequest, identity: Identity) -> PeerAnswer:
@@ -124,6 +129,8 @@ class PeerAnswers:
             return self._exchange(request, identity)
         if isinstance(request, ReadFigures):
             return await self._figures(request)
+        if isinstance(request, ReadCpuUse):
+            return await answer_cpu_use(self._cpu_week, request)
         if isinstance(request, ReadImageDigests):
             return ImagePart(data=await self._contents.digests(request.image))
         if isinstance(request, ReadImage):

@@ -170,6 +170,19 @@ class Windows:
         ring = self._rings.get(object_id)
         return None if ring is None or not len(ring) else ring.point(0)
 
+    def cpu_time(self, object_id: str, *, reset: bool) -> tuple[float, float]:
+        """Return an object's CPU seconds since the last reset, and the seconds that they cover.
+
+        A period in which the counter fell is not covered: its use is unknown.
+        """
+        ring = self._rings.get(object_id)
+        if ring is None:
+            return 0.0, 0.0
+        found = ring.cpu_s, ring.cpu_covered_s
+        if reset:
+            ring.cpu_s = ring.cpu_covered_s = 0.0
+        return found
+
     def forget(self, object_id: str) -> None:
         """Drop a deleted object; do nothing if it is unknown."""
         self._rings.pop(object_id, None)
@@ -189,13 +202,14 @@ class Windows:
 class _Ring:
     """One object's points in two flat arrays, which grow up to the limit and are then reused."""
 
-    __slots__ = ("_dates", "_figures", "_next", "last")
+    __slots__ = ("_dates", "_figures", "_next", "cpu_covered_s", "cpu_s", "last")
 
     def __init__(self, sample: Sample) -> None:
         self.last = sample
         self._dates = array("d")
         self._figures = array("f")
         self._next = 0
+        self.cpu_s = self.cpu_covered_s = 0.0
 
     def __len__(self) -> int:
         return len(self._dates)
@@ -209,6 +223,9 @@ class _Ring:
             self._dates[self._next] = sample.at
             self._figures[self._next * COLUMNS : (self._next + 1) * COLUMNS] = row
         self._next = (self._next + 1) % points_max
+        if (used_s := sample.cpu_s_total - self.last.cpu_s_total) >= 0.0:
+            self.cpu_s += used_s
+            self.cpu_covered_s += interval_s
         self.last = sample
 
     def in_order(self) -> tuple[array[float], array[float]]:

@@ -18,6 +18,7 @@ from controlplane.sessions.agent_sessions import GREETING_TIMEOUT_S
 from controlplane.sessions.peer_messages import PEER_METHOD
 from controlplane.store.etcd_pool import EtcdStore
 from controlplane.store.history import History
+from controlplane.telemetry.cpu_week import WeekFiles
 from controlplane.telemetry.exporter import unscraped_metrics
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.point_files import PointMemory
@@ -63,6 +64,7 @@ class SimReplica:
         self.name = name
         self._disk = History(None, inline)
         self._points = PointMemory()
+        self.cpu_week = PointMemory()
         self.images = ImageDisk()
         self.slow_disk_s: tuple[float, float] | None = None
         self._started = 0
@@ -145,6 +147,7 @@ class SimReplica:
             metrics_history=MetricsHistory(
                 windows, self._points, process.offload, cluster.clock_of(self.name)
             ),
+            week_files=WeekFiles(self.cpu_week, process.offload),
             metrics=unscraped_metrics(windows),
             peers=PeersOfProcess(cluster.network, process),
             settle_memory=_leave_memory,

@@ -34,6 +34,7 @@ from controlplane.sessions.peer_reads import PeerReads
 from controlplane.sessions.peer_tickets import PeerTickets
 from controlplane.sessions.peers import PeerAnswers
 from controlplane.store.history import History, Reach
+from controlplane.telemetry.cpu_week import CpuWeek, WeekFiles
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.node_loads import NodeLoads
@@ -92,6 +93,11 @@ class Replica:
         self.figures: dict[str, FigureTable] = {}
         self.metrics_history = MetricsHistory(self.windows, PointMemory(), inline, self.clock)
         self.alert_watch = AlertWatch(lambda: self.figures, tuple, self.clock, inline)
+        self.week_disk = PointMemory()
+        files = WeekFiles(self.week_disk, inline)
+        self.cpu_week = CpuWeek(
+            self.state, self.windows, files, self.clock, inline, lambda: [*self.peers], lambda: True
+        )
         self.server = self.answers(
             CELL,
             self,
@@ -106,6 +112,7 @@ class Replica:
             self.loads,
             self.alert_watch,
             lambda: self.can_write,
+            self.cpu_week,
         )
         self.reads = PeerReads(
             self.windows, self.metrics_history, lambda: tuple(self.peers), self.call
