@@ -20,6 +20,7 @@ from shared.adoption import Adoption
 from shared.attachments import DiskOrigin, DiskState, Port
 from shared.audit import FieldChange
 from shared.backup_work import BackupClaim
+from shared.balancer_status import BalancerStatus
 from shared.cluster_settings import (
     AuditSettings,
     BackupSlots,
@@ -581,4 +582,5 @@ class Cluster(Record, frozen=True, kw_only=True):
     requests: RequestLimits = RequestLimits()
     sign_on: SignOnSettings = SignOnSettings()
     rebalance: RebalanceSettings = RebalanceSettings()
+    balancer: BalancerStatus = BalancerStatus()
     node_lost_at: datetime | None = None

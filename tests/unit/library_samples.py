@@ -22,6 +22,7 @@ from shared import (
 )
 from shared.adoption import Adoption, AdoptionStage
 from shared.attachments import PoolFile
+from shared.balancer_status import BalancerStatus, RebalanceAdvice
 from shared.cluster_settings import (
     AuditSettings,
     BackupSlots,
@@ -381,6 +382,21 @@ CLUSTER = Cluster(
         days=(Weekday.SUNDAY,),
         timezone="Europe/Berlin",
         window_min=120,
+    ),
+    balancer=BalancerStatus(
+        windows=(AT,),
+        advice=RebalanceAdvice(
+            at=AT,
+            broken=("web on n1: lacks the label rack=a",),
+            broken_count=2,
+            broken_after=1,
+            busy=("n1: 93 %",),
+            busy_count=3,
+            busy_after=1,
+            moves=4,
+            copy_gib=8.5,
+        ),
+        generation=7,
     ),
     ovn=OvnService(state=OvnState.FAILED, replica="r1", release="23.03.1", why="hangs", since=AT),
 )

@@ -85,6 +85,8 @@ class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
         if faults:
             raise ValidationFailed(faults)
         changed = replace(changed, proxy=normalized(changed.proxy))
+        if changed.rebalance.mode is not cluster.rebalance.mode:
+            changed = replace(changed, balancer=cluster.balancer.outdated())
         if changed != cluster:
             transaction.audit("cluster.change_settings", cluster.id, self.by)
             transaction.event(

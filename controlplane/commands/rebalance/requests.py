@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.commands.sagas import new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
@@ -46,6 +47,7 @@ class RequestRebalance(Struct, frozen=True, kw_only=True, tag="request_rebalance
             journal=RebalanceJournal(order=self.order),
         )
         open_saga(transaction, operation)
+        transaction.put(replace(cluster, balancer=cluster.balancer.outdated()))
         transaction.audit(REBALANCE, cluster.id, self.by)
         transaction.event(
             "cluster.rebalance_requested", cluster.id, self.by, operation=operation.id

@@ -10,6 +10,7 @@ from controlplane.commands.identity.key_ends import KeyEnd, near_ends
 from controlplane.rules.masks import PlacementRules
 from controlplane.services.checks.alert_routes import check_alert_routes
 from controlplane.services.checks.backups import check_backups
+from controlplane.services.checks.balance import check_balance, check_last_run
 from controlplane.services.checks.control_plane import (
     check_control_plane,
     check_replica_certificates,
@@ -124,10 +125,10 @@ async def _operations(context: Context, principal: Principal) -> list[Issue]:
                 remedy="other replicas still have theirs",
             )
         ]
-    issues = (
-        check_operation(context.state, operation)
-        for operation in failed.unrepeated(owners_seen(principal), context.clock.now())
-    )
+    last = list(failed.unrepeated(owners_seen(principal), context.clock.now()))
+    issues = [check_operation(context.state, operation) for operation in last]
+    if principal.permissions >= CELL:
+        issues += check_last_run(context.state.cluster(), last)
     return [issue for issue in issues if issue is not None]
 
 
@@ -149,6 +150,7 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *check_sign_on(context, now),
         *check_untrusted_proxies(context),
         *check_backups(state, now),
+        *check_balance(state.cluster()),
         *check_imports(state),
         *check_nodes(state, versions),
         *check_ovn(state, context.replicas(), now),

@@ -51,8 +51,8 @@ export function Settings() {
         empty: h(Empty, null, "There are none."),
         row: (limit) => [
           h("code", null, limit.name),
-          h("span", { class: limit.value === limit.default ? "" : "warn" }, limit.value),
-          limit.default,
+          h("span", { class: limit.value === limit.default ? "" : "warn" }, shown(limit.value)),
+          shown(limit.default),
           limit.reason,
           h(Button, { not, onClick: () => changeLimit(limit, reload) }, "Change"),
         ],
@@ -128,18 +128,18 @@ function changeLimit(limit, reload) {
     title: limit.name,
     verb: "Change",
     values: { value: limit.value },
-    text: `${limit.reason} Empty restores the default, ${limit.default}.`,
+    text: `${limit.reason} Empty restores the default, ${shown(limit.default)}.`,
     fields: [
       {
         name: "value",
         label: "Value",
-        type: limit.choices.length ? "choice" : "number",
+        type: fieldType(limit),
         options: ["", ...limit.choices].map((each) => ({ value: each, label: each || "default" })),
         pointer: `/${path.join("/")}`,
       },
     ],
     send: ({ value }, key) => {
-      const given = limit.choices.length ? value : Number(value);
+      const given = parsed(limit, `${value}`.trim());
       // The name is the path of the value in the change.
       const change = path.reduceRight(
         (inner, name) => ({ [name]: inner }),
@@ -149,4 +149,21 @@ function changeLimit(limit, reload) {
     },
     after: () => reload(),
   });
+}
+
+/** @param {number | string} value */
+function shown(value) {
+  return value === "" ? "none" : value;
+}
+
+/** @param {LimitView} limit */
+function fieldType(limit) {
+  if (limit.choices.length) return "choice";
+  return typeof limit.default === "number" ? "number" : "text";
+}
+
+/** Returns a limit's value as a change has it. @param {LimitView} limit @param {string} text */
+function parsed(limit, text) {
+  if (limit.is_list) return text.split(/[\s,]+/).filter(Boolean);
+  return typeof limit.default === "number" ? Number(text) : text;
 }
