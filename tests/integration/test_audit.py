@@ -6,7 +6,7 @@ import pytest
 
 from controlplane.services.history.audit import AuditVerification
 from controlplane.services.resources.flavors import FlavorView
-from controlplane.services.schemas.views import AuditList
+from controlplane.services.schemas.audit_views import AuditList
 from tests.contract.etcd_process import EtcdCluster
 from tests.integration.replica_api import Api, until
 from tests.integration.replica_process import Cell, ReplicaProcess

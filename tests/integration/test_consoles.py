@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
-from controlplane.services.schemas.views import AuditList
+from controlplane.services.schemas.audit_views import AuditList
 from shared.consoles import ConsoleClose
 from tests.contract.vnc_client import VncClient
 from tests.integration.console_client import console, ticket_for

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.services.schemas.views import AuditList, ClusterView
+from controlplane.services.schemas.audit_views import AuditList
+from controlplane.services.schemas.views import ClusterView
 from tests.contract.etcd_process import EtcdCluster
 from tests.integration.replica_api import Api
 from tests.integration.replica_process import ROOT, Cell, ReplicaProcess

@@ -15,8 +15,8 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.history.event_range import newest_entries, page_start, range_after
 from controlplane.services.pages import Walk, walk
 from controlplane.services.revisions import epoch_of, present, seq_after
+from controlplane.services.schemas.audit_views import AuditList, audit_view
 from controlplane.services.schemas.requests import AuditExportQuery, AuditQuery
-from controlplane.services.schemas.views import AuditList, audit_view
 from controlplane.services.scope import needs, object_ids, owners_seen, scope_mark
 from controlplane.store.audit_archive import AuditPage
 from controlplane.store.history_filter import EntryFilter, EntryType

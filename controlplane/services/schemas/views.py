@@ -20,11 +20,9 @@ from controlplane.telemetry.progress import Progress as Progress
 from controlplane.telemetry.progress import ProgressFrame
 from shared.adoption import Adoption
 from shared.attachments import Port, bare_address
-from shared.audit import FieldChange
 from shared.errors import FieldError
 from shared.failed_starts import FailedStarts
 from shared.model import (
-    AuditRecord,
     Condition,
     Event,
     Node,
@@ -184,39 +182,6 @@ class ProgressFrameView(Struct, frozen=True, kw_only=True):
     target: str
     detail: str
     progress: Progress
-
-
-class AuditView(Struct, frozen=True, kw_only=True):
-    """``id`` is the position to continue from (``since``); ``action`` is the requested change.
-
-    ``account`` is the id of the user or service account, ``address`` the client's. ``refused`` is
-    the reason of ``count`` refused attempts, by the code of the answer; empty for a change.
-    ``link`` is the record's link in the chain; empty for records from before schema level 4.
-    ``object_name`` is the object's name at that time; a refused attempt has a route as its object.
-    """
-
-    id: str
-    seq: int
-    action: str
-    object: str
-    object_kind: str
-    object_name: str
-    tenant: str
-    at: datetime
-    by: str
-    request_id: str
-    account: str
-    address: str
-    changes: tuple[FieldChange, ...]
-    refused: str
-    count: int
-    link: str
-
-
-class AuditList(Struct, frozen=True, kw_only=True):
-    items: tuple[AuditView, ...]
-    next_cursor: str | None
-    revision: str
 
 
 class ReasonView(Struct, frozen=True, kw_only=True):
@@ -566,27 +531,6 @@ def event_view(event: Event, epoch: int) -> EventView:
         at=event.at,
         by=event.by,
         data=event.data,
-    )
-
-
-def audit_view(record: AuditRecord, epoch: int) -> AuditView:
-    return AuditView(
-        id=event_id(epoch, record.seq),
-        seq=record.seq,
-        action=record.action,
-        object=record.object,
-        object_kind=object_kind(record.action),
-        object_name=record.name,
-        tenant=record.tenant,
-        at=record.at,
-        by=record.by,
-        request_id=record.request_id,
-        account=record.account,
-        address=record.address,
-        changes=record.changes,
-        refused=record.refused,
-        count=record.count,
-        link=record.link.hex(),
     )
 
 
