@@ -33,7 +33,7 @@ from shared.clock import Clock
 from shared.codec import pack, unpack
 from shared.errors import RecordUnreadable
 from shared.executor import Offload
-from shared.model import ObservedPower
+from shared.model import AttemptState
 
 log = logging.getLogger(__name__)
 
@@ -188,7 +188,7 @@ class CpuWeek:
                 readings.vcpus.append(vm.spec.vcpus)
                 readings.used_s.append(used_s)
                 readings.covered_s.append(covered_s)
-            if vm.status.power_seen is ObservedPower.RUNNING:
+            if vm.status.attempt is not None and vm.status.attempt.state is AttemptState.RUNNING:
                 readings.running_vcpus += vm.spec.vcpus
             if number % YIELD_EVERY == 0:
                 await asyncio.sleep(0)
