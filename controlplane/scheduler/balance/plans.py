@@ -16,7 +16,7 @@ from shared.rebalancing import PlannedMove, RebalanceOrder
 
 
 class Situation(Struct, frozen=True, kw_only=True):
-    """The cluster at one moment; ``planner`` is the balancer's own, which it may change.
+    """The cluster at one moment; nobody else uses ``planner`` while the balancer does.
 
     ``vms`` are all that are not deleted. ``at_work`` are the ids of those with an open operation.
     ``recent_cpus`` has the CPUs that each VM has used in the last half hour, for a relief.
@@ -42,6 +42,7 @@ class StayReason(enum.StrEnum):
     NOT_RUNNING = "not_running"
     DEVICES = "devices"
     TIED = "tied"
+    TOGETHER = "together"
     AT_WORK = "at_work"
     LOCAL_DISKS = "local_disks"
     POLICY = "policy"

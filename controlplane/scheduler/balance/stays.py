@@ -47,6 +47,9 @@ WORDS: dict[StayReason, str] = {
     StayReason.TIED: (
         "only watched, or tied to the node by an adopted domain (novacron vm show NAME says how)"
     ),
+    StayReason.TOGETHER: (
+        "must run together with another VM of the node (novacron vm migrate NAME moves them all)"
+    ),
     StayReason.AT_WORK: (
         "a backup, a migration or a change is under way: try again when it has ended "
         "(novacron op ls)"
@@ -87,6 +90,10 @@ def takes_part(node: Node) -> bool:
     """Return whether a node gives and gets VMs."""
     is_sound = node.state is NodeState.READY and node.inventory is not None and not node.faults
     return is_sound and not node.cordoned and not node.is_off
+
+
+def has_cpu_figures(situation: Situation) -> bool:
+    return bool(situation.moments.at and situation.moments.cpus)
 
 
 def why_stays(situation: Situation, vm: Vm, purpose: MovePurpose) -> StayReason | None:
@@ -155,5 +162,5 @@ def _is_changing(vm: Vm) -> bool:
 def _lacks_figures(situation: Situation, vm: Vm, purpose: MovePurpose) -> bool:
     if purpose is MovePurpose.RELIEF:
         return vm.id not in situation.recent_cpus
-    moments = situation.moments
-    return purpose is MovePurpose.EVEN and bool(moments.at) and vm.id not in moments.cpus
+    is_unknown = has_cpu_figures(situation) and vm.id not in situation.moments.cpus
+    return purpose is MovePurpose.EVEN and is_unknown

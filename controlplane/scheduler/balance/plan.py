@@ -1,0 +1,234 @@
+"""Plans a rebalancing, whatever its order. Pure: the same situation gives the same plan."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+import numpy as np
+from msgspec import Struct
+
+from controlplane.scheduler.balance.draft import Draft, Step
+from controlplane.scheduler.balance.plans import BalancePlan, NodeBalance, Situation, StayReason
+from controlplane.scheduler.balance.relief import relieve
+from controlplane.scheduler.balance.repairs import described, find_broken, repair, why_unrepaired
+from controlplane.scheduler.balance.room import plan_room
+from controlplane.scheduler.balance.rules import has_groups
+from controlplane.scheduler.balance.search import even_out, prices
+from controlplane.scheduler.balance.stays import has_cpu_figures, summed_up, why_stays
+from shared.model import Vm
+from shared.rebalancing import MOVES_MAX, MovePurpose
+
+# Searches for one plan. Each goes on where the one before it has found a move to be impossible.
+SEARCHES_MAX = 12
+# Nodes that are found to need their free room; each costs several looks at all VMs.
+CLOSED_MAX = 4
+
+ONLY_MEMORY = "Only memory counts: there is less than a day of figures on the use of CPUs."
+KEEPS_SPARE_ROOM = (
+    "Some moves are not made, since fewer nodes could be lost after them (novacron capacity show)."
+)
+REPAIRS_COST_SPARE_ROOM = (
+    "After the repairs, fewer nodes can be lost than now (novacron capacity show)."
+)
+
+
+class _Outcome(Struct, kw_only=True):
+    """What a plan says besides its moves. ``purpose`` decides why the other VMs stay."""
+
+    purpose: MovePurpose
+    left_out: bool = False
+    room_on: str = ""
+    notes: list[str] = []
+
+
+def plan_balance(situation: Situation) -> BalancePlan:
+    """Return the moves for the situation's order; its planner stays as it is.
+
+    Each VM moves at most once. Each move fits after those before it, with its VM on both nodes,
+    and each that evens out makes the cluster more even by itself.
+    """
+    draft, order = Draft(situation), situation.order
+    before, unevenness = draft.loads.parts(), draft.loads.unevenness()
+    broken = find_broken(draft)
+    if order.for_vm:
+        outcome = _make_room(draft)
+    elif order.relieves:
+        outcome = _relieve(draft)
+    else:
+        outcome = _repair_and_even_out(draft, broken)
+    loads = draft.loads
+    nodes = tuple(
+        NodeBalance(
+            node=view.id,
+            name=view.name,
+            takes_part=bool(loads.takes_part[row]),
+            memory_before=before[row][0],
+            memory_after=memory,
+            cpu_before=before[row][1],
+            cpu_after=cpu,
+        )
+        for row, (view, (memory, cpu)) in enumerate(
+            zip(draft.planner.views, loads.parts(), strict=True)
+        )
+    )
+    return BalancePlan(
+        moves=draft.moves(),
+        nodes=nodes,
+        staying=summed_up(_staying(draft, outcome.purpose, broken)),
+        broken=described(draft, broken),
+        unevenness_before=unevenness,
+        unevenness_after=loads.unevenness(),
+        left_out=outcome.left_out,
+        room_on=outcome.room_on,
+        notes=(*outcome.notes, *_notes_on_figures(draft, outcome.purpose)),
+    )
+
+
+def _make_room(draft: Draft) -> _Outcome:
+    room, loads = plan_room(draft.situation), draft.loads
+    for move in room.moves:
+        draft.make(Step(loads.number_of[move.vm], loads.row_of[move.destination], move.purpose))
+    notes = [f"No room can be made: {room.why_not}."] if room.why_not else []
+    return _Outcome(purpose=MovePurpose.ROOM, room_on=room.node, notes=notes)
+
+
+def _relieve(draft: Draft) -> _Outcome:
+    spare = _SpareRoom(draft)
+    for _ in range(CLOSED_MAX):
+        draft.take_back(0)
+        relieve(draft, spare.closed)
+        if spare.keep(0):
+            break
+    return _Outcome(purpose=MovePurpose.RELIEF, notes=[KEEPS_SPARE_ROOM] * bool(spare.closed))
+
+
+def _repair_and_even_out(draft: Draft, broken: Collection[int]) -> _Outcome:
+    rules_only = draft.situation.order.rules_only
+    outcome = _Outcome(purpose=MovePurpose.REPAIR if rules_only else MovePurpose.EVEN)
+    repair(draft, broken, MOVES_MAX)
+    if draft.steps and not _SpareRoom(draft).holds():
+        outcome.notes.append(REPAIRS_COST_SPARE_ROOM)
+    if not rules_only and _even_out(draft, 0):
+        outcome.notes.append(KEEPS_SPARE_ROOM)
+    if planned := len(draft.steps):
+        # The next plan is begun, and dropped: nothing else proves that it is empty.
+        spread = (n for n, vm in enumerate(draft.vms) if _is_spread_evenly(vm))
+        repair(draft, find_broken(draft, sorted({*broken, *spread})), planned + 1)
+        if not rules_only and len(draft.steps) == planned:
+            _even_out(draft, planned, until_any=True)
+        outcome.left_out = bool(draft.take_back(planned))
+    return outcome
+
+
+def _even_out(draft: Draft, first: int, *, until_any: bool = False) -> bool:
+    """Even out in a plan whose steps begin at ``first``; return whether spare room kept any VM."""
+    spare, price = _SpareRoom(draft, len(draft.steps)), prices(draft)
+    for _ in range(SEARCHES_MAX):
+        planned = len(draft.steps)
+        most = first + MOVES_MAX - planned
+        if not most or len(spare.closed) == CLOSED_MAX or (until_any and planned > first):
+            break
+        even_out(draft, price, most, {step.number for step in draft.steps[first:]}, spare.closed)
+        # After a full plan, that a move helps is enough to say that more would have helped.
+        if len(draft.steps) == planned or (until_any and first == MOVES_MAX):
+            break
+        spare.keep(planned)
+    return bool(spare.closed)
+
+
+class _SpareRoom:
+    """Keeps as many nodes able to be lost as after the first ``start`` steps of a draft.
+
+    ``closed`` are the rows of nodes whose free room has turned out to be needed for that.
+    """
+
+    def __init__(self, draft: Draft, start: int = 0) -> None:
+        self._draft, self._start = draft, start
+        self._before: int | None = None
+        self.closed: set[int] = set()
+
+    def holds(self) -> bool:
+        now = self._draft.cannot_lose()
+        if now and self._before is None:
+            undone = self._draft.take_back(self._start)
+            self._before = self._draft.cannot_lose()
+            for step in undone:
+                self._draft.make(step)
+        return now <= (self._before or 0)
+
+    def keep(self, good: int) -> bool:
+        """Return whether all steps may stay; the first ``good`` do.
+
+        Otherwise it finds by halves a beginning that may, and closes the next step's destination.
+        """
+        draft, steps = self._draft, list(self._draft.steps)
+        bad = len(steps)
+        if good == bad or self.holds():
+            return True
+        while bad - good > 1:
+            half = (good + bad) // 2
+            draft.take_back(half)
+            for step in steps[len(draft.steps) : half]:
+                draft.make(step)
+            good, bad = (half, bad) if self.holds() else (good, half)
+        draft.take_back(good)
+        self.closed.add(steps[good].row)
+        return False
+
+
+def _is_spread_evenly(vm: Vm) -> bool:
+    """Return whether room on other nodes can make a VM break its rule: see ``max_skew``."""
+    rules = vm.spec.placement.anti_affinity
+    return bool(rules) and any(rule.hard and rule.max_skew is not None for rule in rules)
+
+
+def _staying(
+    draft: Draft, purpose: MovePurpose, broken: Collection[int]
+) -> Iterator[tuple[Vm, StayReason]]:
+    situation, loads = draft.situation, draft.loads
+    moved, stays = {step.number for step in draft.steps}, draft.stays(purpose)
+    views = draft.planner.views
+    free = np.array([(v.free_memory_mib, v.free_vcpus) for v in views], np.float64).reshape(-1, 2).T
+    roomy: dict[tuple[int, float, int], list[int]] = {}
+
+    def has_other_node(number: int) -> bool:
+        able, vcpus = draft.able(number), draft.vms[number].spec.vcpus
+        key = id(able), loads.memory_mib[number], vcpus
+        if key not in roomy:
+            roomy[key] = np.flatnonzero(able & (free[0] >= key[1]) & (free[1] >= vcpus))[
+                :2
+            ].tolist()
+        return any(row != loads.seats[number] for row in roomy[key])
+
+    for vm in situation.vms:
+        number = loads.number_of.get(vm.id)
+        if number is None:
+            yield vm, why_stays(situation, vm, purpose) or StayReason.NOT_RUNNING
+        elif number in moved:
+            continue
+        elif why := stays[number] or (number in broken and why_unrepaired(draft, number)):
+            yield vm, why
+        elif purpose is not MovePurpose.EVEN:
+            yield vm, StayReason.NOT_ASKED
+        elif has_groups(vm) and draft.groups.is_held(draft.planner, vm):
+            yield vm, StayReason.TOGETHER
+        elif not has_other_node(number):
+            yield vm, StayReason.NO_OTHER_NODE
+        else:
+            yield vm, StayReason.NOT_WORTH_IT
+
+
+def _notes_on_figures(draft: Draft, purpose: MovePurpose) -> Iterator[str]:
+    if purpose is not MovePurpose.EVEN:
+        return
+    moments = draft.situation.moments
+    if moments.unanswered:
+        names = ", ".join(moments.unanswered)
+        yield f"Figures on the use of CPUs are missing, since these replicas are away: {names}."
+    if not has_cpu_figures(draft.situation):
+        yield "Only memory counts." if moments.unanswered else ONLY_MEMORY
+    elif unknown := sum(vm.id not in moments.cpus for vm in draft.vms):
+        yield (
+            f"VMs without figures on their use of CPUs ({unknown}) stay, and are taken to be as "
+            "busy as the others."
+        )
