@@ -76,7 +76,10 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # What they have said of their nodes.
         "controlplane.power.answers",
         "controlplane.record_kinds",
+        # Pure: whether a VM waits for room, and whether a rebalancing's window is open.
+        "controlplane.scheduler.held_room",
         "controlplane.state",
+        "controlplane.vaults.schedule",
         "shared",
     ),
     "controlplane/store": (
@@ -91,6 +94,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.commands.audit_chain",
         # The disks of a guest that runs from its backup go on following.
         "controlplane.commands.backup.restores",
+        # The moves of a rebalancing end with it.
+        "controlplane.commands.rebalance.journal",
         "controlplane.commands.sagas",
         "controlplane.store.history",
         "controlplane.store.keys",
@@ -193,6 +198,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     # Answers the administrators' rules for the scheduler.
     "controlplane/rules": (
+        # What the balancer looks at, with the answers of the rules.
+        "controlplane.scheduler.balance.plans",
+        "controlplane.scheduler.planner",
         "controlplane.scheduler.request",
         "controlplane.state",
         "shared",

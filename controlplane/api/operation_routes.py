@@ -21,7 +21,7 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/operations/{operation}/actions/cancel",
         operations.cancel_operation,
-        "Cancel a running migration or drain",
+        "Cancel a running migration, drain or rebalancing",
     ),
     get(
         "/events",

@@ -13,6 +13,7 @@ from controlplane.sagas.import_start import STARTING
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.move_disk import MOVING_DISK
 from controlplane.sagas.power_test import POWER_TESTING
+from controlplane.sagas.rebalance import REBALANCING
 from controlplane.sagas.restore import RESTORING, RESTORING_VOLUME
 from controlplane.sagas.standby_start import STARTING_FROM_STANDBY
 from controlplane.sagas.stopped_moves import STOPPED_MIGRATION, is_stopped_move
@@ -22,7 +23,7 @@ SAGAS: dict[str, Saga] = {
     saga.kind: saga
     for saga in (
         MIGRATION.with_variant(is_stopped_move, STOPPED_MIGRATION),
-        *(MOVING_DISK, DRAINING, FENCING, POWER_TESTING),
+        *(MOVING_DISK, DRAINING, REBALANCING, FENCING, POWER_TESTING),
         *(BACKING_UP, RESTORING, RESTORING_VOLUME, VERIFYING),
         STARTING_FROM_STANDBY,
         CLONING,

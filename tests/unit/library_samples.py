@@ -372,6 +372,7 @@ CLUSTER = Cluster(
     audit=AuditSettings(keep_days=4000),
     backups=BackupSlots(from_node=3, into_vault=4),
     backed_up_at=AT,
+    node_lost_at=AT,
     proxy=ProxySettings(public_url="https://cloud.example.com", trusted_proxies=("10.0.0.5/32",)),
     requests=RequestLimits(per_second=50, at_once=500),
     sign_on=SignOnSettings(hours=8, key_days=10, wrong_passwords=2, pause_minutes=15),

@@ -19,6 +19,7 @@ from controlplane.commands.identity.accounts import CreateAccount, SetRole
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.node.admission import MakeJoinToken
 from controlplane.commands.preconditions import Conditional
+from controlplane.commands.rebalance.requests import RequestRebalance
 from controlplane.commands.resources.flavors import CreateFlavor
 from controlplane.commands.resources.images import RegisterImage
 from controlplane.commands.resources.networks import CreateNetwork
@@ -58,6 +59,7 @@ from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower, VmSpec
 from shared.networks import Network
 from shared.ovn import OvnFacts
 from shared.placement_rules import PlacementRule
+from shared.rebalancing import RebalanceOrder
 from shared.sign_on import GroupRole, IdentityProvider
 from shared.spec_patch import SpecParts
 from shared.standbys import Standby
@@ -284,7 +286,9 @@ class Cluster:
         for tenant in self.tenants.values():
             world.apply(SetRole(account_id=somebody, tenant=tenant, role=Role.VIEWER, by=SYSTEM))
         plan = BackupPlan(id="", name="all", created_at=BORN, targets=(TARGET.id,))
+        rebalance = RequestRebalance(order=RebalanceOrder(), steps=("plan",), by=SYSTEM)
         return {
+            "rebalance": world.apply(rebalance),
             "vault": VAULT.id,
             "import_source": SOURCE.id,
             "import": COPIED.id,

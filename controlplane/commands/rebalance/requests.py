@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from controlplane.commands.sagas import new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
-from shared.errors import StateConflict
-from shared.model import AttemptState, Cluster, Operation, Power, Vm
+from controlplane.scheduler.held_room import Records, waits_for_room
+from shared.errors import StateConflict, Unavailable
+from shared.model import Cluster, Node, Operation, Power, Vm
 from shared.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
-from shared.vm_properties import keeps_reservation
 
 # 200 moves, five at a time, take hours; a plan that is a day old is of another cluster.
 REBALANCE_DEADLINE = timedelta(hours=24)
@@ -65,31 +65,32 @@ class CheckRebalance(Struct, frozen=True, kw_only=True):
 
 
 def check_order(transaction: Transaction, order: RebalanceOrder) -> Cluster:
-    """Return the cluster. Raises UpgradeUnfinished, NotFound, StateConflict."""
+    """Return the cluster. Raises UpgradeUnfinished, Unavailable, NotFound, StateConflict."""
     require_level(transaction, STORAGE_LEVEL, "rebalancing")
     cluster = transaction.cluster()
-    assert cluster is not None, "it has a level"
+    if cluster is None:
+        raise Unavailable("the cluster's record does not exist yet: try again in a few seconds")
     if order.for_vm:
         vm = transaction.vm(order.for_vm)
-        if why := why_no_room_needed(vm):
+        if why := why_no_room_needed(transaction, vm):
             raise StateConflict(f"{vm.name!r} needs no room: {why}")
     return cluster
 
 
-def why_no_room_needed(vm: Vm) -> str:
+def why_no_room_needed(records: Records, vm: Vm) -> str:
     """Return why no room is made for a VM; empty for one that waits for a node."""
     if vm.deleting:
         return "it is being deleted"
     if vm.spec.power is Power.STOPPED:
         return "it is stopped; start it first, so that it waits for a node"
-    return "it has its place on a node" if has_place(vm) else ""
+    return "it has its place on a node" if has_place(records, vm) else ""
 
 
-def has_place(vm: Vm) -> bool:
-    """Return whether a VM has its room on a node."""
-    attempt = vm.status.attempt
-    runs = attempt is not None and attempt.state is not AttemptState.ENDED
-    return not vm.deleting and (runs or keeps_reservation(vm))
+def has_place(records: Records, vm: Vm) -> bool:
+    """Return whether a VM should run, and has its room on a node."""
+    if vm.deleting or vm.spec.power is Power.STOPPED:
+        return False
+    return not waits_for_room(vm, records.find(Node, vm.status.node or ""))
 
 
 def _one_at_a_time(other: Operation) -> str:
