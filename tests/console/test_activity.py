@@ -10,6 +10,9 @@ import pytest
 from playwright.sync_api import expect
 
 from controlplane.commands.node.nodes import SetCordon
+from controlplane.commands.sagas import UpdateJournal
+from controlplane.commands.vm.migration_queue import note_awaited
+from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.commands.vm.vms import CreateVm
 from shared.identity import Role
 from shared.model import DEFAULT_TENANT, Power, VmSpec
@@ -40,6 +43,15 @@ def test_operations_are_found_by_their_state(cell: ServedWorld, open_page: Open)
     expect(page.locator(".operation", has_text="Move db-1")).to_contain_text(
         re.compile("Cancel(led|ling)")
     )
+
+
+@pytest.mark.long
+def test_a_migration_says_what_it_waits_for(cell: ServedWorld, open_page: Open) -> None:
+    (move,) = (x.record for x in cell.world.state.operations.values() if x.record.kind == MIGRATE)
+    cell.apply(UpdateJournal(operation_id=move.id, step="admit", effect=note_awaited(())))
+    page = open_page(cell, "/activity")
+
+    expect(page.locator(".operation", has_text="Move db-1")).to_contain_text("waits for an answer")
 
 
 @pytest.mark.long

@@ -161,6 +161,23 @@ def test_a_watchdog_is_asked_for_and_shown(cli: Cli, api: FakeApi) -> None:
     assert "Watchdog:      reset" in cli.stdout
 
 
+def test_rebalancing_is_kept_away_and_allowed_again(cli: Cli, api: FakeApi) -> None:
+    api.on("POST", "vms", an_operation())
+    api.on("PATCH", "vms/web-1", a_vm())
+    assert cli.run("vm", "create", "web-1", "--no-rebalance", "--no-wait") == 0
+    assert api.sent("POST")[0].json()["spec"] == {"migration": {"rebalance": False}}
+    for option, value in (("--no-rebalance", False), ("--rebalance", True)):
+        assert cli.run("vm", "set", "web-1", option) == 0
+        assert api.sent("PATCH")[-1].json() == {"spec": {"migration": {"rebalance": value}}}
+    # Release 0.5 does not send the field.
+    for migration, says in (({"rebalance": False}, "leaves it alone"), ({}, "may move it")):
+        seen = a_vm()
+        seen["spec"]["migration"] = migration
+        api.on("GET", "vms/web-1", seen)
+        assert cli.run("vm", "show", "web-1") == 0
+        assert f"Rebalancing:   {says}" in cli.stdout
+
+
 def test_ports_for_more_disks_are_asked_for_and_shown(cli: Cli, api: FakeApi) -> None:
     api.on("POST", "vms", an_operation())
     assert cli.run("vm", "create", "web-1", "--hot-plug-ports", "0", "--no-wait") == 0

@@ -4,6 +4,7 @@ import { h, useMemo, useState } from "../../../vendor/ui.js";
 import { CancelButton, DrainProgress, figuresOf } from "../../actions/drain_progress.js";
 import { drain } from "../../actions/node.js";
 import { duration, fullTime, time } from "../../core/format.js";
+import { useRead } from "../../core/read.js";
 import { remedy } from "../../core/remedies.js";
 import { place, setQuery } from "../../core/router.js";
 import { filter } from "../../core/search.js";
@@ -18,8 +19,11 @@ import { Older, OPEN } from "./older.js";
 import { Named, nodeName, verbOf } from "./words.js";
 
 /** @import { OperationView, Problem } from "../../api" */
+/** @typedef {Map<string, string>} Waits */
 
 const SHOWN_STEP = 60;
+const QUEUE_GAP_MS = 2000;
+const QUEUE = { state: "running", limit: 500 };
 
 /** @type {Record<string, (operation: OperationView) => unknown>} */
 const FIELDS = {
@@ -40,6 +44,7 @@ export function Operations() {
   const all = operations.all();
   const { roots, children } = useMemo(() => tree([...older, ...all], search), [all, older, search]);
   const shown = roots.slice(0, count);
+  const waits = useWaits(all, operations.version.value);
   return h(
     "div",
     null,
@@ -59,7 +64,7 @@ export function Operations() {
       "ul",
       { class: "operations", "aria-label": "Operations" },
       shown.map((each) =>
-        h(Line, { key: each.id, operation: each, moves: children.get(each.id) ?? [] }),
+        h(Line, { key: each.id, operation: each, moves: children.get(each.id) ?? [], waits }),
       ),
     ),
     roots.length > count
@@ -77,6 +82,19 @@ export function Operations() {
             add: (found) => setOlder([...older, ...found]),
           }),
   );
+}
+
+/**
+ * Return what the migrations in the queue wait for, by their ids.
+ * @param {OperationView[]} all
+ * @param {number} version of the table of operations
+ * @returns {Waits}
+ */
+function useWaits(all, version) {
+  const isQueued = all.some((each) => each.kind === "vm.migrate" && each.phase === "admit");
+  const path = isQueued ? /** @type {const} */ ("/migrations") : null;
+  const { data } = useRead(path, [version], { query: QUEUE, gapMs: QUEUE_GAP_MS });
+  return new Map(data?.items.map((each) => [each.id, each.waits_for]));
 }
 
 /** @param {{search: string}} props */
@@ -109,8 +127,8 @@ function tree(all, search) {
   return { roots, children };
 }
 
-/** @param {{operation: OperationView, moves: OperationView[]}} props */
-function Line({ operation, moves }) {
+/** @param {{operation: OperationView, moves: OperationView[], waits: Waits}} props */
+function Line({ operation, moves, waits }) {
   const [isOpen, setOpen] = useState(false);
   const isOver = isEnded(operation);
   const isDrain = operation.kind === "node.drain";
@@ -132,8 +150,12 @@ function Line({ operation, moves }) {
           name: operation.target_name,
         }),
         h(Route, { operation }),
+        operation.kind === "cluster.rebalance" && [
+          " · ",
+          h("a", { href: "/balance" }, "its moves"),
+        ],
       ),
-      !isOver && !isDrain && h(Now, { operation }),
+      !isOver && !isDrain && h(Now, { operation, waits }),
       h(
         "span",
         { class: "quiet operation-when" },
@@ -156,7 +178,7 @@ function Line({ operation, moves }) {
       !(isDrain && isOpen) &&
       h(Fault, { error: operation.error }),
     isDrain && (!isOver || isOpen) && h(DrainProgress, { operation, onAgain: drain }),
-    isOpen && h(Steps, { operation, moves }),
+    isOpen && h(Steps, { operation, moves, waits }),
   );
 }
 
@@ -168,8 +190,12 @@ function Route({ operation }) {
   return h("span", { class: "quiet" }, ` ${nodeName(source)} → ${to}`);
 }
 
-/** The step that is under way, with its figures. @param {{operation: OperationView}} props */
-function Now({ operation }) {
+/**
+ * The step that is under way, with its figures.
+ * @param {{operation: OperationView, waits: Waits}} props
+ */
+function Now({ operation, waits }) {
+  const awaited = operation.phase === "admit" && waits.get(operation.id);
   const now = progress.value.get(operation.id);
   const figures = now?.progress ?? operation.progress;
   return h(
@@ -178,7 +204,11 @@ function Now({ operation }) {
     stepInWords(operation.phase, operation.kind),
     figures &&
       h("progress", { max: 100, value: figures.percent, "aria-label": verbOf(operation.kind) }),
-    h("span", { class: "quiet" }, figuresOf(figures) || now?.detail),
+    h(
+      "span",
+      { class: "quiet" },
+      awaited ? `waits for ${awaited}` : figuresOf(figures) || now?.detail,
+    ),
   );
 }
 
@@ -204,8 +234,8 @@ function Fault({ error }) {
   );
 }
 
-/** @param {{operation: OperationView, moves: OperationView[]}} props */
-function Steps({ operation, moves }) {
+/** @param {{operation: OperationView, moves: OperationView[], waits: Waits}} props */
+function Steps({ operation, moves, waits }) {
   return h(
     "div",
     { class: "operation-more" },
@@ -226,7 +256,7 @@ function Steps({ operation, moves }) {
       h(
         "ul",
         { class: "operations", "aria-label": "Started by it" },
-        moves.map((each) => h(Line, { key: each.id, operation: each, moves: [] })),
+        moves.map((each) => h(Line, { key: each.id, operation: each, moves: [], waits })),
       ),
     h("p", { class: "quiet" }, h("code", null, operation.id)),
     operation.trace && h("p", { class: "quiet" }, "Trace ", h("code", null, operation.trace)),

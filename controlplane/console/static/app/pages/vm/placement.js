@@ -4,7 +4,7 @@ import { h } from "../../../vendor/ui.js";
 import { inShort, usePlan } from "../../actions/plan.js";
 import { REASONS } from "../../core/advice.js";
 import { segment } from "../../core/api.js";
-import { counted, gib, mib, sentence } from "../../core/format.js";
+import { counted, gib, mib, quoted, sentence } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 import { groupOf, selectorOf, tolerationOf } from "../../core/selector.js";
 import { may } from "../../core/session.js";
@@ -14,7 +14,7 @@ import { Card, Facts, Loading, Meter, ProblemBand } from "../../parts/page.js";
 
 /**
  * @import { CandidateView, DiskSpec, GroupRule, PlacementView, ReasonView, VmRow } from "../../api"
- * @import { VmView } from "../../api"
+ * @import { RoomMovesView, VmView } from "../../api"
  */
 
 /** The cluster's answer takes a moment to work out, and changes with every other VM. */
@@ -82,6 +82,7 @@ function PlacementResult({ plan, title, reasons = [], vm }) {
           reasons.map((each) => h("li", null, inShort(each.message))),
         ),
       counts.length > 0 && h("p", null, sentence(counts.join(" · "))),
+      plan.fits_after && h(FitsAfter, { room: plan.fits_after, vm }),
       plan.node === null &&
         helps.length > 0 && [
           h("h3", { key: "title" }, "What would help"),
@@ -101,6 +102,15 @@ function PlacementResult({ plan, title, reasons = [], vm }) {
         ),
       ),
   ];
+}
+
+/** The moves of other VMs that make room. @param {{room: RoomMovesView, vm: VmView}} props */
+function FitsAfter({ room, vm }) {
+  if (room.under_way) return h("p", null, `A rebalancing makes room for it on ${room.node_name}.`);
+  const moves = `${counted(room.moves, "move")} (${gib(room.copy_gib)})`;
+  const disks = room.copy_disks ? " --copy-disks" : "";
+  const command = `novacron cluster rebalance --for ${quoted(vm.name)}${disks}`;
+  return h("p", null, `It fits after ${moves}, on ${room.node_name}: `, h("code", null, command));
 }
 
 /**
