@@ -78,6 +78,8 @@ from controlplane.reconcilers.placement.free_vms import SeekOtherNodes
 from controlplane.reconcilers.placement.placement import PlaceVms
 from controlplane.reconcilers.placement.rests import EndRests
 from controlplane.reconcilers.placement.starts import PermitStarts
+from controlplane.reconcilers.rebalance.advice import AdviseRebalancing
+from controlplane.reconcilers.rebalance.automatic import RebalanceAutomatically
 from controlplane.reconcilers.resources.image_release import ReleaseImages
 from controlplane.reconcilers.resources.temporary_snapshots import DropTemporarySnapshots
 from controlplane.reconcilers.resources.volumes import DeleteVolumes
@@ -395,6 +397,8 @@ class Leader:
             ForgetReplaced(term),
             DropTemporarySnapshots(term),
             KeepOwnBackups(term, parts.own_backup),
+            AdviseRebalancing(term, capacity),
+            RebalanceAutomatically(term, capacity),
         ]
 
 

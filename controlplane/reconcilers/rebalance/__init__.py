@@ -1,0 +1,1 @@
+"""Loops that recommend and begin rebalancings by the settings ``rebalance.…``."""
