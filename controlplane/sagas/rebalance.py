@@ -139,8 +139,8 @@ def _held(context: StepContext) -> Outcome | None:
 async def _begin_next(context: StepContext) -> Outcome:
     """Check the first move that has a slot and waits for no earlier one."""
     moves, parts = journal_of(context.operation).moves, context.parts
-    if any(_is_unbooked(context, move, child) for _, move, child in _migrations(context)):
-        return Waits("its last migration has yet to book its room")
+    if any(_is_unsettled(context, move, child) for _, move, child in _migrations(context)):
+        return Waits("a migration has yet to book its room, or to end")
     queue = MigrationQueue(context.state, parts.limits)
     for position, waits_for in due_moves(moves):
         move = moves[position]
@@ -192,10 +192,15 @@ def _is_long_away(context: StepContext, node: Node) -> bool:
     return since is not None and _now(context) - max(since, context.parts.since) > AWAY_LIMIT
 
 
-def _is_unbooked(context: StepContext, move: PlannedMove, child: Operation) -> bool:
-    """Return whether a VM is about to count on its destination: a check now would miss it."""
+def _is_unsettled(context: StepContext, move: PlannedMove, child: Operation) -> bool:
+    """Return whether the next move would be judged without what a migration is about to record.
+
+    That is its VM's room on the destination, or its failure: an undo frees the slot before it ends.
+    """
     is_booked = isinstance(child.saga, MigrationJournal) and child.saga.generation > 0
-    return not (is_booked or child.undoing or why_away(context.state, move))
+    if (is_booked and not child.undoing) or why_away(context.state, move):
+        return False
+    return _now(context) - child.updated_at <= AWAY_LIMIT
 
 
 def _migrations(context: StepContext) -> Iterator[tuple[int, PlannedMove, Operation]]:

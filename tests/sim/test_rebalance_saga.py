@@ -1,0 +1,291 @@
+"""Rebalancings in the simulated cluster: what a run does when VMs, nodes and leaders change."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable
+from datetime import timedelta
+
+import pytest
+
+from controlplane.commands.cluster.settings import SettingsPatch
+from controlplane.commands.rebalance import holds, requests
+from controlplane.sagas.rebalance import REBALANCING
+from controlplane.services.cluster.settings import change_settings
+from controlplane.services.history.operations import cancel_operation
+from controlplane.services.node.nodes import set_cordon
+from controlplane.services.operation_starts import start_operation
+from controlplane.services.rebalance.rebalances import get_rebalance, plan_rebalance, rebalance
+from controlplane.services.schemas.rebalances import MoveView, NewRebalance, RebalanceView
+from controlplane.services.schemas.requests import CordonOrder, NewVm
+from controlplane.services.schemas.views import OperationView
+from controlplane.services.vm.vms import act_on_vm, create_vm
+from shared.cluster_settings import MigrationSlotsPatch
+from shared.model import BootSpec, OperationState, VmSpec
+from shared.rebalancing import MoveState, RebalanceOrder
+from shared.states import VmAction
+from tests.sim.bench import ADMIN, Bench, run
+from tests.sim.test_drain import refuse, replace_call
+from tests.sim.test_node_loss import lose
+
+WAITING, MOVING, DONE = MoveState.WAITING, MoveState.MOVING, MoveState.DONE
+DROPPED, FAILED = MoveState.DROPPED, MoveState.FAILED
+END_LIMIT_S = 300.0
+
+
+class Run:
+    """A rebalancing that is under way, as a user sees it."""
+
+    def __init__(self, bench: Bench, asked: OperationView) -> None:
+        self._bench, self.asked = bench, asked
+
+    async def seen(self) -> RebalanceView:
+        return await get_rebalance(self._bench.cluster.context(), ADMIN, self.asked.id)
+
+    async def until(self, holds: Callable[[RebalanceView], object]) -> RebalanceView:
+        async with asyncio.timeout(300):
+            while not holds(seen := await self.seen()):  # noqa: ASYNC110 - it is in a record
+                await asyncio.sleep(0.02)
+        return seen
+
+    async def first_transfer(self) -> tuple[MoveView, ...]:
+        await self._bench.until(lambda: bool(self._bench.on_the_move()), look_s=0.02)
+        return (await self.seen()).moves
+
+    async def ended(self) -> RebalanceView:
+        await self._bench.ended(self.asked, END_LIMIT_S)
+        return await self.seen()
+
+
+def states(seen: RebalanceView) -> list[MoveState]:
+    return [move.state for move in seen.moves]
+
+
+async def begin(bench: Bench, new: NewRebalance = NewRebalance()) -> Run:  # noqa: B008 - frozen
+    return Run(bench, await rebalance(bench.cluster.context(), ADMIN, new))
+
+
+async def create(bench: Bench, name: str, memory_mib: int) -> OperationView:
+    spec = VmSpec(vcpus=1, memory_mib=memory_mib, boot=BootSpec(kernel="tiny-kernel"))
+    return await create_vm(bench.cluster.context(), ADMIN, NewVm(name=name, spec=spec))
+
+
+async def cordon(bench: Bench, names: list[str], *, cordoned: bool = True) -> None:
+    for name in names:
+        await set_cordon(bench.cluster.context(), ADMIN, name, CordonOrder(), cordoned=cordoned)
+
+
+async def fill(bench: Bench, *counts: int, at_once: int = 1, memory_mib: int = 768) -> list[str]:
+    """Start a cluster with so many VMs on each of its first nodes; return the nodes' names."""
+    await bench.cluster.start()
+    await bench.cluster.until_ready()
+    names = list(bench.cluster.nodes)
+    await configure(bench, SettingsPatch(migrations=MigrationSlotsPatch(cluster=at_once)))
+    for name, count in zip(names, counts, strict=False):
+        others = [each for each in names if each != name]
+        await cordon(bench, others)
+        for made in [await create(bench, f"{name}-{n}", memory_mib) for n in range(count)]:
+            assert (await bench.ended(made)).state is OperationState.SUCCEEDED
+        await cordon(bench, others, cordoned=False)
+    return names
+
+
+async def configure(bench: Bench, patch: SettingsPatch) -> None:
+    await change_settings(bench.cluster.context(), ADMIN, patch)
+
+
+def spread(bench: Bench) -> list[int]:
+    return sorted(Counter(bench.places().values()).values())
+
+
+def test_run_moves_several_vms_at_once_and_leaves_an_empty_plan() -> None:
+    async def story(bench: Bench) -> None:
+        await fill(bench, 6, at_once=5)
+        running = await begin(bench)
+        seen = await running.until(lambda seen: states(seen).count(MOVING) == 2)
+        assert states(seen) == [MOVING, MOVING, WAITING], "two may leave a node at once"
+        ended = await running.ended()
+        assert (ended.state, states(ended)) == (OperationState.SUCCEEDED, [DONE] * 3)
+        assert spread(bench) == [3, 3]
+        assert not (await plan_rebalance(bench.cluster.context(), ADMIN, NewRebalance())).moves
+        await bench.settled()
+
+    run(story)
+
+
+def test_owner_stops_a_vm_that_waits_and_cancels_the_one_that_moves() -> None:
+    async def story(bench: Bench) -> None:
+        await fill(bench, 6)
+        running, context = await begin(bench), bench.cluster.context()
+        first, second, _ = (await running.until(lambda seen: MOVING in states(seen))).moves
+        stop = await act_on_vm(context, ADMIN, second.name, VmAction.STOP)
+        await cancel_operation(context, ADMIN, first.operation)
+        assert (await bench.ended(stop)).state is OperationState.SUCCEEDED
+        ended = await running.ended()
+        assert (ended.state, states(ended)) == (OperationState.SUCCEEDED, [DROPPED, DROPPED, DONE])
+        assert "cancelled by" in ended.moves[0].outcome
+        assert ended.notes == ("1 of 3 moves were made: 2 dropped, 0 failed",)
+
+    run(story)
+
+
+def test_cancel_lets_the_move_under_way_finish() -> None:
+    async def story(bench: Bench) -> None:
+        await fill(bench, 6)
+        running = await begin(bench)
+        await running.first_transfer()
+        await cancel_operation(bench.cluster.context(), ADMIN, running.asked.id)
+        ended = await running.ended()
+        assert (ended.state, states(ended)) == (OperationState.CANCELLED, [DONE, DROPPED, DROPPED])
+        assert spread(bench) == [1, 5]
+
+    run(story)
+
+
+def test_deadline_ends_a_run_after_its_move(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(requests, "REBALANCE_DEADLINE", timedelta(seconds=1))
+
+    async def story(bench: Bench) -> None:
+        await fill(bench, 6)
+        ended = await (await begin(bench)).ended()
+        assert ended.error is not None
+        assert (ended.error.code, states(ended)) == ("deadline_exceeded", [DONE, DROPPED, DROPPED])
+
+    run(story)
+
+
+def test_new_leader_goes_on_with_the_same_plan() -> None:
+    async def story(bench: Bench) -> None:
+        await fill(bench, 6)
+        running = await begin(bench)
+        planned = await running.first_transfer()
+        (replica,) = bench.cluster.replicas.values()
+        replica.crash()
+        replica.start()
+        await bench.cluster.until_ready()
+        ended = await running.ended()
+        assert states(ended) == [DONE] * 3
+        assert [move.vm for move in ended.moves] == [move.vm for move in planned]
+        assert ended.moves[0].operation == planned[0].operation
+        await bench.settled()
+
+    run(story)
+
+
+def test_three_failures_in_a_row_end_the_run() -> None:
+    async def story(bench: Bench) -> None:
+        home, _ = await fill(bench, 8)
+        replace_call(bench.cluster.nodes[home], "migrate", refuse)
+        ended = await (await begin(bench)).ended()
+        assert ended.error is not None
+        assert (ended.error.code, len(ended.error.errors)) == ("rebalance_failed", 3)
+        assert states(ended) == [FAILED, FAILED, FAILED, DROPPED]
+        assert spread(bench) == [8]
+
+    run(story)
+
+
+def test_migration_that_hangs_on_a_silent_node_holds_up_nothing() -> None:
+    async def story(bench: Bench) -> None:
+        await fill(bench, 4, 4)
+        running = await begin(bench)
+        hangs = (await running.first_transfer())[0].source_name
+        bench.cluster.nodes[hangs].crash_agent()
+        ended = await running.ended()
+        assert ended.state is OperationState.SUCCEEDED
+        outcomes = {(move.source_name == hangs, move.state) for move in ended.moves}
+        assert outcomes == {(True, DROPPED), (False, DONE)}
+        assert "ends by itself" in ended.moves[0].outcome
+        bench.cluster.nodes[hangs].start_agent()
+        await bench.settled()
+
+    run(story, nodes=3)
+
+
+def test_no_move_begins_after_a_loss_although_the_node_is_back(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    pause = timedelta(seconds=90)
+    monkeypatch.setattr(holds, "PAUSE_AFTER_LOSS", pause)
+
+    async def story(bench: Bench) -> None:
+        _, other = await fill(bench, 2)
+        await lose(bench, bench.cluster.nodes[other])
+        lost_at = bench.cluster.context().clock.now()
+        bench.cluster.nodes[other].boot()
+        await bench.cluster.until_ready()
+        running = await begin(bench)
+        assert "a node was lost" in (await running.until(lambda seen: seen.notes)).notes[0]
+        ended = await running.ended()
+        assert (states(ended), ended.notes) == ([DONE], ())
+        assert ended.planned_at is not None
+        assert ended.planned_at > lost_at + pause - timedelta(seconds=1)
+
+    run(story)
+
+
+def test_moves_to_a_node_that_is_cordoned_meanwhile_are_dropped() -> None:
+    async def story(bench: Bench) -> None:
+        _, other = await fill(bench, 6)
+        running = await begin(bench)
+        await running.first_transfer()
+        await cordon(bench, [other])
+        ended = await running.ended()
+        assert states(ended) == [DONE, DROPPED, DROPPED]
+        assert ended.moves[1].outcome == f"node {other} is cordoned"
+
+    run(story)
+
+
+def test_automatic_run_plans_nothing_unless_the_mode_is_auto() -> None:
+    async def story(bench: Bench) -> None:
+        await fill(bench, 6)
+        order = RebalanceOrder(automatic=True)
+        request = requests.RequestRebalance(order=order, steps=REBALANCING.names, by=ADMIN.author)
+        ended = await Run(bench, await start_operation(bench.cluster.context(), request)).ended()
+        assert (ended.state, ended.moves, ended.left_out) == (OperationState.SUCCEEDED, (), True)
+
+    run(story)
+
+
+async def begin_for_large_vm(bench: Bench) -> tuple[Run, OperationView]:
+    await fill(bench, 3, 3, memory_mib=1024)
+    large = await create(bench, "large", 5632)
+    await asyncio.sleep(5)
+    return await begin(bench, NewRebalance(for_vm="large")), large
+
+
+def test_run_for_a_vm_ends_when_it_has_its_place() -> None:
+    async def story(bench: Bench) -> None:
+        running, large = await begin_for_large_vm(bench)
+        ended = await running.ended()
+        assert (ended.state, set(states(ended))) == (OperationState.SUCCEEDED, {DONE})
+        assert bench.places()["large"] == ended.room_on_name
+        assert (await bench.ended(large)).state is OperationState.SUCCEEDED
+
+    run(story)
+
+
+def test_run_for_a_vm_ends_when_the_vm_is_stopped() -> None:
+    async def story(bench: Bench) -> None:
+        running, _ = await begin_for_large_vm(bench)
+        await running.first_transfer()
+        await act_on_vm(bench.cluster.context(), ADMIN, "large", VmAction.STOP)
+        ended = await running.ended()
+        assert ended.error is not None
+        assert (ended.error.code, states(ended)) == ("superseded", [DONE, DROPPED])
+
+    run(story)
+
+
+def test_run_for_a_vm_gives_the_room_up_when_a_move_is_not_made() -> None:
+    async def story(bench: Bench) -> None:
+        running, _ = await begin_for_large_vm(bench)
+        first, _ = (await running.until(lambda seen: MOVING in states(seen))).moves
+        await cancel_operation(bench.cluster.context(), ADMIN, first.operation)
+        ended = await running.ended()
+        assert ended.error is not None
+        assert (ended.error.code, states(ended)) == ("room_not_made", [DROPPED, DROPPED])
+
+    run(story)
