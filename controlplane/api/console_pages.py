@@ -25,7 +25,7 @@ APP = "index.html"
 TERMINAL = "term.html"
 TERMINAL_PATH = "/console/term"
 SECTIONS = (
-    *("login", "overview", "vms", "nodes", "backups", "standbys", "imports"),
+    *("login", "overview", "vms", "nodes", "balance", "backups", "standbys", "imports"),
     *("activity", "library", "cluster", "access"),
 )
 READS = ("GET", "HEAD")

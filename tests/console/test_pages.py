@@ -25,6 +25,7 @@ PAGES = (
     "/vms/web-2",
     "/nodes",
     "/nodes/n1",
+    "/balance",
     "/backups",
     "/standbys",
     "/imports?source=old",

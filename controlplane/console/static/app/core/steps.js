@@ -25,6 +25,8 @@ const WORDS = {
   finalize: "clearing up",
   cordon: "closing the node to new VMs",
   evacuate: "moving VMs",
+  plan: "planning moves",
+  move: "moving VMs",
   look: "making sure that it is silent",
   off: "switching the node off",
   on: "switching the node on",

@@ -2,7 +2,7 @@
 
 import { h } from "../../vendor/ui.js";
 import { segment } from "../core/api.js";
-import { fullTime, time } from "../core/format.js";
+import { counted, fullTime, time } from "../core/format.js";
 import { useRead } from "../core/read.js";
 import { may, me } from "../core/session.js";
 import { table, tableOf } from "../core/store.js";
@@ -150,6 +150,10 @@ const OTHERS = {
   "cluster.backed_up": () => "was backed up",
   "cluster.restored": () => "was restored from a backup",
   "cluster.recovered": () => "has recovered from the restore",
+  "cluster.rebalance_requested": () => "is to be rebalanced",
+  "cluster.rebalance_planned": (data) => `plans ${counted(data.moves, "move")} to rebalance`,
+  "cluster.rebalanced": (data) =>
+    `was rebalanced: ${data.done} moved, ${data.dropped} dropped, ${data.failed} failed`,
   "cluster.ovn_changed": (data) =>
     OVN_STATES[data.state]?.(data.replica) ?? "cannot change overlay networks",
   "alert.fired": (data) => `fired: ${data.summary}`,
