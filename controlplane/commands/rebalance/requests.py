@@ -48,7 +48,8 @@ class RequestRebalance(Struct, frozen=True, kw_only=True, tag="request_rebalance
         )
         open_saga(transaction, operation)
         transaction.put(replace(cluster, balancer=cluster.balancer.outdated()))
-        transaction.audit(REBALANCE, cluster.id, self.by)
+        if not self.order.automatic:
+            transaction.audit(REBALANCE, cluster.id, self.by)
         transaction.event(
             "cluster.rebalance_requested", cluster.id, self.by, operation=operation.id
         )

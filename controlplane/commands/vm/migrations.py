@@ -163,7 +163,8 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
             parent=parent,
         )
         open_saga(transaction, operation)
-        transaction.audit(MIGRATE, vm.id, self.by, vm.tenant)
+        if self.by.principal != "leader":  # Nobody has asked for a move of an automatic run.
+            transaction.audit(MIGRATE, vm.id, self.by, vm.tenant)
         _event(transaction, "vm.migrate_requested", vm, self.by.principal, operation=operation.id)
         if stopped is not None:
             hold = BackupClaim(operation=operation.id, migrates=True)
