@@ -33,6 +33,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.busy_moments",
         "shared.cluster_settings",
         "shared.cpu_models",
+        "shared.free_vms",
         "shared.identity",
         "shared.inventory",
         "shared.model",

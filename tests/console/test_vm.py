@@ -30,6 +30,21 @@ def test_page_of_a_waiting_vm_says_why_it_waits_and_what_each_node_lacks(
     expect(nodes.filter(has_text="new DIMM")).to_contain_text("Cannot")
 
 
+def test_page_of_a_waiting_vm_names_the_moves_after_which_it_fits(
+    sights: ServedWorld, open_page: Open
+) -> None:
+    page = open_page(sights, "/vms/report-1")
+    room = {"node_name": "n2", "moves": 2, "copy_gib": 80, "copy_disks": True}
+    plan = {"node": None, "candidates": [], "refusals": {}, "at_odds": [], "fits_after": room}
+
+    page.route("**/placement", lambda route: route.fulfill(json=plan))
+    page.get_by_role("link", name="See every node with its reasons").click()
+
+    expect(page.get_by_text("It fits after 2 moves (80 GiB), on n2")).to_contain_text(
+        "novacron cluster rebalance --for report-1 --copy-disks"
+    )
+
+
 def test_page_of_a_running_vm_shows_where_it_could_move(
     sights: ServedWorld, open_page: Open
 ) -> None:

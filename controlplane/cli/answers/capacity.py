@@ -9,6 +9,8 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from controlplane.cli.answers.plan import RoomMovesView
+
 
 class AmountView(Struct, frozen=True):
     capacity: int = 0
@@ -59,6 +61,7 @@ class WaitingVmView(Struct, frozen=True):
     memory_mib: int = 0
     since: datetime | None = None
     reason: str = ""
+    fits_after: RoomMovesView | None = None
 
 
 class CapacityView(Struct, frozen=True):

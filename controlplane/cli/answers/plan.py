@@ -20,6 +20,15 @@ class CandidateView(Struct, frozen=True):
     scores: dict[str, float] = {}
 
 
+class RoomMovesView(Struct, frozen=True):
+    node: str = ""
+    node_name: str = ""
+    moves: int = 0
+    copy_gib: float | None = None
+    copy_disks: bool = False
+    under_way: bool = False
+
+
 class PlacementView(Struct, frozen=True):
     node: str | None = None
     node_name: str | None = None
@@ -28,6 +37,7 @@ class PlacementView(Struct, frozen=True):
     refusals: dict[str, int] = {}
     policy: str = ""
     revision: str = ""
+    fits_after: RoomMovesView | None = None
 
 
 class PlannedSpec(Struct, frozen=True):

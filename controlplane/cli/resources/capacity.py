@@ -20,6 +20,7 @@ from controlplane.cli.core.invocation import (
     watch_options,
 )
 from controlplane.cli.core.output import Format, Table
+from controlplane.cli.core.room_moves import describe_room
 from controlplane.cli.core.watching import show as show_watched
 from controlplane.cli.vm.options import body_of, option_hint, vm_options
 
@@ -60,6 +61,8 @@ def show(invocation: Invocation, form: str | None, watch: bool, interval: float)
             if seen.waiting:
                 output.line("")
                 output.table(_waiting(seen, invocation.terminal.now()))
+            if lines := _room_moves(seen, by_id=invocation.every_tenant):
+                output.line("\n".join(("", *lines)))
 
     show_watched(invocation.terminal, view, watch=watch, interval_s=interval)
 
@@ -145,6 +148,15 @@ def _loss(loss: NodeLossView) -> list[tuple[str, str, str]]:
     if more:
         rows.append((loss.node_name, f"{more} more" if rows else f"{more} of other tenants", ""))
     return rows
+
+
+def _room_moves(seen: CapacityView, *, by_id: bool) -> list[str]:
+    """Return which waiting VMs fit after moves; only its id finds a VM of another tenant."""
+    return [
+        describe_room(vm.name, vm.fits_after, vm.vm if by_id else vm.name)
+        for vm in seen.waiting
+        if vm.fits_after is not None
+    ]
 
 
 def _waiting(seen: CapacityView, now: datetime) -> Table:

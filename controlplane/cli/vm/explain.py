@@ -9,6 +9,7 @@ from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import NOTHING, Format, Output, Table
+from controlplane.cli.core.room_moves import describe_room
 from controlplane.cli.vm.standby_copies import copies_of, explain_copies
 from controlplane.cli.vm.state import describe_failed, node_of
 from shared.vm_properties import HELD_BACK
@@ -51,6 +52,8 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
         output.line(line)
     if plan.candidates or not stays:
         show_plan(output, answer.body, plan, name)
+    if plan.fits_after is not None:
+        output.line(describe_room(seen.name, plan.fits_after, name))
     if seen.status.node is None and plan.node is not None:
         held_back = [c.message for c in seen.status.conditions if c.reason == HELD_BACK]
         node = plan.node_name or plan.node

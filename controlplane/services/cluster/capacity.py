@@ -12,6 +12,7 @@ from controlplane.scheduler.moves import loss_blocker
 from controlplane.services.cluster.room import node_rows, room_of
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.placement.headroom import headroom_now
+from controlplane.services.placement.room import room_moves_of_first
 from controlplane.services.schemas.capacity_views import (
     CapacityView,
     NodeLossView,
@@ -19,6 +20,7 @@ from controlplane.services.schemas.capacity_views import (
     WaitingVmView,
 )
 from controlplane.services.schemas.summary_views import LargestVmView
+from controlplane.services.schemas.views import RoomMovesView
 from controlplane.services.scope import needs
 from controlplane.services.vms_and_nodes import VmAndNode, vms_and_nodes
 from shared.model import Condition, Node, Power, Vm
@@ -38,6 +40,7 @@ async def get_capacity(context: Context, principal: Principal) -> CapacityView:
     rows = await node_rows(context)
     vms = vms_and_nodes(context.state, scope)
     waiting = await context.offload(lambda: _waiting(vms))
+    moves = await room_moves_of_first(context, principal, (vm for vm, _ in waiting))
     return CapacityView(
         at=headroom.at,
         room=room_of(rows),
@@ -46,7 +49,9 @@ async def get_capacity(context: Context, principal: Principal) -> CapacityView:
         ),
         cannot_lose=tuple(_loss(each, scope) for each in headroom.losses[:NODES_MAX]),
         cannot_lose_count=len(headroom.losses),
-        waiting=tuple(_waiting_vm(vm, noted) for vm, noted in waiting[:WAITING_MAX]),
+        waiting=tuple(
+            _waiting_vm(vm, noted, moves.get(vm.id)) for vm, noted in waiting[:WAITING_MAX]
+        ),
         waiting_count=len(waiting),
     )
 
@@ -91,7 +96,7 @@ def lack_of_room(vm: Vm, node: Node | None) -> Condition | None:
     return None if noted.reason == HELD_UP else noted
 
 
-def _waiting_vm(vm: Vm, noted: Condition) -> WaitingVmView:
+def _waiting_vm(vm: Vm, noted: Condition, fits_after: RoomMovesView | None) -> WaitingVmView:
     return WaitingVmView(
         vm=vm.id,
         name=vm.name,
@@ -101,4 +106,5 @@ def _waiting_vm(vm: Vm, noted: Condition) -> WaitingVmView:
         memory_mib=vm.spec.memory_mib,
         since=noted.since,
         reason=noted.message,
+        fits_after=fits_after,
     )

@@ -15,6 +15,7 @@ from controlplane.scheduler.reasons import Reason, ReasonCode
 from controlplane.scheduler.request import PlacementRequest, request_of
 from controlplane.scheduler.snapshot import Snapshot
 from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.placement.room import room_moves
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.schemas.views import CandidateView, PlacementView, ReasonView
@@ -49,7 +50,11 @@ async def explain_vm(context: Context, principal: Principal, reference: str) -> 
     A VM that runs, or is tied to its node, fits only there; the other nodes report this as their
     reason. Raises Forbidden, NotFound.
     """
-    return await planned(context, principal, find_vm(context, principal, reference).record)
+    vm = find_vm(context, principal, reference).record
+    view = await planned(context, principal, vm)
+    if view.node is not None:
+        return view
+    return replace(view, fits_after=await room_moves(context, principal, vm))
 
 
 def hypothetical_vm(context: Context, principal: Principal, new: NewVm) -> Vm:

@@ -10,6 +10,7 @@ from msgspec import Meta, Struct
 
 from controlplane.services.schemas.requests import VmOrder
 from controlplane.services.schemas.summary_views import LargestVmView, RoomView
+from controlplane.services.schemas.views import RoomMovesView
 from shared.names import Name
 
 
@@ -37,6 +38,8 @@ class NodeLossView(Struct, frozen=True, kw_only=True):
 
 
 class WaitingVmView(Struct, frozen=True, kw_only=True):
+    """``fits_after`` is worked out for the first five at most, each as if it alone waited."""
+
     vm: str
     name: str
     tenant: str
@@ -45,6 +48,7 @@ class WaitingVmView(Struct, frozen=True, kw_only=True):
     memory_mib: int
     since: datetime
     reason: str
+    fits_after: RoomMovesView | None
 
 
 class CapacityView(Struct, frozen=True, kw_only=True):

@@ -198,11 +198,27 @@ class CandidateView(Struct, frozen=True, kw_only=True):
     scores: dict[str, float]
 
 
+class RoomMovesView(Struct, frozen=True, kw_only=True):
+    """A waiting VM fits on ``node`` after ``moves`` of other VMs, which copy ``copy_gib``.
+
+    A rebalancing with ``for_vm`` makes them; with ``copy_disks`` it needs that option as well.
+    ``under_way``: one holds the room already, and nothing is counted.
+    """
+
+    node: str
+    node_name: str
+    moves: int = 0
+    copy_gib: float = 0.0
+    copy_disks: bool = False
+    under_way: bool = False
+
+
 class PlacementView(Struct, frozen=True, kw_only=True):
     """The node that would be chosen at present, and the result for every node, best first.
 
     ``refusals`` counts the nodes that cannot run the VM, by reason. ``policy`` chose among the
     others. ``at_odds``: the rules that forbid the VM's present place, where it stays all the same.
+    ``fits_after`` is only in the explanation of a VM that waits, for those who may see nodes.
     """
 
     node: str | None
@@ -212,6 +228,7 @@ class PlacementView(Struct, frozen=True, kw_only=True):
     refusals: dict[str, int]
     policy: PlacementPolicy
     revision: str
+    fits_after: RoomMovesView | None = None
 
 
 class PlannedSpec(Struct, frozen=True, kw_only=True):

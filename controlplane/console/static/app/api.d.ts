@@ -179,6 +179,9 @@ export interface Answers {
   "POST /imports/{}/actions/confirm-off": ImportView;
   "GET /capacity": CapacityView;
   "POST /capacity/fit": FitView;
+  "GET /rebalances": RebalanceList;
+  "POST /rebalances": OperationView | RebalancePlanView;
+  "GET /rebalances/{}": RebalanceView;
   "POST /join-tokens": NewJoinTokenView;
   "GET /join-tokens": JoinTokenList;
   "DELETE /join-tokens/{}": JoinTokenView;
@@ -290,6 +293,7 @@ export interface Bodies {
   "POST /imports/{}/actions/start": ImportStartInput;
   "POST /imports/{}/actions/back": ImportBackInput;
   "POST /capacity/fit": FitOrderInput;
+  "POST /rebalances": NewRebalanceInput;
   "POST /join-tokens": NewJoinTokenInput;
   "POST /admissions/{}/actions/revoke": RevokeOrderInput;
   "POST /enrolments": EnrolmentInput;
@@ -750,6 +754,16 @@ export interface BootSpec {
 export interface BridgeFacts {
   name: string;
   vlans: boolean;
+}
+
+/** A VM that breaks a hard rule where it is; `kept_by` says why no move repairs that. */
+export interface BrokenRuleView {
+  vm: string;
+  name: string;
+  node: string;
+  reason: string;
+  kept_by: string;
+  node_name: string;
 }
 
 export interface CandidateView {
@@ -1905,7 +1919,8 @@ export interface LimitGroupInput {
 
 /**
  * One limit: `name` is its path in a change, `reason` says what it is for. `choices`: the values
- * of one that is no number.
+ * of one that has only a few. `is_list`: a change gives it as a list of texts, which `value` and
+ * `default` join with commas.
  */
 export interface LimitView {
   name: string;
@@ -1913,6 +1928,7 @@ export interface LimitView {
   default: number | string;
   reason: string;
   choices: string[];
+  is_list: boolean;
 }
 
 /** `row`: objects in short, for tables. */
@@ -2058,7 +2074,9 @@ export interface MigrationFigures {
 /**
  * The request and the decisions of a migration; nodes are ids. `companions` are VMs that must
  * run together with this one and are moved in the same request: until they follow, they may be
- * apart. `stopped`: the files of a stopped VM are copied.
+ * apart. `stopped`: the files of a stopped VM are copied. `rebalances`: the balancer has asked
+ * for it. `awaited` is set while it waits in the queue: the nodes that can take the VM, when all
+ * of them are busy; empty when it waits for something other than a slot.
  */
 export interface MigrationJournal {
   type: "migration";
@@ -2069,6 +2087,8 @@ export interface MigrationJournal {
   figures: MigrationFigures | null;
   companions: string[];
   stopped: StoppedMove | null;
+  rebalances: boolean;
+  awaited: string[] | null;
 }
 
 export interface MigrationList {
@@ -2081,12 +2101,14 @@ export interface MigrationPatch {
   policy: MigrationPolicy | null;
   strict: boolean | null;
   max_downtime_ms: number | null;
+  rebalance: boolean | null;
 }
 
 export interface MigrationPatchInput {
   policy?: MigrationPolicyInput | null;
   strict?: boolean | null;
   max_downtime_ms?: number | null;
+  rebalance?: boolean | null;
 }
 
 export type MigrationPolicy = "never-disrupt" | "unknown";
@@ -2102,17 +2124,20 @@ export interface MigrationSlotsPatchInput {
 /**
  * Settings for migrations of the VM. `strict`: its guest is resumed on the new node only once
  * the old one is proven stopped, which costs more than a second of downtime. `max_downtime_ms`:
- * QEMU switches over only when it expects to need no longer.
+ * QEMU switches over only when it expects to need no longer. `rebalance`: the balancer may move
+ * it.
  */
 export interface MigrationSpec {
   policy: MigrationPolicy;
   strict: boolean;
   max_downtime_ms: number;
+  rebalance: boolean;
 }
 
 /**
  * A migration; nodes are given by id, and by name if it is known. `id` is that of the operation;
- * `figures` is null until the guest has moved.
+ * `figures` is null until the guest has moved. `waits_for` says why it has not begun yet; it is
+ * empty unless the migration waits in the queue.
  */
 export interface MigrationView {
   id: string;
@@ -2126,6 +2151,7 @@ export interface MigrationView {
   generation: number;
   state: OperationState;
   phase: string;
+  waits_for: string;
   steps: OperationStep[];
   progress: Progress | null;
   figures: MigrationFigures | null;
@@ -2134,6 +2160,27 @@ export interface MigrationView {
   parent: string | null;
   created_at: string;
   updated_at: string;
+}
+
+export type MovePurpose = "even" | "relief" | "repair" | "room" | "unknown";
+
+export type MoveState = "done" | "dropped" | "failed" | "moving" | "unknown" | "waiting";
+
+/** A move with the names of its nodes; a node that was removed has its id as its name. */
+export interface MoveView {
+  vm: string;
+  name: string;
+  source: string;
+  destination: string;
+  purpose: MovePurpose;
+  gain: number;
+  copy_gib: number;
+  reason: string;
+  state: MoveState;
+  operation: string;
+  outcome: string;
+  source_name: string;
+  destination_name: string;
 }
 
 /**
@@ -2442,6 +2489,17 @@ export interface NewProviderInput {
   subject_claim?: string | null;
 }
 
+/**
+ * By default a run repairs broken rules, and then evens the load out. `rules_only`: it only
+ * repairs. `for_vm`: it only makes room for this VM, by name or id. `copy_disks`: VMs with local
+ * disks may move.
+ */
+export interface NewRebalanceInput {
+  rules_only?: boolean;
+  copy_disks?: boolean;
+  for_vm?: string | null;
+}
+
 export interface NewServiceAccountInput {
   name: string;
   description?: string;
@@ -2621,6 +2679,20 @@ export interface NodeAnswer {
   node_name: string;
   allows: boolean;
   error: string;
+}
+
+/**
+ * A node's promised memory, and its CPUs at their busiest, as parts of what it has. The CPUs are
+ * None without figures. `takes_part` is False for a silent or cordoned node.
+ */
+export interface NodeBalance {
+  node: string;
+  name: string;
+  takes_part: boolean;
+  memory_before: number;
+  memory_after: number;
+  cpu_before: number | null;
+  cpu_after: number | null;
 }
 
 export interface NodeCounts {
@@ -2882,7 +2954,7 @@ export interface OperationView {
   cancellable: boolean;
   parent: string | null;
   notes: string[];
-  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | DiskMoveJournal | VerifyJournal | CloneJournal | StandbyJournal | WayBackJournal | null;
+  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | DiskMoveJournal | VerifyJournal | CloneJournal | StandbyJournal | WayBackJournal | RebalanceJournal | null;
   trace: string;
   waits: string;
 }
@@ -3025,6 +3097,7 @@ export interface PlacementSpec {
  * The node that would be chosen at present, and the result for every node, best first.
  * `refusals` counts the nodes that cannot run the VM, by reason. `policy` chose among the
  * others. `at_odds`: the rules that forbid the VM's present place, where it stays all the same.
+ * `fits_after` is only in the explanation of a VM that waits, for those who may see nodes.
  */
 export interface PlacementView {
   node: string | null;
@@ -3034,6 +3107,7 @@ export interface PlacementView {
   refusals: Record<string, number>;
   policy: PlacementPolicy;
   revision: string;
+  fits_after: RoomMovesView | null;
 }
 
 /**
@@ -3061,6 +3135,26 @@ export interface PlannedDiskMove {
   duration_s: number | null;
   outlives_node_before: boolean;
   outlives_node: boolean;
+}
+
+/**
+ * One move, by ids. `gain` is how much less uneven the cluster is after it, in the plan's order.
+ * `copy_gib` counts memory and disks. `reason` names the broken rule of a repair, in words.
+ * `operation` is the migration, once it has been asked for; `outcome` says why the move was
+ * dropped or has failed.
+ */
+export interface PlannedMove {
+  vm: string;
+  name: string;
+  source: string;
+  destination: string;
+  purpose: MovePurpose;
+  gain: number;
+  copy_gib: number;
+  reason: string;
+  state: MoveState;
+  operation: string;
+  outcome: string;
 }
 
 /** The complete VM that would be created from the request, its template and its flavor. */
@@ -3320,6 +3414,96 @@ export interface ReasonView {
   message: string;
 }
 
+/**
+ * `planned_at` is set once the `moves` are known. `left_out`: more would have helped. Until the
+ * run ends, the VM of `order.for_vm` counts on the node `room_on` for all others.
+ */
+export interface RebalanceJournal {
+  type: "rebalance";
+  order: RebalanceOrder;
+  planned_at: string | null;
+  moves: PlannedMove[];
+  left_out: boolean;
+  room_on: string;
+  failures_in_a_row: number;
+}
+
+export interface RebalanceList {
+  items: RebalanceView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+export type RebalanceModeInput = "auto" | "off" | "recommend";
+
+/**
+ * What a run is for; by default it repairs broken rules, and then evens the load out.
+ * `rules_only`: it only repairs. `for_vm` is the id of a VM to make room for, `relieves` that of
+ * a node whose CPUs are too busy; with either, nothing else moves. `copy_disks`: VMs with local
+ * disks may move. `automatic`: nobody has asked, so VMs rest that were started or moved within a
+ * day, and emulated ones stay.
+ */
+export interface RebalanceOrder {
+  rules_only: boolean;
+  copy_disks: boolean;
+  for_vm: string;
+  relieves: string;
+  automatic: boolean;
+}
+
+/** `at` and `days` replace all times and all days. */
+export interface RebalancePatchInput {
+  mode?: RebalanceModeInput | null;
+  relief?: ReliefInput | null;
+  at?: string[] | null;
+  days?: WeekdayInput[] | null;
+  timezone?: string | null;
+  window_min?: number | null;
+}
+
+/**
+ * What a run would do now; `moves` are in their order. `left_out`: more would have helped.
+ * `room_on` is the node on which the VM of `for_vm` fits afterwards; empty if there is none.
+ * `notes` are sentences, such as that only memory counts.
+ */
+export interface RebalancePlanView {
+  moves: MoveView[];
+  nodes: NodeBalance[];
+  staying: Staying[];
+  broken: BrokenRuleView[];
+  unevenness_before: number;
+  unevenness_after: number;
+  left_out: boolean;
+  room_on: string;
+  room_on_name: string;
+  notes: string[];
+  revision: string;
+}
+
+/**
+ * A run; `id` is that of its operation. `moves` are known from `planned_at` on. `notes` say why
+ * no move begins at present, or why the run has ended early.
+ */
+export interface RebalanceView {
+  id: string;
+  state: OperationState;
+  phase: string;
+  progress: Progress | null;
+  error: Problem | null;
+  by: string;
+  created_at: string;
+  updated_at: string;
+  cancellable: boolean;
+  notes: string[];
+  order: RebalanceOrder;
+  for_vm_name: string;
+  planned_at: string | null;
+  moves: MoveView[];
+  left_out: boolean;
+  room_on: string;
+  room_on_name: string;
+}
+
 /** Codes for a login without the app, once each. */
 export interface RecoveryCodes {
   recovery_codes: string[];
@@ -3328,6 +3512,8 @@ export interface RecoveryCodes {
 export interface RefreshTokenInput {
   refresh_token: string;
 }
+
+export type ReliefInput = "off" | "on";
 
 export interface ReplicaView {
   name: string;
@@ -3461,6 +3647,20 @@ export interface RoleView {
  */
 export type Room = "corrupt" | "enough" | "full" | "scarce";
 
+/**
+ * A waiting VM fits on `node` after `moves` of other VMs, which copy `copy_gib`. A rebalancing
+ * with `for_vm` makes them; with `copy_disks` it needs that option as well. `under_way`: one
+ * holds the room already, and nothing is counted.
+ */
+export interface RoomMovesView {
+  node: string;
+  node_name: string;
+  moves: number;
+  copy_gib: number;
+  copy_disks: boolean;
+  under_way: boolean;
+}
+
 /** The resources for VMs on all nodes that are not proven off. */
 export interface RoomView {
   vcpus: AmountView;
@@ -3498,7 +3698,7 @@ export interface SalvagedVolumeView {
 }
 
 /**
- * `at`: the times of day, on `days`, by default every day, in `timezone`. A backup that has not
+ * `at`: the times of day, on `days`, by default every day, in `timezone`. Work that has not
  * begun `window_min` minutes after its time waits for the next one.
  */
 export interface Schedule {
@@ -3509,7 +3709,7 @@ export interface Schedule {
 }
 
 /**
- * `at`: the times of day, on `days`, by default every day, in `timezone`. A backup that has not
+ * `at`: the times of day, on `days`, by default every day, in `timezone`. Work that has not
  * begun `window_min` minutes after its time waits for the next one.
  */
 export interface ScheduleInput {
@@ -3600,8 +3800,8 @@ export interface SessionView {
 /**
  * Changes to the cluster's settings; null restores a default. `cpu_model`: the CPU of guests
  * from their next start on; `auto` takes the best model that all nodes have at present.
- * `cpu_groups`: other models on nodes with certain labels; the first match counts. The limits
- * and `proxy` apply at once, on all replicas.
+ * `cpu_groups`: other models on nodes with certain labels; the first match counts. The other
+ * parts apply at once, on all replicas.
  */
 export interface SettingsPatchInput {
   cpu_model?: string;
@@ -3614,6 +3814,7 @@ export interface SettingsPatchInput {
   requests?: RequestLimitsPatchInput | null;
   sign_on?: SignOnPatchInput | null;
   proxy?: ProxyPatchInput | null;
+  rebalance?: RebalancePatchInput | null;
 }
 
 /**
@@ -3935,6 +4136,17 @@ export interface StandbyVmView {
   copies: number;
   newest_at: string | null;
   missing_s: number | null;
+}
+
+/** Why a VM is not moved. */
+export type StayReason = "at_work" | "devices" | "emulated" | "local_disks" | "no_figures" | "no_other_node" | "node_away" | "not_asked" | "not_running" | "not_worth_it" | "opted_out" | "policy" | "resting" | "strict" | "tied" | "together" | "too_busy";
+
+/** `count` VMs stay for one reason; `message` says it in words, and `vms` names a few. */
+export interface Staying {
+  reason: StayReason;
+  message: string;
+  count: number;
+  vms: string[];
 }
 
 /** `running` is written before a step's first side effect, `undoing` before its undo's. */
@@ -4495,6 +4707,7 @@ export interface VolumeView {
   salvage: SalvageView | null;
 }
 
+/** `fits_after` is worked out for the first five at most, each as if it alone waited. */
 export interface WaitingVmView {
   vm: string;
   name: string;
@@ -4504,6 +4717,7 @@ export interface WaitingVmView {
   memory_mib: number;
   since: string;
   reason: string;
+  fits_after: RoomMovesView | null;
 }
 
 /**
