@@ -96,7 +96,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # The disks of a guest that runs from its backup go on following.
         "controlplane.commands.backup.restores",
         # The moves of a rebalancing end with it.
-        "controlplane.commands.rebalance.journal",
+        "controlplane.commands.rebalance_journal",
         "controlplane.commands.sagas",
         "controlplane.store.history",
         "controlplane.store.keys",

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from controlplane.cluster_backup.format import Header
 from controlplane.commands.audit_chain import AUDIT_LEVEL, end_at, first_after_restore
 from controlplane.commands.backup.restores import with_own_files
-from controlplane.commands.rebalance.journal import all_closed
+from controlplane.commands.rebalance_journal import all_closed
 from controlplane.commands.sagas import is_past_return
 from controlplane.store import keys
 from controlplane.store.port import Put

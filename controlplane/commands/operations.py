@@ -13,7 +13,7 @@ from datetime import timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.rebalance.journal import note_child_end
+from controlplane.commands.rebalance_journal import note_child_end
 from controlplane.commands.rest import while_idle
 from controlplane.commands.transaction import Author, Transaction
 from shared.adoption import AdoptionStage

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from controlplane.commands.rebalance.holds import why_over, why_paused
-from controlplane.commands.rebalance.journal import FAILURES_MAX, OPEN, journal_of
 from controlplane.commands.rebalance.moves import (
     abandon_move,
     begin_move,
@@ -26,7 +25,9 @@ from controlplane.commands.rebalance.moves import (
     withdraw_move,
 )
 from controlplane.commands.rebalance.requests import has_place, why_no_room_needed
+from controlplane.commands.rebalance_journal import FAILURES_MAX, OPEN, journal_of
 from controlplane.commands.vm.migration_queue import MigrationQueue, newcomer
+from controlplane.commands.vm.migrations import MOTIONLESS
 from controlplane.rules.situation import cpu_figures, situation_of
 from controlplane.sagas.context import (
     Done,
@@ -44,7 +45,6 @@ from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.scheduler.balance.recheck import why_dropped
 from shared.errors import FieldError
-from shared.migration import MigrationJournal
 from shared.model import Node, Operation, Problem, Vm
 from shared.problems import problem
 from shared.rebalancing import REBALANCE, MoveState, PlannedMove, RebalanceJournal
@@ -197,8 +197,10 @@ def _is_unsettled(context: StepContext, move: PlannedMove, child: Operation) -> 
 
     That is its VM's room on the destination, or its failure: an undo frees the slot before it ends.
     """
-    is_booked = isinstance(child.saga, MigrationJournal) and child.saga.generation > 0
-    if (is_booked and not child.undoing) or why_away(context.state, move):
+    vm = context.state.find(Vm, move.vm)
+    claim = None if vm is None else vm.status.migration
+    goes_well = claim is not None and claim.generation and claim.stage not in MOTIONLESS
+    if (goes_well and not child.undoing) or why_away(context.state, move):
         return False
     return _now(context) - child.updated_at <= AWAY_LIMIT
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from controlplane.commands.rebalance.journal import OPEN
+from controlplane.commands.rebalance_journal import OPEN
 from shared.rebalancing import MoveState, PlannedMove
 
 # The outcomes of a waiting move that did not fit or help when it was checked ahead of its turn.

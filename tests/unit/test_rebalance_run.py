@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.rebalance.holds import why_over
-from controlplane.commands.rebalance.journal import journal_of
 from controlplane.commands.rebalance.moves import begin_move, note_plan, withdraw_move
 from controlplane.commands.rebalance.requests import RequestRebalance
+from controlplane.commands.rebalance_journal import journal_of
 from controlplane.commands.sagas import EndUndone
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.sagas.migrate import MIGRATION

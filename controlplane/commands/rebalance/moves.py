@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from controlplane.commands.rebalance.holds import why_over, why_paused
-from controlplane.commands.rebalance.journal import (
+from controlplane.commands.rebalance_journal import (
     FAILURES_MAX,
     WITHDRAWN,
     closed,

@@ -12,7 +12,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from controlplane.commands.rebalance.journal import OPEN
+from controlplane.commands.rebalance_journal import OPEN
 from controlplane.commands.sagas import CancelOperation
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.history.earlier_names import with_target_name
