@@ -19,9 +19,9 @@ from shared.model import Vm
 from shared.rebalancing import MOVES_MAX, MovePurpose
 
 # Searches for one plan. Each goes on where the one before it has found a move to be impossible.
-SEARCHES_MAX = 12
+SEARCHES_MAX = 16
 # Nodes that are found to need their free room; each costs several looks at all VMs.
-CLOSED_MAX = 4
+CLOSED_MAX = 8
 
 ONLY_MEMORY = "Only memory counts: there is less than a day of figures on the use of CPUs."
 KEEPS_SPARE_ROOM = (
@@ -56,7 +56,7 @@ def plan_balance(situation: Situation) -> BalancePlan:
         outcome = _relieve(draft)
     else:
         outcome = _repair_and_even_out(draft, broken)
-    loads = draft.loads
+    loads, still = draft.loads, find_broken(draft, broken)
     nodes = tuple(
         NodeBalance(
             node=view.id,
@@ -74,8 +74,8 @@ def plan_balance(situation: Situation) -> BalancePlan:
     return BalancePlan(
         moves=draft.moves(),
         nodes=nodes,
-        staying=summed_up(_staying(draft, outcome.purpose, broken)),
-        broken=described(draft, broken),
+        staying=summed_up(_staying(draft, outcome.purpose, still)),
+        broken=described(draft, broken, still),
         unevenness_before=unevenness,
         unevenness_after=loads.unevenness(),
         left_out=outcome.left_out,
@@ -212,6 +212,8 @@ def _staying(
             yield vm, StayReason.NOT_ASKED
         elif has_groups(vm) and draft.groups.is_held(draft.planner, vm):
             yield vm, StayReason.TOGETHER
+        elif len(moved) == MOVES_MAX:
+            yield vm, StayReason.LEFT_OUT
         elif not has_other_node(number):
             yield vm, StayReason.NO_OTHER_NODE
         else:

@@ -52,6 +52,7 @@ class StayReason(enum.StrEnum):
     NO_FIGURES = "no_figures"
     NODE_AWAY = "node_away"
     NO_OTHER_NODE = "no_other_node"
+    LEFT_OUT = "left_out"
     NOT_ASKED = "not_asked"
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from controlplane.scheduler.balance.loads import TINY, Loads, recent_use
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.scheduler.balance.relief import CALM
@@ -13,23 +11,8 @@ from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.request import PlacementRequest, load_of_request
 from shared.model import Vm
-from shared.rebalancing import MovePurpose, MoveState, PlannedMove
+from shared.rebalancing import MovePurpose, PlannedMove
 from shared.taints import not_tolerated
-
-
-def must_wait(moves: Iterable[PlannedMove], move: PlannedMove) -> bool:
-    """Return whether a move of a run has a node in common with an earlier one that has not ended.
-
-    It was planned for the time after that one: it may need its room, or help only after it, as the
-    second half of an exchange does. Asked before, ``why_dropped`` could drop it for that.
-    """
-    for each in moves:
-        if each.vm == move.vm:
-            return False
-        is_open = each.state in (MoveState.WAITING, MoveState.MOVING)
-        if is_open and {each.source, each.destination} & {move.source, move.destination}:
-            return True
-    return False
 
 
 def why_dropped(situation: Situation, move: PlannedMove) -> str:
@@ -40,9 +23,10 @@ def why_dropped(situation: Situation, move: PlannedMove) -> str:
     migrations under way succeed. No move lives on the gain of another, not even half an exchange.
     So a run leaves the cluster more even wherever it stops, whatever has failed or was dropped.
 
-    The caller has to see to two things. A migration that was asked for has no destination in its
-    VM's record at first, so ask only for moves that need not wait (``must_wait``). And a run's
-    moves are all judged by the same ``moments``, or "more even" has no one meaning.
+    The caller has to see to three things. Migrations that it has asked for must have their
+    destinations in their VMs' records, or this misses them. A move that is refused while an earlier
+    one of the plan has not ended may pass after it, as the second half of an exchange does: ask
+    again then. And "more even" is by the ``moments`` given, which change slowly.
 
     How many nodes can be lost is not asked again: that takes a placement of all VMs. This takes
     one quick pass over them, and looks closely only at the move's two nodes.

@@ -57,9 +57,10 @@ def repair(draft: Draft, broken: Collection[int], end: int) -> None:
         waiting = left
 
 
-def described(draft: Draft, broken: dict[int, str]) -> tuple[BrokenRule, ...]:
-    """Return the rules that were broken at the start, each with why the draft leaves it so."""
-    still = find_broken(draft, broken)
+def described(
+    draft: Draft, broken: dict[int, str], still: Collection[int]
+) -> tuple[BrokenRule, ...]:
+    """Return the rules that were broken at the start, and why some ``still`` are."""
     found = []
     for number, reason in broken.items():
         vm, kept_by = draft.loads.vms[number], ""

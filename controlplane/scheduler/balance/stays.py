@@ -11,7 +11,7 @@ from controlplane.scheduler.moves import runs_under
 from controlplane.scheduler.policies import first_policy
 from shared.model import Node, NodeState, Vm, VmPhase
 from shared.placement_policies import PlacementPolicy
-from shared.rebalancing import TOO_BUSY, TOO_BUSY_REST, MovePurpose
+from shared.rebalancing import MOVES_MAX, TOO_BUSY, TOO_BUSY_REST, MovePurpose
 from shared.states import vm_phase
 from shared.virtualization import KVM
 from shared.vm_properties import (
@@ -82,6 +82,7 @@ WORDS: dict[StayReason, str] = {
         "no other node has the room and meets the rules (novacron vm migrate NAME --dry-run says "
         "why)"
     ),
+    StayReason.LEFT_OUT: f"a run makes at most {MOVES_MAX} moves: rebalance again after it",
     StayReason.NOT_ASKED: "no move is needed for what this run was asked to do",
 }
 
