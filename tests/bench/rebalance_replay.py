@@ -94,7 +94,8 @@ class Replay:
     def lacking_part(self, balance: Callable[[Replay], None]) -> float:
         """Run to the trace's end; return the part of all load that was above ``BUSY_PART``."""
         lacking = 0.0
-        for self.now in range(WEEK, self.use.shape[1]):
+        for quarter in range(WEEK, self.use.shape[1]):
+            self.now = quarter
             balance(self)
             self.half_hour = [self.half_hour[1], self.node_loads(self.now)]
             lacking += np.maximum(self.half_hour[1] - BUSY_PART * self.cpus, 0).sum()
