@@ -10,7 +10,7 @@ from datetime import timedelta
 import pytest
 
 from controlplane.commands.cluster.settings import SettingsPatch
-from controlplane.commands.rebalance import holds, requests
+from controlplane.commands.rebalance import requests
 from controlplane.sagas.rebalance import REBALANCING
 from controlplane.services.cluster.settings import change_settings
 from controlplane.services.history.operations import cancel_operation
@@ -143,6 +143,7 @@ def test_cancel_lets_the_move_under_way_finish() -> None:
     run(story)
 
 
+@pytest.mark.long
 def test_deadline_ends_a_run_after_its_move(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(requests, "REBALANCE_DEADLINE", timedelta(seconds=1))
 
@@ -186,6 +187,7 @@ def test_three_failures_in_a_row_end_the_run() -> None:
     run(story)
 
 
+@pytest.mark.long
 def test_migration_that_hangs_on_a_silent_node_holds_up_nothing() -> None:
     async def story(bench: Bench) -> None:
         await fill(bench, 4, 4)
@@ -203,28 +205,37 @@ def test_migration_that_hangs_on_a_silent_node_holds_up_nothing() -> None:
     run(story, nodes=3)
 
 
-def test_no_move_begins_after_a_loss_although_the_node_is_back(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    pause = timedelta(seconds=90)
-    monkeypatch.setattr(holds, "PAUSE_AFTER_LOSS", pause)
+async def begin_after_loss(bench: Bench) -> Run:
+    _, other = await fill(bench, 2)
+    await lose(bench, bench.cluster.nodes[other])
+    bench.cluster.nodes[other].boot()
+    await bench.cluster.until_ready()
+    return await begin(bench)
 
+
+def test_no_move_begins_after_a_loss_although_the_node_is_back() -> None:
     async def story(bench: Bench) -> None:
-        _, other = await fill(bench, 2)
-        await lose(bench, bench.cluster.nodes[other])
-        lost_at = bench.cluster.context().clock.now()
-        bench.cluster.nodes[other].boot()
-        await bench.cluster.until_ready()
-        running = await begin(bench)
-        assert "a node was lost" in (await running.until(lambda seen: seen.notes)).notes[0]
-        ended = await running.ended()
-        assert (states(ended), ended.notes) == ([DONE], ())
-        assert ended.planned_at is not None
-        assert ended.planned_at > lost_at + pause - timedelta(seconds=1)
+        running = await begin_after_loss(bench)
+        await asyncio.sleep(10)
+        seen = await running.seen()
+        assert (seen.moves, "a node was lost" in seen.notes[0]) == ((), True)
 
     run(story)
 
 
+@pytest.mark.long
+def test_run_goes_on_15_minutes_after_a_loss() -> None:
+    async def story(bench: Bench) -> None:
+        running = await begin_after_loss(bench)
+        await asyncio.sleep(14 * 60)
+        assert not (await running.seen()).moves
+        ended = await running.ended()
+        assert (states(ended), ended.notes) == ([DONE], ())
+
+    run(story)
+
+
+@pytest.mark.long
 def test_moves_to_a_node_that_is_cordoned_meanwhile_are_dropped() -> None:
     async def story(bench: Bench) -> None:
         _, other = await fill(bench, 6)
@@ -267,6 +278,7 @@ def test_run_for_a_vm_ends_when_it_has_its_place() -> None:
     run(story)
 
 
+@pytest.mark.long
 def test_run_for_a_vm_ends_when_the_vm_is_stopped() -> None:
     async def story(bench: Bench) -> None:
         running, _ = await begin_for_large_vm(bench)
