@@ -319,13 +319,6 @@ class Nodes:
             return ONE
         return self._of_these(np.minimum(self._columns.domains(label), 1).astype(np.float64))
 
-    def is_beside(self, row: int, label: str | None) -> Mask:
-        """Return which of all nodes are in the domain of one; without a label, only that node."""
-        domains = (
-            np.arange(len(self._columns.views)) if label is None else self._columns.domains(label)
-        )
-        return np.asarray(domains == domains[row])
-
     @property
     def guarded_labels(self) -> frozenset[str]:
         """The labels by which VMs of any group keep others out of their domain."""

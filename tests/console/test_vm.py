@@ -35,7 +35,7 @@ def test_page_of_a_waiting_vm_names_the_moves_after_which_it_fits(
 ) -> None:
     page = open_page(sights, "/vms/report-1")
     room = {"node_name": "n2", "moves": 2, "copy_gib": 80, "copy_disks": True}
-    plan = {"node": None, "candidates": [], "refusals": {}, "at_odds": [], "fits_after": room}
+    plan: object = {"node": None, "candidates": [], "refusals": {}, "fits_after": room}
 
     page.route("**/placement", lambda route: route.fulfill(json=plan))
     page.get_by_role("link", name="See every node with its reasons").click()

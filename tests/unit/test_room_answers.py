@@ -14,11 +14,11 @@ from shared.identity import Role
 from shared.inventory import MigrationFacts
 from shared.model import DEFAULT_TENANT, Cluster
 from tests.unit.api_world import World, new_vm
-from tests.unit.cli_fake_api import Cli, FakeApi
+from tests.unit.cli_fake_api import Cli, FakeApi, a_vm
 from tests.unit.cli_fixtures import api, cell, cli
 from tests.unit.tenant_world import make_user, token_of
 from tests.unit.test_cli_capacity import CAPACITY
-from tests.unit.test_cli_vm import NO_PLAN, a_vm
+from tests.unit.test_cli_vm import NO_PLAN
 from tests.unit.test_held_room import run_for
 from tests.unit.test_summary import POOLS
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import random
 from collections.abc import Sequence
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -41,7 +42,7 @@ def a_vm(name: str, gib: int, *, restarts: bool = False, **options: str) -> Vm:
     return replace(vm, spec=replace(vm.spec, ha=HaSpec(restart=restarts)))
 
 
-def pinned(name: str, gib: int, on: str, **options: str) -> Vm:
+def pinned(name: str, gib: int, on: str, **options: Any) -> Vm:
     vm = a_vm(name, gib, on=on, **options)
     return replace(vm, spec=replace(vm.spec, migration=replace(vm.spec.migration, rebalance=False)))
 
@@ -114,7 +115,7 @@ def test_a_bound_vm_gets_room_elsewhere_only_if_it_can_leave(disks: str, node: s
 @pytest.mark.parametrize(
     "options", [{"taints": "old:yes:avoid"}, {"cordon": "why"}, {"state": "silent"}]
 )
-def test_nodes_that_are_avoided_or_away_get_no_vm(options: dict[str, str]) -> None:
+def test_nodes_that_are_avoided_or_away_get_no_vm(options: dict[str, Any]) -> None:
     nodes = [a_node("a"), a_node("b", **options), a_node("c", gib=8)]
     vms = [a_vm("small", 6, on="a"), a_vm("big", 12)]
 
@@ -131,7 +132,7 @@ def test_nodes_that_are_avoided_or_away_get_no_vm(options: dict[str, str]) -> No
     ],
 )
 def test_soft_rules_are_followed_no_less(
-    mover: dict[str, str], other: dict[str, str], where: str, expected: dict[str, str]
+    mover: dict[str, Any], other: dict[str, str], where: str, expected: dict[str, str]
 ) -> None:
     nodes = [a_node("a"), a_node("b", gib=11), a_node("c", gib=7)]
     vms = [a_vm("small", 6, on="a", **mover), pinned("other", 1, where, **other), a_vm("big", 12)]

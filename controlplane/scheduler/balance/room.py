@@ -16,8 +16,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.scheduler.balance.plans import Situation
+from controlplane.scheduler.balance.rules import GroupRules
 from controlplane.scheduler.balance.stays import takes_part, why_stays
-from controlplane.scheduler.columns import Mask, Nodes
 from controlplane.scheduler.evacuation import request_elsewhere, restarting
 from controlplane.scheduler.headroom import Losses, takers_if_empty
 from controlplane.scheduler.held_room import room_for, waits_for_room
@@ -25,13 +25,12 @@ from controlplane.scheduler.moves import cold_request, loss_blocker, move_reques
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.reasons import ReasonCode
-from controlplane.scheduler.request import GroupKey, PlacementRequest, request_of
+from controlplane.scheduler.request import PlacementRequest, request_of
 from controlplane.scheduler.spare import SpareRoom
 from shared.free_vms import is_proven_stopped, tie_to_node
 from shared.model import Vm
 from shared.placement_policies import SpareNodes
 from shared.rebalancing import MOVES_MAX, MovePurpose, PlannedMove
-from shared.spec_parts import GroupRule
 
 # Nodes whose VMs could free enough, and for which destinations are sought.
 NODES_TRIED_MAX = 32
@@ -101,12 +100,9 @@ class _Search:
         nodes = [situation.nodes.get(view.id) for view in views]
         self._take_part = np.array([n is not None and takes_part(n) for n in nodes], np.bool_)
         self._vms_on: dict[str | None, list[Vm]] = defaultdict(list)
-        # The rules that any VM has about a group, each with whether it attracts.
-        self._rules: dict[GroupKey, set[tuple[bool, GroupRule]]] = defaultdict(set)
         for each in situation.vms:
             self._vms_on[each.status.node].append(each)
-            for attracts, rule in _group_rules(each):
-                self._rules[each.tenant, rule.group].add((attracts, rule))
+        self._rules = GroupRules(situation.vms)
         self._losses = Losses()
         self._cannot_lose: int | None = None
 
@@ -178,7 +174,7 @@ class _Search:
         return plans
 
     def _leavers(self, target: _Target) -> list[_Leaver]:
-        """Return the VMs that may leave a node, and for which some node has the memory."""
+        """Return the VMs that may leave a node, and for which another one has the memory."""
         situation, wanted = self._situation, target.request
         found = []
         for vm in self._vms_on[target.node]:
@@ -222,15 +218,13 @@ class _Search:
         """Move VMs in the planner until one finds no node: each to the emptiest one that takes
         it, or with ``is_tight`` to the fullest.
         """
-        planner, source = self._planner, self._row_of[target.node]
+        planner = self._planner
         for each in chosen:
             vm, request = each.vm, self._situation.ruled(each.vm, each.request)
             planner.remove(vm)
             nodes = planner.nodes(request)
             able = planner.fitting(request) & self._take_part & (nodes.avoided() == 0)
-            for _, own in _group_rules(vm):
-                for attracts, rule in self._rules[vm.tenant, own.group]:
-                    able &= _keeps_rule(nodes, source, rule, attracts=attracts)
+            able &= self._rules.kept_on(planner, vm, nodes)
             if not able.any():
                 return
             used = np.maximum(nodes.cpu_used, nodes.memory_used)
@@ -277,29 +271,6 @@ def _no_moves(situation: Situation) -> str:
     why = "no moves were found that make room: too few VMs may move, or they fit on no other node"
     hint = "; --copy-disks lets VMs with local disks move"
     return why if situation.order.copy_disks else why + hint
-
-
-def _group_rules(vm: Vm) -> list[tuple[bool, GroupRule]]:
-    """Return a VM's rules about groups, each with whether it attracts."""
-    placement = vm.spec.placement
-    together = [(True, rule) for rule in placement.affinity]
-    return together + [(False, rule) for rule in placement.anti_affinity]
-
-
-def _keeps_rule(nodes: Nodes, source: int, rule: GroupRule, *, attracts: bool) -> Mask:
-    """Return where a VM may go so that a rule about its group is followed no less, also for the
-    group's other VMs; the VM itself counts nowhere.
-    """
-    members = nodes.members(rule.group, rule.label)
-    is_inside = np.broadcast_to(nodes.is_in_domain(rule.label), members.shape)
-    keeps: Mask = is_inside >= is_inside[source]
-    if not attracts:
-        return keeps & (members <= members[source])
-    if not members[source]:
-        return keeps
-    is_near = nodes.is_beside(source, rule.label)
-    # One that is left behind would be alone.
-    return is_near | (members > 0) if members[source] > 1 else is_near
 
 
 def _moved_to(vm: Vm, node_id: str) -> Vm:
