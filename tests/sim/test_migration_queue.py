@@ -151,14 +151,24 @@ def test_a_busy_guest_is_not_paused_for_the_balancer_but_a_person_moves_it() -> 
     run(story)
 
 
-def test_nothing_of_the_balancer_is_written_before_the_upgrade_is_finalized() -> None:
+def test_nothing_new_is_written_before_the_upgrade_is_finalized(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def story(bench: Bench) -> None:
         await bench.start()
         with pytest.raises(UpgradeUnfinished):
             await rebalance(bench, "web-1")
         with pytest.raises(UpgradeUnfinished):
             await opt_out(bench)
-        assert (await bench.ended(await bench.migrate())).state is OperationState.SUCCEEDED
+        (other,) = set(bench.cluster.nodes) - {await bench.where()}
+        context = bench.cluster.context()
+        await set_cordon(context, ADMIN, other, CordonOrder(), cordoned=True)
+        monkeypatch.setattr(StepContext, "unconnected", lambda _: other)
+        waiting = await bench.ended(await bench.migrate(), 3)
+        assert isinstance(waiting.details, MigrationJournal)
+        assert (waiting.phase, waiting.details.awaited) == ("admit", None)
+        await set_cordon(context, ADMIN, other, CordonOrder(), cordoned=False)
+        assert (await bench.ended(waiting)).state is OperationState.SUCCEEDED
 
     run(story, schema_level=HARDWARE_LEVEL)
 
