@@ -40,6 +40,7 @@ from tests.sim.ledger import Died, SimEvent
 from tests.sim.losses import Losses, LossSettings
 from tests.sim.overlays import Overlays
 from tests.sim.process import adopt_by_context
+from tests.sim.rebalances import VMS_MAX, Rebalances
 from tests.sim.restarts import Restarts
 from tests.sim.sign_ons import SignOns
 from tests.sim.sizes import sizes
@@ -68,6 +69,8 @@ SETTLE_LOOK_S = 5.0
 # From the proof that a node is off until its VMs run elsewhere, in a cluster without other faults.
 # Calls to libvirt may take seconds, and a node that has refused a VM is asked again after 30 s.
 RESTART_LIMIT_S = 90.0
+# A run waits for so long after the loss of a node.
+REBALANCE_PAUSE_S = 900.0
 MEASURE_PERIOD_S = 20.0
 JUDGE = Principal("judge", frozenset(Permission), Scope(every=True))
 
@@ -80,7 +83,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     ``clones``, ``disk_moves`` and ``stopped_moves`` come only beside ``backups``, for which guests
     write. So do ``standbys``, and only in the seeds with one of these remainders of 3: they make a
     seed half as long again. So do imports, in one of ``imports_every`` seeds; with 0 in none.
-    ``overlays_every`` says the same of overlay networks.
+    ``overlays_every`` says the same of overlay networks, and ``rebalances_every`` of rebalancing.
     """
 
     operations: int = 60
@@ -93,11 +96,16 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     standbys: tuple[int, ...] = (1,)
     imports_every: int = 6
     overlays_every: int = 10
+    rebalances_every: int = 0
     stopped_moves: bool = True
     restarts: int = 3
     moves: bool = False
     crowded: bool = False
     duration_s: float = 600.0
+
+
+# What a seed has unless a test says otherwise. A quarter of those with rebalancing have an upgrade.
+EVERYTHING = SimulationSettings(rebalances_every=14)
 
 
 class Outcome(Struct, frozen=True, kw_only=True):
@@ -125,7 +133,7 @@ def simulate(
     ``tell`` is given what happens, line by line; ``only`` judges by one invariant, or by what must
     hold at rest.
     """
-    run = _Run(seed, settings or SimulationSettings(), tell, only)
+    run = _Run(seed, settings or EVERYTHING, tell, only)
     return run_virtual(run.main(), adopt_by_context)
 
 
@@ -154,15 +162,17 @@ class _Run:
         self._imports: Imports | None = None
         self._overlays: Overlays | None = None
         self._sign_ons: SignOns | None = None
+        self._rebalances: Rebalances | None = None
 
     async def main(self) -> Outcome:
-        loop = asyncio.get_running_loop()
-        loop.set_exception_handler(self._callback_failed)
+        asyncio.get_running_loop().set_exception_handler(self._callback_failed)
         rng = random.Random(self._seed)
         upgrades = self._seed % EVERY == EVERY - 1
         backups, every = self._settings.backups and not upgrades, self._settings.overlays_every
+        ovn = backups and every > 0 and self._seed % every == 0
+        balances = _has_rebalances(self._seed, self._settings.rebalances_every)
         cluster = SimCluster(
-            _shape(rng, backups=backups, ovn=backups and every > 0 and self._seed % every == 0),
+            _shape(rng, backups=backups, ovn=ovn, kvm=balances),
             rng,
             trace=self._trace,
             observe=self._observe,
@@ -194,13 +204,20 @@ class _Run:
         if self._settings.teams.has_sign_ons(self._seed):
             self._sign_ons = SignOns(cluster, ledger, self._seed)
             self._sign_ons.company.outcomes = workload.client.outcomes
+        if balances:
+            self._rebalances = Rebalances(cluster, ledger, self._seed)
+            self._rebalances.client.outcomes = workload.client.outcomes
+            workload.vms_max = VMS_MAX
         story = self._story(cluster, workload, (faults, self._losses), upgrade)
         if cluster.settings.ovn:
             self._overlays = Overlays(cluster, ledger, self._seed)
             self._overlays.outcomes = workload.client.outcomes
             story = until_one_ends(story, self._overlays.witness.watch())
         await self._unless_stopped(story)
-        virtual_s = loop.time()
+        return await self._end(cluster, workload, faults)
+
+    async def _end(self, cluster: SimCluster, workload: Workload, faults: Faults) -> Outcome:
+        virtual_s = asyncio.get_running_loop().time()
         digest, lines = self._trace.digest(), self._trace.lines
         for node in cluster.nodes.values():
             node.crash_agent()
@@ -231,6 +248,8 @@ class _Run:
             await cluster.until_ready()
             await add_image(cluster)
             workload.is_new = True
+        if self._rebalances is not None:
+            await self._rebalances.begin()
         measuring = asyncio.ensure_future(self._measure(cluster))
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(workload.run())
@@ -272,6 +291,8 @@ class _Run:
                 tasks.create_task(self._overlays.run(self._settings.duration_s, faults.note))
             if self._sign_ons is not None:
                 tasks.create_task(self._sign_ons.run(self._settings.duration_s))
+            if self._rebalances is not None:
+                tasks.create_task(self._rebalances.run(self._settings.duration_s))
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
             elif self._settings.teams.tenants:  # until an upgrade's end there is one tenant
@@ -281,8 +302,12 @@ class _Run:
         measuring.cancel()
         heal(cluster)
         if self._must_settle:
-            await self._settle(cluster, workload, SETTLE_LIMIT_S)
-        if self._must_settle and self._violation is None and await losses.lose_for_ever():
+            await self._come_to_rest(cluster, workload, losses)
+
+    async def _come_to_rest(self, cluster: SimCluster, workload: Workload, losses: Losses) -> None:
+        pause_s = 0.0 if self._rebalances is None else REBALANCE_PAUSE_S
+        await self._settle(cluster, workload, SETTLE_LIMIT_S + pause_s)
+        if self._violation is None and await losses.lose_for_ever():
             await self._settle(cluster, workload, RESTART_LIMIT_S)
 
     async def _measure(self, cluster: SimCluster) -> None:
@@ -380,6 +405,8 @@ class _Run:
             self._losses.happened()
         if self._restarts is not None:
             self._restarts.happened()
+        if self._rebalances is not None:
+            self._rebalances.happened()
 
     def _stop(self, violation: Violation) -> None:
         self._trace.note(f"violation: {violation}")
@@ -397,7 +424,11 @@ def _has_imports(seed: int, every: int) -> bool:
     return every > 0 and (seed - 2) % every == 0
 
 
-def _shape(rng: random.Random, *, backups: bool, ovn: bool) -> ClusterSettings:
+def _has_rebalances(seed: int, every: int) -> bool:
+    return every > 0 and (seed - 9) % every == 0
+
+
+def _shape(rng: random.Random, *, backups: bool, ovn: bool, kvm: bool) -> ClusterSettings:
     return ClusterSettings(
         replicas=3,
         members=3,
@@ -411,4 +442,5 @@ def _shape(rng: random.Random, *, backups: bool, ovn: bool) -> ClusterSettings:
         comparison_period_s=COMPARISON_PERIOD_S,
         backups=backups,
         ovn=ovn,
+        kvm=kvm,
     )

@@ -32,6 +32,7 @@ PLANNED = PlannedMove(
     vm="vm-a", name="a", source="node-a", destination="node-b", purpose=MovePurpose.EVEN
 )
 OPTED_OUT = replace(BARE, spec=replace(BARE.spec, migration=MigrationSpec(rebalance=False)))
+STRICT = replace(BARE, spec=replace(BARE.spec, migration=MigrationSpec(strict=True)))
 WAITS = replace(CLAIM, stage=MigrationStage.REQUESTED, destination=None, generation=0)
 
 
@@ -88,6 +89,7 @@ CASES: dict[str, list[tuple[tuple[Record, ...], Record, str]]] = {
     "reserved_room_is_kept": [(ROOM, vm("b", 512, "node-b"), "b gets the room for large")],
     "balancer_leaves_alone": [
         ((OPTED_OUT,), MOVE, "opted out"),
+        ((STRICT,), MOVE, "would be held"),
         ((replace(BARE, status=VmStatus(node="node-a")),), MOVE, "does not run"),
         ((vm("a", backup=BackupClaim(operation="op-b")),), MOVE, "backup"),
         ((replace(OPERATION, id="op-b"),), MOVE, "open operation"),
@@ -127,7 +129,7 @@ def test_an_invariant_of_rebalancing_can_fail(name: str) -> None:
 
 
 def test_a_move_that_has_ended_is_not_asked_for_again() -> None:
-    ledger = after(MOVE)
+    ledger = after(replace(MOVE, saga=MigrationJournal(source="node-a", destination="node-b")))
     ledger.take(gone(3, MOVE))
     with pytest.raises(Violation, match="once more"):
         judge(ledger, commit(4, replace(MOVE, id="op-again")))

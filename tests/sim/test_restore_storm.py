@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import random
-from typing import Any
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
 
 import pytest
+from msgspec.structs import replace
 
 from shared.model import Vm, VmPhase
 from shared.states import vm_phase
@@ -32,7 +34,7 @@ STRAYS = ("stray domain", "stray volume")
 class Storm(Bench):
     """A cluster under one seed, its violations, and the guests that nothing but a fault may end."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, **settings: Any) -> None:
         super().__init__()
         self.rng = random.Random(seed)
         self.violations: list[str] = []
@@ -40,7 +42,9 @@ class Storm(Bench):
         shape = ClusterSettings(
             nodes=3, replicas=self.rng.choice((1, 3)), node_cpus=4, node_memory_mib=8192
         )
-        self.cluster = SimCluster(shape, random.Random(seed), observe=self._judge)
+        self.cluster = SimCluster(
+            replace(shape, **settings), random.Random(seed), observe=self._judge
+        )
         self.disaster = Disaster(self)
 
     def _judge(self, event: SimEvent) -> None:
@@ -112,6 +116,9 @@ class Storm(Bench):
         replica = self.rng.choice(list(self.cluster.replicas.values()))
         replica.crash()
         replica.start()
+
+
+S = TypeVar("S", bound=Storm)
 
 
 async def story(it: Storm) -> None:
@@ -195,8 +202,14 @@ def is_beyond_help(vm: Vm) -> bool:
     ],
 )
 def test_no_guest_is_lost_or_doubled_by_a_restore(seed: int) -> None:
+    play(lambda: Storm(seed), story)
+
+
+def play(make: Callable[[], S], story: Callable[[S], Awaitable[None]]) -> None:
+    """Fail for every violation in a story, and if its cluster never comes to rest."""
+
     async def main() -> None:
-        it = Storm(seed)
+        it = make()
         loop = asyncio.get_running_loop()
 
         def failed(_: Any, context: dict[str, Any]) -> None:

@@ -83,6 +83,7 @@ class Workload:
         self._duration_s = duration_s
         self._made = 0
         self.is_new = False
+        self.vms_max = VMS_MAX
         self.client = Client(cluster, ledger, random.Random(rng.getrandbits(64)))
 
     async def run(self) -> None:
@@ -121,7 +122,7 @@ class Workload:
     async def _one(self) -> None:
         vms = sorted(vm.id for vm in self._own_vms() if not is_deleted(vm))
         draw = self._rng.random()
-        if not vms or (draw < 0.4 and len(vms) < VMS_MAX):
+        if not vms or (draw < 0.4 and len(vms) < self.vms_max):
             self._made += 1
             await self.client.create(f"vm-{self._made}", self._spec())
         elif self._moves:

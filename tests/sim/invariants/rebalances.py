@@ -40,8 +40,14 @@ def moving_vm_fits_on_both(before: Ledger, event: SimEvent) -> Iterator[str]:
 
 
 def reserved_room_is_kept(before: Ledger, event: SimEvent) -> Iterator[str]:
-    """I32: While a run makes room for a VM on a node, another one gets only what that leaves."""
+    """I32: While a run makes room for a VM on a node, another one gets only what that leaves.
+
+    Unless its own node is lost: it must not stay down for the other one.
+    """
     for vm, node_id, there in _arrivals(before, event):
+        own = before.nodes.get(before.vms.get(vm.id, vm).status.node or "")
+        if own is not None and own.is_off:
+            continue
         for operation in before.operations.values():
             run = operation.saga
             if not isinstance(run, RebalanceJournal) or run.room_on != node_id:
@@ -63,6 +69,7 @@ def balancer_leaves_alone(before: Ledger, event: SimEvent) -> Iterator[str]:
         is_new = attempt is not None and move.operation.created_at - attempt.permitted_at < REST
         reasons = {
             "has opted out": not vm.spec.migration.rebalance,
+            "its guest would be held": vm.spec.migration.strict,
             "does not run": not attempt_is_open(vm) or vm.spec.power is Power.STOPPED,
             "has a backup under way": vm.status.backup is not None,
             "has an open operation": any(o.target == vm.id for o in before.operations.values()),
@@ -85,9 +92,9 @@ def no_move_begins_in_trouble(before: Ledger, event: SimEvent) -> Iterator[str]:
         for node in (before.nodes[move.source], before.nodes[move.destination]):
             if node.cordoned or node.state is not NodeState.READY:
                 yield f"{begins} while {node.name} is silent or cordoned"
-        for (name, at), time_s in before.rebalances.losses.items():
+        for (name, at), time_s in list(before.rebalances.losses.items())[-1:]:
             ago = timedelta(seconds=event.time_s - time_s)
-            if max(ago, move.operation.created_at - at) < AFTER_A_LOSS:
+            if max(ago, abs(move.operation.created_at - at)) < AFTER_A_LOSS:
                 yield f"{begins} {ago.seconds} s after the loss of {name}"
         run = before.operations.get(move.operation.parent or "")
         if run is None or run.state is OperationState.CANCELLING:

@@ -24,6 +24,7 @@ from tests.sim.invariants import (
     losses,
     moves,
     overlays,
+    rebalances,
     records,
     sign_ons,
     standbys,
@@ -40,6 +41,7 @@ from tests.sim.planted import (
     migrations,
     moving_disks,
     overlay_networks,
+    rebalancing,
     signing_on,
     standby_starts,
     tenants,
@@ -124,6 +126,7 @@ RESTARTS = SimulationSettings(
     operations=4, faults=0, losses=LossSettings(count=0), teams=NO_TEAMS, backups=False, restarts=12
 )
 CROWDED = replace(NO_LOSSES, crowded=True, faults=0, duration_s=200.0)
+REBALANCES = replace(NO_LOSSES, rebalances_every=1, operations=4, faults=0, duration_s=150.0)
 # Migrations, and what goes wrong while they switch.
 MOVES = SimulationSettings(
     operations=120,
@@ -292,6 +295,14 @@ PLANTED: tuple[PlantedBug, ...] = (
         overlay_networks.migration_does_not_await_its_networks,
         overlays.destination_can_connect,
         among=OVERLAYS,
+    ),
+    PlantedBug(
+        rebalancing.next_move_takes_room_too_early,
+        rebalances.moving_vm_fits_on_both,
+        among=REBALANCES,
+    ),
+    PlantedBug(
+        rebalancing.freed_room_is_for_anybody, rebalances.reserved_room_is_kept, among=REBALANCES
     ),
 )
 
