@@ -14,7 +14,8 @@ from controlplane.services.history.operations import cancel_operation
 from shared.rebalance_settings import RebalanceMode, RebalancePatch
 from shared.rebalancing import REBALANCE
 from shared.spec_parts import PlacementSpec
-from tests.sim.bench import ADMIN, Bench
+from tests.sim.bench import Bench
+from tests.sim.cluster import ADMIN
 from tests.sim.faults.processes import start_agent
 from tests.sim.process import adopt_by_context
 from tests.sim.test_rebalance_saga import configure, fill, spread

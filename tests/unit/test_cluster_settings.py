@@ -28,7 +28,7 @@ def world() -> World:
     return World()
 
 
-def limits(body: dict[str, Any]) -> dict[str, float]:
+def limits(body: dict[str, Any]) -> dict[str, float | str]:
     return {each["name"]: each["value"] for each in body["limits"]}
 
 
