@@ -11,11 +11,9 @@ import pytest
 
 from controlplane.commands.cluster.settings import SettingsPatch
 from controlplane.commands.rebalance import requests
-from controlplane.sagas.rebalance import REBALANCING
 from controlplane.services.cluster.settings import change_settings
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.nodes import set_cordon
-from controlplane.services.operation_starts import start_operation
 from controlplane.services.rebalance.rebalances import get_rebalance, plan_rebalance, rebalance
 from controlplane.services.schemas.rebalances import MoveView, NewRebalance, RebalanceView
 from controlplane.services.schemas.requests import CordonOrder, NewVm
@@ -23,7 +21,7 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import act_on_vm, create_vm
 from shared.cluster_settings import MigrationSlotsPatch
 from shared.model import BootSpec, OperationState, VmSpec
-from shared.rebalancing import MoveState, RebalanceOrder
+from shared.rebalancing import MoveState
 from shared.states import VmAction
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.test_drain import refuse, replace_call
@@ -245,17 +243,6 @@ def test_moves_to_a_node_that_is_cordoned_meanwhile_are_dropped() -> None:
         ended = await running.ended()
         assert states(ended) == [DONE, DROPPED, DROPPED]
         assert ended.moves[1].outcome == f"node {other} is cordoned"
-
-    run(story)
-
-
-def test_automatic_run_plans_nothing_unless_the_mode_is_auto() -> None:
-    async def story(bench: Bench) -> None:
-        await fill(bench, 6)
-        order = RebalanceOrder(automatic=True)
-        request = requests.RequestRebalance(order=order, steps=REBALANCING.names, by=ADMIN.author)
-        ended = await Run(bench, await start_operation(bench.cluster.context(), request)).ended()
-        assert (ended.state, ended.moves, ended.left_out) == (OperationState.SUCCEEDED, (), True)
 
     run(story)
 

@@ -139,6 +139,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             world.state.put(record, world.state.revision)
         await client.post("/api/v1/images", json={"name": "debian-12"})
         names = {"vm": "web-1", "node": "n1", "operation": moved["id"], "image": "debian-12"}
+        names["rebalance"] = (await client.post("/api/v1/rebalances", json={})).json()["id"]
         names |= {"user": "ada", "service_account": "ci", "identity_provider": "company"}
         names |= {"import_source": SOURCE.name, "import": COPIED.name} | {
             "network": "lan",

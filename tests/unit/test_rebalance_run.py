@@ -88,11 +88,11 @@ def test_automatic_run_ends_with_its_window_unless_it_relieves(
 class Planned(MoveWorld):
     """A run that has planned to move one VM."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, automatic: bool = False) -> None:
         super().__init__()
         self.state.put(Cluster(id="cluster-1", cell="a", created_at=NIGHT), self.state.revision)
         self.vm_id = self.running()
-        order = RebalanceOrder()
+        order = RebalanceOrder(automatic=automatic)
         self.run_id = self.apply(RequestRebalance(order=order, steps=("plan", "move"), by=USER))
         way = replace(move("x:ab"), vm=self.vm_id, source=self.node_id, destination=self.other_id)
         self.finish(self.run_id, "plan", note_plan((way,), "", left_out=False))
@@ -113,6 +113,11 @@ def test_move_is_not_begun_while_a_persons_migration_waits_for_the_slot() -> Non
     with pytest.raises(StateConflict, match="ahead of it"):
         world.begin()
     assert world.state.vms[world.vm_id].record.status.migration is None
+
+
+def test_automatic_run_begins_no_move_unless_the_mode_is_auto() -> None:
+    with pytest.raises(StateConflict, match="no longer auto"):
+        Planned(automatic=True).begin()
 
 
 def test_transaction_drops_the_move_of_a_vm_that_has_got_other_work() -> None:

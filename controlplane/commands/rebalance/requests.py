@@ -11,7 +11,8 @@ from controlplane.commands.sagas import new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.scheduler.held_room import Records, waits_for_room
-from shared.errors import StateConflict, Unavailable
+from controlplane.state import ClusterState
+from shared.errors import NotFound, StateConflict, Unavailable
 from shared.model import Cluster, Node, Operation, Power, Vm
 from shared.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
 
@@ -56,24 +57,17 @@ class RequestRebalance(Struct, frozen=True, kw_only=True, tag="request_rebalance
         return operation.id
 
 
-class CheckRebalance(Struct, frozen=True, kw_only=True):
-    """Raises what ``RequestRebalance`` raises, except for an open run: plans are always made."""
-
-    order: RebalanceOrder
-
-    def decide(self, transaction: Transaction) -> None:
-        check_order(transaction, self.order)
-
-
-def check_order(transaction: Transaction, order: RebalanceOrder) -> Cluster:
+def check_order(records: ClusterState | Transaction, order: RebalanceOrder) -> Cluster:
     """Return the cluster. Raises UpgradeUnfinished, Unavailable, NotFound, StateConflict."""
-    require_level(transaction, STORAGE_LEVEL, "rebalancing")
-    cluster = transaction.cluster()
+    require_level(records, STORAGE_LEVEL, "rebalancing")
+    cluster = records.cluster()
     if cluster is None:
         raise Unavailable("the cluster's record does not exist yet: try again in a few seconds")
     if order.for_vm:
-        vm = transaction.vm(order.for_vm)
-        if why := why_no_room_needed(transaction, vm):
+        vm = records.find(Vm, order.for_vm)
+        if vm is None:
+            raise NotFound(f"there is no VM {order.for_vm}")
+        if why := why_no_room_needed(records, vm):
             raise StateConflict(f"{vm.name!r} needs no room: {why}")
     return cluster
 

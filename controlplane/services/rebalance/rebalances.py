@@ -7,14 +7,13 @@ from __future__ import annotations
 
 from msgspec.structs import asdict, replace
 
-from controlplane.commands.rebalance.requests import CheckRebalance, RequestRebalance
+from controlplane.commands.rebalance.requests import RequestRebalance, check_order
 from controlplane.rules.situation import cpu_figures, situation_of
 from controlplane.sagas.rebalance import REBALANCING
 from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import BalancePlan
 from controlplane.scheduler.planner import Planner
 from controlplane.services.context import Context, Permission, Principal
-from controlplane.services.dry_run import dry_run
 from controlplane.services.history.operations import find_operation, list_operations, show_operation
 from controlplane.services.operation_starts import check_room, start_operation
 from controlplane.services.placement.placement import snapshot_now
@@ -56,7 +55,7 @@ async def plan_rebalance(
 ) -> RebalancePlanView:
     """Return what a run would do now. Raises as ``rebalance``, but not for a run that is open."""
     order, state = _order(context, principal, new), context.state
-    await dry_run(context, CheckRebalance(order=order))
+    check_order(state, order)
     figures = await cpu_figures(state, context.cpu_use, order)
     snapshot = await snapshot_now(context)
     revision = cluster_revision(state)
