@@ -79,8 +79,10 @@ def test_plan_shows_nodes_moves_broken_rules_and_why_vms_stay(cli: Cli) -> None:
         "  gpu on n1: needs a=b; has a device",
         "",
         "Why the other VMs stay:",
-        "  12  have local disks (a, b, ...)",
-        "   1  have --no-rebalance (db)",
+        "  12  have local disks",
+        "        a, b, ...",
+        "   1  have --no-rebalance",
+        "        db",
     ]
     (request,) = cli.api.sent("POST")
     assert request.query == {"dry_run": ["true"]}

@@ -170,7 +170,7 @@ def _operation_table(operations: Sequence[OperationView], now: datetime) -> Tabl
         (
             each.id,
             each.kind,
-            each.target_name or each.target,
+            each.target_name or ("the cluster" if each.kind == REBALANCE else each.target),
             each.state,
             each.phase or out.NOTHING,
             out.age(each.created_at, now),

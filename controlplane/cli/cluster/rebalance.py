@@ -219,6 +219,6 @@ def _print_reasons(output: Output, plan: RebalancePlanView) -> None:
         width = max(len(str(each.count)) for each in plan.staying)
         for each in plan.staying:
             names = ", ".join([*each.vms, *(["..."] if each.count > len(each.vms) else [])])
-            lines.append(f"  {each.count:>{width}}  {each.message} ({names})")
+            lines += [f"  {each.count:>{width}}  {each.message}", f"  {'':{width}}    {names}"]
     for line in lines:
         output.line(printable(line))

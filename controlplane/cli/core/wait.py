@@ -317,7 +317,7 @@ class _Progress:
     def show(self, operation: OperationView) -> None:
         elapsed_s = self._terminal.monotonic_s() - self._began_s
         text = f"{self._head}: {_describe(operation)}"
-        if operation.kind == REBALANCE and operation.details != self._journal:
+        if operation.kind == REBALANCE:
             self._show_moves(operation)
         if self._terminal.stderr_is_tty:
             self._terminal.status(f"{text}{self._moves}  {elapsed_s:.0f}s")
@@ -338,6 +338,10 @@ class _Progress:
             self._terminal.status("")
 
     def _show_moves(self, operation: OperationView) -> None:
+        if not has_ended(operation):
+            self._show_notes(operation)
+        if operation.details == self._journal:
+            return
         try:
             moves = run_of(self._client, operation).moves
         except (Unreachable, ApiProblem):
@@ -349,7 +353,7 @@ class _Progress:
                 self._print_once(line_of(move))
 
     def _show_notes(self, operation: OperationView) -> None:
-        if operation.error is not None and not has_ended(operation):
+        if operation.kind != REBALANCE and operation.error is not None and not has_ended(operation):
             self._print_once(f"{self._name} is being undone: {operation.error.detail}")
         for note in operation.notes:
             if note != operation.waits:

@@ -152,7 +152,7 @@ function Line({ operation, moves, waits }) {
         h(Route, { operation }),
         operation.kind === "cluster.rebalance" && [
           " · ",
-          h("a", { href: "/balance" }, "its moves"),
+          h("a", { href: "/balance" }, "see Balance"),
         ],
       ),
       !isOver && !isDrain && h(Now, { operation, waits }),
