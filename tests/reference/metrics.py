@@ -66,6 +66,20 @@ novacron node top n1 --since 2026-12-01
 - **Gaps**: a replica's crash costs up to eight minutes, the loss of `metrics/` its part of the
   graphs.
 
+### The week for rebalancing
+
+For [rebalancing](balance.md), each replica also notes every quarter of an hour how many CPUs each
+VM has used, and keeps that for a week. A plan asks all replicas for their parts.
+
+- **Disk space**: 672 files in `cpu-week/` of `data_dir`. A VM takes 8 kB, so 50,000 take 400 MB
+  on all replicas together. With less than 1 GiB free, a replica logs a warning and notes nothing.
+- **Gaps**: a replica's restart costs its part of the present quarter hour, a damaged file its part
+  of that one. The files need no backup.
+- **A replica that is away** is named in the plan, for up to a week. The VMs with figures then
+  stand for the whole cluster, in each quarter hour in which they have a third of its running vCPUs.
+- **A VM that was off or did not exist** at a busy moment counts with its mean at the others. A new
+  one needs four figures, which it has after at most about 12 hours.
+
 ### More than 30 days
 
 With a Prometheus, graphs go back up to five years. It has to scrape agents for VMs, and replicas
