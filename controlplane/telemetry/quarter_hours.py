@@ -83,7 +83,8 @@ def cpus_in(keys: Keys, parts: Iterable[bytes]) -> Floats:
     weights = rows["covered_s"].astype(np.float64)
     covered_s = np.bincount(places, weights, len(keys))
     used_s = np.bincount(places, rows["cpus"] * weights, len(keys))
-    return np.divide(used_s, covered_s, out=found, where=covered_s >= COVERED_S_MIN)
+    np.divide(used_s, covered_s, out=found, where=covered_s >= COVERED_S_MIN)
+    return found
 
 
 def cluster_cpus(totals: Iterable[QuarterTotal]) -> dict[int, float]:
