@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from controlplane.commands.cluster.settings import SettingsPatch
-from controlplane.reconcilers.rebalance.advice import FIRST_AFTER_S
 from controlplane.services.checks.findings import list_findings
 from controlplane.services.history.operations import cancel_operation
 from shared.rebalance_settings import RebalanceMode, RebalancePatch
@@ -87,7 +86,11 @@ def test_all_replicas_give_the_same_advice() -> None:
         home.labels = {}
         home.crash_agent()
         start_agent(home)
-        await asyncio.sleep(FIRST_AFTER_S + 60)
+        await asyncio.sleep(20)
+        # A change of the mode brings the next plan forward.
+        for mode in (RebalanceMode.OFF, RebalanceMode.RECOMMEND):
+            await configure(bench, SettingsPatch(rebalance=RebalancePatch(mode=mode)))
+        await asyncio.sleep(70)
 
         details = []
         for name, replica in bench.cluster.replicas.items():

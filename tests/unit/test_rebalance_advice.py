@@ -28,7 +28,9 @@ RUN = RequestRebalance(order=RebalanceOrder(), steps=REBALANCING.names, by=SYSTE
 
 @pytest.fixture
 def world() -> BalancerWorld:
+    """Return a cluster whose leader makes its first plan in 15 minutes."""
     world = BalancerWorld()
+    world.clock.at += timedelta(minutes=45)
     world.put(replace(world.state.nodes[world.n2].record, labels={"zone": "b"}))
     return world
 
@@ -50,7 +52,7 @@ async def test_a_busy_node_is_a_warning_with_the_plan_and_the_command(world: Bal
     assert finding.verdict == "warning"
     assert finding.detail == (
         "1 node over 85 % busy at the week's peaks (n1: 95 %): 2 moves (4 GiB) would leave 0 busy "
-        "nodes (as of 2026-11-01 12:15 UTC)"
+        "nodes (as of 2026-11-01 13:00 UTC)"
     )
     assert finding.remedy.startswith("novacron cluster rebalance;")
     assert await found(world, ROLES["admin"] - CELL) == {}

@@ -22,8 +22,6 @@ from shared.rebalance_settings import RebalanceMode
 from shared.rebalancing import MovePurpose, RebalanceOrder
 
 EVERY_S = 3600.0
-# A new leader has more urgent work, and the advice of the one before still stands.
-FIRST_AFTER_S = 900.0
 NAMED_MAX = 3
 # Bounds the cluster's record, whatever the rules say.
 WORDS_MAX = 400
@@ -45,7 +43,8 @@ class AdviseRebalancing:
     def __init__(self, term: TermParts, capacity: Capacity) -> None:
         self._term = term
         self._capacity = capacity
-        self._due_s = term.clock.boottime_s() + FIRST_AFTER_S
+        # A new leader has more urgent work, and the advice of the one before still stands.
+        self._due_s = term.clock.boottime_s() + EVERY_S
         cluster = term.state.cluster()
         self._generation = 0 if cluster is None else cluster.balancer.generation
 
