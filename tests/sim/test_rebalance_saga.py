@@ -23,7 +23,8 @@ from shared.cluster_settings import MigrationSlotsPatch
 from shared.model import BootSpec, OperationState, VmSpec
 from shared.rebalancing import MoveState
 from shared.states import VmAction
-from tests.sim.bench import ADMIN, Bench, run
+from tests.sim.bench import Bench, run
+from tests.sim.cluster import ADMIN
 from tests.sim.test_drain import refuse, replace_call
 from tests.sim.test_node_loss import lose
 

@@ -20,7 +20,8 @@ from shared.model import Cluster, FinishedOperation
 from shared.rebalance_settings import RebalanceMode, RebalanceSettings
 from shared.rebalancing import REBALANCE, MovePurpose, MoveState, PlannedMove, RebalanceOrder
 from shared.states import VmAction
-from tests.unit.move_world import USER, MoveWorld
+from tests.unit.core_world import USER
+from tests.unit.move_world import MoveWorld
 from tests.unit.test_restoration import history_of, items_of, made
 
 MOVING, DONE = MoveState.MOVING, MoveState.DONE
