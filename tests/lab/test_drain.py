@@ -17,9 +17,9 @@ from controlplane.cli.core.wait import has_ended
 from controlplane.cli.vm.state import node_of
 from tests.lab.cluster import LabPlan
 from tests.lab.link import wait_until
-from tests.lab.migration_cell import MigrationCell, Spoilt, complaints, speaking_vm
+from tests.lab.migration_cell import MigrationCell, speaking_vm
+from tests.lab.moved_guests import COMMAND_LIMIT_S, novacron, rest_and_judge
 from tests.lab.novacron import NOVACRON, Novacron
-from tests.lab.pulses import PulseWitness
 from tests.lab.state import agent_program
 from tests.lab.strikes import REPLICA
 
@@ -28,7 +28,6 @@ pytestmark = pytest.mark.lab
 FIRST, *OTHERS = ("n1", "n2", "n3")
 KINDS = {"bare": "", "local": "default", "shared": "shared"}
 VMS = {f"{kind}-{n}": pool for n in (1, 2) for kind, pool in KINDS.items()}
-COMMAND_LIMIT_S = 180.0
 INTERRUPTED = 130
 WAIT_AGAIN = re.compile(r"^ *wait again: novacron op wait (op-\w+)$", re.MULTILINE)
 UNDO = re.compile(r"^ *undo it: *novacron op cancel (op-\w+)$", re.MULTILINE)
@@ -38,9 +37,9 @@ UNDO = re.compile(r"^ *undo it: *novacron op cancel (op-\w+)$", re.MULTILINE)
 def cell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MigrationCell]:
     scratch = tmp_path_factory.mktemp("cell")
     with MigrationCell(scratch, LabPlan(nodes=3)) as cell:
-        _novacron(cell, "node", "cordon", *OTHERS)
+        novacron(cell, "node", "cordon", *OTHERS)
         cell.create(*(speaking_vm(name, pool=pool) for name, pool in VMS.items()))
-        _novacron(cell, "node", "uncordon", *OTHERS)
+        novacron(cell, "node", "uncordon", *OTHERS)
         yield cell
 
 
@@ -50,14 +49,14 @@ def test_a_drain_goes_on_without_its_terminal_and_its_leader(cell: MigrationCell
         said = _interrupted_drain(cell, FIRST)
         cell.trial.killed_and_back(REPLICA)
         operation = _named(WAIT_AGAIN, said)
-        assert operation in _novacron(cell, "op", "wait", operation)
+        assert operation in novacron(cell, "op", "wait", operation)
         assert cell.trial.api.operation(operation).state == "succeeded"
-        _rest_and_judge(cell, witness, since)
+        rest_and_judge(cell, witness, since, VMS)
     node = cell.trial.node_view(FIRST)
     assert node.cordoned
     assert node.allocated.vms == 0
     assert FIRST not in {node_of(vm) for vm in cell.trial.vms().values()}
-    _novacron(cell, "node", "uncordon", FIRST)
+    novacron(cell, "node", "uncordon", FIRST)
     assert not cell.trial.node_view(FIRST).cordoned
 
 
@@ -70,10 +69,10 @@ def test_a_cancelled_drain_leaves_its_node_open(cell: MigrationCell) -> None:
         operation = _named(UNDO, said)
         # Two leave a node at once, and none has left for good before its agent has said so.
         with cell.trial.stopped(agent_program(fullest)):
-            _novacron(cell, "op", "cancel", operation, "--no-wait")
+            novacron(cell, "op", "cancel", operation, "--no-wait")
         api = cell.trial.api
         assert api.wait(api.operation(operation)).state == "cancelled"
-        _rest_and_judge(cell, witness, since)
+        rest_and_judge(cell, witness, since, VMS)
     assert not cell.trial.node_view(fullest).cordoned
     left = [vm for vm in cell.trial.vms().values() if node_of(vm) == fullest]
     assert left, "it had moved all of them before it was cancelled"
@@ -120,33 +119,3 @@ def _named(line: re.Pattern[str], said: str) -> str:
     found = line.search(said)
     assert found is not None, said
     return found.group(1)
-
-
-def _rest_and_judge(cell: MigrationCell, witness: PulseWitness, since: float) -> None:
-    """Hold that every guest lives on, never ran twice, and that nothing is left over."""
-    try:
-        cell.rest(*VMS)
-    except Spoilt as spoilt:
-        print(f"\nQEMU spoilt a guest: {spoilt}")
-    for vm in cell.trial.vms().values():
-        seen = witness.account(vm.id)
-        if said := seen.last_words(since):
-            print(f"\nQEMU spoilt {vm.name}: {said[0]}")
-        else:
-            began = [pulse for pulse in seen.pulses if pulse.at < since]
-            boots = len({pulse.boot for pulse in began})
-            assert complaints(seen, boots, since) == [], vm.name
-
-
-def _novacron(cell: MigrationCell, *words: str) -> str:
-    done = subprocess.run(
-        (*NOVACRON, *words),
-        env=Novacron(cell.lab.state()).environ,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        timeout=COMMAND_LIMIT_S,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout
-    return done.stdout
