@@ -44,6 +44,8 @@ CALLED_BY_USE_CASES: dict[str, str] = {
     "open_with_terminal_code": "is a way of ``open_session``",
     "planned": "is part of a plan",
     "proven_user": "checks the caller's password once more",
+    "room_moves": "is part of an explanation, and empty for who may not see nodes",
+    "room_moves_of_first": "is part of the capacity",
     "second_factor_proof": "is part of a login",
     "show_cluster": "is the answer of those that read or change the cluster",
     "with_node": "is part of a plan",
