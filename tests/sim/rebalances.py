@@ -82,6 +82,9 @@ class Rebalances:
         is_auto, slots = self._rng.random() < AUTO_SHARE, self._rng.random() < ONE_SLOT_SHARE
         if slots:
             await self._set(migrations=MigrationSlotsPatch(out_of_node=1, into_node=1))
+        # Before a node is lost: once the load is even, no node has room for a large VM.
+        await self._ask(NewRebalance(copy_disks=True))
+        await self._make_room()
         while loop.time() < end_s:
             cluster = self._ledger.rebalances.cluster
             if is_auto and cluster is not None and cluster.rebalance.mode is not RebalanceMode.AUTO:
@@ -124,8 +127,8 @@ class Rebalances:
             tasks.create_task(self._ask(NewRebalance(for_vm=name, copy_disks=True)))
             if await self._scene.until(lambda: bool(self.open_moves()), PLANNED_LIMIT_S):
                 for _ in range(3):
-                    await self._scene.last(*MEANWHILE_S)
                     tasks.create_task(self._create(SMALL_MIB))
+                    await self._scene.last(*MEANWHILE_S)
         large = [vm for vm in self._vms() if vm.name == name]
         await asyncio.gather(*(self.client.delete(vm.id) for vm in large))
 

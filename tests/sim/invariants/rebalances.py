@@ -35,8 +35,9 @@ class _Move(Struct, frozen=True):
 
 def moving_vm_fits_on_both(before: Ledger, event: SimEvent) -> Iterator[str]:
     """I32: No commit takes a node past its limits, with each moving VM on both of its nodes."""
-    for _, node_id, there in _arrivals(before, event):
-        yield from overrun(before.nodes[node_id], there)
+    for vm, node_id, there in _arrivals(before, event):
+        comes = "is placed" if vm.status.migration is None else "migrates"
+        yield from (f"{vm.name} {comes}: {each}" for each in overrun(before.nodes[node_id], there))
 
 
 def reserved_room_is_kept(before: Ledger, event: SimEvent) -> Iterator[str]:

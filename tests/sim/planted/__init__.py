@@ -126,7 +126,7 @@ RESTARTS = SimulationSettings(
     operations=4, faults=0, losses=LossSettings(count=0), teams=NO_TEAMS, backups=False, restarts=12
 )
 CROWDED = replace(NO_LOSSES, crowded=True, faults=0, duration_s=200.0)
-REBALANCES = replace(NO_LOSSES, rebalances_every=1, operations=4, faults=0, duration_s=150.0)
+REBALANCES = replace(NO_LOSSES, rebalances_every=1, operations=4, faults=0, duration_s=20.0)
 # Migrations, and what goes wrong while they switch.
 MOVES = SimulationSettings(
     operations=120,
