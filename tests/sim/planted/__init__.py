@@ -299,6 +299,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(
         rebalancing.next_move_takes_room_too_early,
         rebalances.moving_vm_fits_on_both,
+        first=5,
         among=REBALANCES,
     ),
     PlantedBug(
