@@ -89,6 +89,7 @@ def test_cancelled_run_drops_the_moves_that_wait(site: SimulatedSite, open_page:
     assert barriers(page) == {}
 
 
+@pytest.mark.long
 def test_unknown_vm_is_named_and_nothing_can_be_started(
     sights: ServedWorld, open_page: Open, expected: list[str]
 ) -> None:
