@@ -4139,7 +4139,7 @@ export interface StandbyVmView {
 }
 
 /** Why a VM is not moved. */
-export type StayReason = "at_work" | "devices" | "emulated" | "local_disks" | "no_figures" | "no_other_node" | "node_away" | "not_asked" | "not_running" | "not_worth_it" | "opted_out" | "policy" | "resting" | "strict" | "tied" | "together" | "too_busy";
+export type StayReason = "at_work" | "devices" | "emulated" | "left_out" | "local_disks" | "no_figures" | "no_other_node" | "node_away" | "not_asked" | "not_running" | "not_worth_it" | "opted_out" | "policy" | "resting" | "strict" | "tied" | "together" | "too_busy";
 
 /** `count` VMs stay for one reason; `message` says it in words, and `vms` names a few. */
 export interface Staying {
