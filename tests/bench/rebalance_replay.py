@@ -56,22 +56,25 @@ BUSY_PART = 0.85
 STARTS = 13
 LEFT_MAX = 0.25
 MOVES_PART_MAX = 0.1
-SETTINGS = SchedulerSettings()
+# These VMs have 3.3 vCPUs for each CPU. The default limit of 4 keeps idle ones from gathering.
+SETTINGS = SchedulerSettings(cpu_overcommit=8.0)
 
 
 class Replay:
     """The cluster under one balancer; ``now`` is the first quarter hour that has not passed.
 
-    ``seed`` decides the first places. With ``restart``, plans keep room for the loss of nodes.
+    ``seed`` decides the first places. The VMs do not restart elsewhere: to keep room for lost nodes
+    would make each of the 1,900 hourly plans several times as slow.
     """
 
-    def __init__(self, seed: int = 0, *, restart: bool = True) -> None:
+    def __init__(self, seed: int = 0) -> None:
         with np.load(TRACE) as trace:
             self.use: Floats = (trace["use"] / 255.0) ** 2 * 32
-            vcpus = np.maximum(trace["vcpus"], 1).astype(int).tolist()
+            self.cpus = round(np.percentile(self.use.sum(axis=0), 99.5) / CPUS_AT_BUSIEST / NODES)
+            # No node takes a VM with more vCPUs than it has CPUs, so such a VM could never move.
+            vcpus = np.clip(trace["vcpus"], 1, self.cpus).astype(int).tolist()
             memory_mib = np.ceil(np.maximum(trace["memory_gib"], 0.25) * 1024).astype(int).tolist()
         needed_mib = list(map(memory_needed_mib, memory_mib, vcpus))
-        self.cpus = round(np.percentile(self.use.sum(axis=0), 99.5) / CPUS_AT_BUSIEST / NODES)
         node_mib = math.ceil(sum(needed_mib) / MEMORY_PROMISED / NODES)
         memory = str(node_mib + SETTINGS.memory_reserve_mib)
         self.nodes = [make_node(f"n{n}", cpus=str(self.cpus), memory=memory) for n in range(NODES)]
@@ -81,7 +84,7 @@ class Replay:
             make_vm(f"v{n}", on=f"n{place}", vcpus=str(vcpus[n]), memory=str(memory_mib[n]))
             for n, place in enumerate(self.places)
         ]
-        self.vms = [replace(vm, spec=replace(vm.spec, ha=HaSpec(restart=restart))) for vm in vms]
+        self.vms = [replace(vm, spec=replace(vm.spec, ha=HaSpec(restart=False))) for vm in vms]
         self.planner = Planner(build_snapshot(self.nodes, self.vms, SETTINGS))
         self.vm_ids = [vm.id for vm in self.vms]
         self.vcpus = sum(vcpus)
@@ -148,8 +151,7 @@ class Replay:
 
 
 def run() -> list[BenchResult]:
-    # The hourly balancer keeps no room for lost nodes: that would make its 1,900 plans slow.
-    ours, hourly = Replay(), Replay(restart=False)
+    ours, hourly = Replay(), Replay()
     without = sum(Replay(seed).lacking_part(lambda _: None) for seed in range(STARTS)) / STARTS
     left, left_hourly = ours.lacking_part(nightly_with_relief), hourly.lacking_part(every_hour)
     days = (ours.use.shape[1] - WEEK) / DAY
