@@ -72,6 +72,9 @@ TURNS_IN_A_LOOP: dict[str, str] = {}
 PURE_IMPORTS = {
     "__future__",
     "collections",
+    "contextlib",
+    # For times that are handed in; another test finds each look at a clock.
+    "datetime",
     "enum",
     "functools",
     "math",
