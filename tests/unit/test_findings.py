@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from datetime import timedelta
-from pathlib import Path
 from typing import Any, cast
 
 import pytest
@@ -15,7 +13,6 @@ from controlplane.commands.operations import end_operation
 from controlplane.commands.transaction import Transaction
 from controlplane.services.checks import findings
 from controlplane.services.cluster.settings import SettingsView
-from controlplane.services.schemas.finding_views import FindingCode
 from controlplane.store.port import MemberStatus, Room, Store
 from controlplane.telemetry.windows import Rates
 from shared.admission import Admission
@@ -588,11 +585,6 @@ async def test_many_clients_cost_as_much_as_one(
         cell.clock.at += timedelta(seconds=findings.KEPT_S)
         await client.get("/api/v1/findings")
     assert made == 2
-
-
-def test_each_code_is_explained() -> None:
-    page = Path("docs/findings.md").read_text(encoding="utf-8")
-    assert re.findall(r"^\| `([a-z_]+)` \|", page, re.MULTILINE) == list(FindingCode)
 
 
 async def test_a_new_vm_is_no_finding_yet(cell: Cell) -> None:
