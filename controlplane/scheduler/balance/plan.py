@@ -88,7 +88,7 @@ def _make_room(draft: Draft) -> _Outcome:
     room, loads = plan_room(draft.situation), draft.loads
     for move in room.moves:
         draft.make(Step(loads.number_of[move.vm], loads.row_of[move.destination], move.purpose))
-    notes = [f"No room can be made: {room.why_not}."] if room.why_not else []
+    notes = [f"{room.why_not[0].upper()}{room.why_not[1:]}."] if room.why_not else []
     return _Outcome(purpose=MovePurpose.ROOM, room_on=room.node, notes=notes)
 
 
