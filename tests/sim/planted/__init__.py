@@ -174,7 +174,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(control_plane.leftovers_are_no_rivals, moves.start_has_no_rival, first=64),
     PlantedBug(control_plane.ids_are_used_again, records.operation_ends_once),
     PlantedBug(control_plane.ids_are_used_again, guests.deleted_is_gone),
-    PlantedBug(control_plane.keys_are_not_kept, records.key_is_used_once, first=8),
+    PlantedBug(control_plane.keys_are_not_kept, records.key_is_used_once, first=9),
     PlantedBug(control_plane.a_stop_is_not_audited, records.changes_are_audited, first=21),
     PlantedBug(control_plane.lost_watches_are_forgotten, records.views_are_monotone, first=29),
     PlantedBug(
@@ -183,7 +183,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(
         control_plane.takeover_without_a_listing,
         guests.generations_only_rise,
-        first=1057,
+        first=1058,
         among=BUSY,
     ),
     PlantedBug(control_plane.silence_is_proof, losses.off_is_proven, among=LOSSES),
