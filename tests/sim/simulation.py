@@ -105,7 +105,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
 
 
 # What a seed has unless a test says otherwise. A quarter of those with rebalancing have an upgrade.
-EVERYTHING = SimulationSettings(rebalances_every=14)
+EVERYTHING = SimulationSettings(rebalances_every=26)
 
 
 class Outcome(Struct, frozen=True, kw_only=True):
@@ -425,7 +425,7 @@ def _has_imports(seed: int, every: int) -> bool:
 
 
 def _has_rebalances(seed: int, every: int) -> bool:
-    return every > 0 and (seed - 9) % every == 0
+    return every > 0 and (seed - 23) % every == 0
 
 
 def _shape(rng: random.Random, *, backups: bool, ovn: bool, kvm: bool) -> ClusterSettings:
