@@ -161,7 +161,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(agents.cut_off_agents_pause_guests, guests.pause_was_wanted),
     PlantedBug(agents.gone_vms_are_remembered, records.nothing_grows_without_bound, first=2),
     PlantedBug(
-        control_plane.failures_reported_as_success, records.nothing_acknowledged_is_lost, first=25
+        control_plane.failures_reported_as_success, records.nothing_acknowledged_is_lost, first=30
     ),
     PlantedBug(
         control_plane.acknowledged_before_it_is_stored, records.nothing_acknowledged_is_lost
@@ -175,7 +175,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(control_plane.ids_are_used_again, records.operation_ends_once),
     PlantedBug(control_plane.ids_are_used_again, guests.deleted_is_gone),
     PlantedBug(control_plane.keys_are_not_kept, records.key_is_used_once, first=9),
-    PlantedBug(control_plane.a_stop_is_not_audited, records.changes_are_audited, first=21),
+    PlantedBug(control_plane.a_stop_is_not_audited, records.changes_are_audited, first=27),
     PlantedBug(control_plane.lost_watches_are_forgotten, records.views_are_monotone, first=29),
     PlantedBug(
         control_plane.old_memory_says_what_is_there, records.what_is_there_is_found, first=14
