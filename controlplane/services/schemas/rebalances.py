@@ -7,9 +7,10 @@ from datetime import datetime
 from msgspec import Struct
 
 from controlplane.scheduler.balance.plans import BrokenRule, NodeBalance, Staying
-from controlplane.services.schemas.requests import PageQuery, Reference, States
+from controlplane.services.schemas.requests import PageQuery, States
 from controlplane.services.schemas.views import Progress
 from shared.model import OperationState, Problem
+from shared.names import Reference
 from shared.rebalancing import PlannedMove, RebalanceOrder
 
 
