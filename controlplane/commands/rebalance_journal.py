@@ -58,6 +58,11 @@ def all_closed(operation: Operation, why: str) -> Operation:
     )
 
 
+def is_of_automatic_run(transaction: Transaction, child: Operation) -> bool:
+    run = transaction.find(Operation, child.parent or "")
+    return run is not None and isinstance(run.saga, RebalanceJournal) and run.saga.order.automatic
+
+
 def note_child_end(transaction: Transaction, child: Operation) -> None:
     """Record how an operation has ended, if it is a move of an open run."""
     run = transaction.find(Operation, child.parent or "")

@@ -13,10 +13,12 @@ from controlplane.sagas.drain import DRAINING
 from controlplane.sagas.migrate import MIGRATION
 from shared.codec import pack
 from shared.errors import FieldError
+from shared.identity import Role
 from shared.inventory import MigrationFacts
 from shared.model import DiskSpec, StepState
 from shared.protocol import DestinationCheck, Query, QueryKind, SourceCheck
 from tests.unit.api_world import World, new_vm
+from tests.unit.tenant_world import make_user, token_of
 
 V1 = "/api/v1"
 MIGRATE = f"{V1}/vms/web-1/actions/migrate"
@@ -245,3 +247,12 @@ async def test_cancelling_an_operation_that_is_no_open_saga_is_refused(cell: Cel
     for operation_id, status in ((waiting, 409), (ended, 409), ("op-none", 404)):
         answer = await cell.post(f"{V1}/operations/{operation_id}/actions/cancel")
         assert answer.status_code == status, operation_id
+
+
+async def test_a_migration_is_audited_whatever_its_user_is_called(cell: Cell) -> None:
+    token = token_of(cell, make_user(cell, "leader", {"default": Role.OPERATOR}))
+    async with cell.client(token=token) as client:
+        assert (await client.post(MIGRATE, json={})).status_code == 202
+
+    (record,) = (await cell.get(f"{V1}/audit-records?last=1"))["items"]
+    assert (record["action"], record["by"]) == ("vm.migrate", "leader")

@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.operations import open_operation_id, put_vm, vm_gone_from_node
+from controlplane.commands.rebalance_journal import is_of_automatic_run
 from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_level, require_level
@@ -163,7 +164,7 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
             parent=parent,
         )
         open_saga(transaction, operation)
-        if self.by.principal != "leader":  # Nobody has asked for a move of an automatic run.
+        if not is_of_automatic_run(transaction, operation):  # Nobody has asked for that.
             transaction.audit(MIGRATE, vm.id, self.by, vm.tenant)
         _event(transaction, "vm.migrate_requested", vm, self.by.principal, operation=operation.id)
         if stopped is not None:
