@@ -149,6 +149,10 @@ class HttpAnswer:
                 return
             await self._feed()
 
+    def ends_with_connection(self) -> bool:
+        """Return whether only the end of the connection ends the body, whole or not."""
+        return self.headers.keys().isdisjoint(("content-length", "transfer-encoding"))
+
     async def _feed(self) -> int:
         try:
             async with asyncio.timeout(SILENCE_S):

@@ -133,13 +133,14 @@ class ServiceAccount(Account, frozen=True, kw_only=True):
 class SignedOn(Struct, frozen=True, kw_only=True, gc=False):
     """The sign-on that a session came from, as the provider's log-out will name it.
 
-    ``issued_at`` is by the provider's clock.
+    ``issued_at`` is by the provider's clock, ``at`` by the leader's.
     """
 
     provider: str
     sub: str = ""
     sid: str = ""
     issued_at: int = 0
+    at: datetime | None = None
 
 
 class Session(Record, frozen=True, kw_only=True):

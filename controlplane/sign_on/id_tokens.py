@@ -59,7 +59,7 @@ def read_keys(text: bytes | str) -> tuple[jwt.PyJWK, ...]:
         if each.get("kty") in ("RSA", "EC", "OKP") and each.get("use", "sig") == "sig":
             try:
                 keys.append(jwt.PyJWK(each))
-            except (jwt.PyJWTError, ValueError, TypeError, KeyError):
+            except (jwt.PyJWTError, ValueError, TypeError, KeyError, NotImplementedError):
                 continue  # of a kind that came later
     if not keys:
         raise ValueError("has no public key that signs with RSA, ECDSA or EdDSA")

@@ -106,6 +106,9 @@ class Issuer:
                     f"it calls itself {printable(found.issuer)}, not {issuer}: delete the "
                     "provider, and create it with exactly that issuer"
                 )
+            if not self._provider.client_id:
+                # Kubernetes names endpoints that are no URLs; programs need none of them.
+                found = Endpoints(found.issuer, found.jwks_uri)
             _check_urls(found)
         self._endpoints, self._endpoints_at_s = found, self._clock.boottime_s()
         return found

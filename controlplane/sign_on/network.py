@@ -74,10 +74,15 @@ async def _exchange(url: HttpUrl, call: HttpCall) -> HttpReply:
         connection, request, headers, urlencode(call.form or {}).encode()
     ) as answer:
         body = b""
-        async for part in answer.body():
-            body += part
-            if len(body) > ANSWER_BYTES_MAX:
-                raise ProviderFailed(f"the answer of {call.url} has more than 1 MiB")
+        try:
+            async for part in answer.body():
+                body += part
+                if len(body) > ANSWER_BYTES_MAX:
+                    raise ProviderFailed(f"the answer of {call.url} has more than 1 MiB")
+        except Disconnected:
+            # A body that was cut is no JSON.
+            if not answer.ends_with_connection():
+                raise
         return HttpReply(answer.status, body)
 
 

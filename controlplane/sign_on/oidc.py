@@ -35,6 +35,10 @@ PASTE = (
     "paste its command here"
 )
 _WRONG_CLIENT = frozenset({"invalid_client", "unauthorized_client"})
+# What a firewall before the provider answers to a form that it dislikes.
+_REFUSED_CONTENT = frozenset(
+    {HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.REQUEST_ENTITY_TOO_LARGE}
+)
 
 
 class Secrets(Struct, frozen=True):
@@ -120,8 +124,9 @@ class OidcClient:
         if names_itself and iss != self._provider.issuer:
             raise SignOnRefused(f"the answer is not from {self._provider.name}: begin again")
         form = {"grant_type": "authorization_code", "code": code, "redirect_uri": redirect_uri}
+        form["code_verifier"] = secrets.verifier
         with self._breaker.step("token"):
-            answer = await self._tokens({**form, "code_verifier": secrets.verifier})
+            answer = await self._tokens(form, has_foreign_code=True)
             if isinstance(answer, _Refusal):
                 self._check_client(answer)
                 raise SignOnRefused(
@@ -184,27 +189,36 @@ class OidcClient:
             "code_challenge_method": "S256",
         }
 
-    async def _tokens(self, form: dict[str, str]) -> _Tokens | _Refusal:
+    async def _tokens(
+        self, form: dict[str, str], *, has_foreign_code: bool = False
+    ) -> _Tokens | _Refusal:
         url = _offered((await self._issuer.endpoints()).token_endpoint)
-        answer = await self._post(url, form)
+        answer = await self._post(url, form, has_foreign_code=has_foreign_code)
         return answer if isinstance(answer, _Refusal) else decoded(answer, _Tokens, url)
 
-    async def _post(self, url: str, form: dict[str, str]) -> bytes | _Refusal:
+    async def _post(
+        self, url: str, form: dict[str, str], *, has_foreign_code: bool = False
+    ) -> bytes | _Refusal:
+        """``has_foreign_code``: a stranger may have written it, so a refusal is no failure."""
         provider, authorization = self._provider, ""
-        form = {**form, "client_id": provider.client_id}
         if secret := client_secret(self._encryptor, provider):
             methods = (await self._issuer.endpoints()).token_endpoint_auth_methods_supported
             if not methods or "client_secret_basic" in methods:
                 both = f"{quote(provider.client_id, safe='')}:{quote(secret, safe='')}"
                 authorization = f"Basic {base64.b64encode(both.encode()).decode()}"
             else:
-                form["client_secret"] = secret
+                form = {**form, "client_secret": secret}
+        if not authorization:
+            # Okta refuses a request that names the client twice.
+            form = {**form, "client_id": provider.client_id}
         reply = await self._wire.fetch(HttpCall(url, provider.ca, form, authorization))
         if reply.status == HTTPStatus.OK:
             return reply.body
         if HTTPStatus(400) <= reply.status < HTTPStatus.TOO_MANY_REQUESTS:
             with suppress(ProviderFailed):
                 return decoded(reply.body, _Refusal, url)
+        if has_foreign_code and reply.status in _REFUSED_CONTENT:
+            return _Refusal(f"status {reply.status}")
         raise unexpected(reply, url)
 
     async def _person(self, tokens: _Tokens, nonce: str | None) -> Person:
@@ -235,6 +249,8 @@ class OidcClient:
             raise ProviderFailed("its access token is not fit for a header")
         bearer = f"Bearer {tokens.access_token}"
         reply = await self._wire.fetch(HttpCall(url, provider.ca, authorization=bearer))
+        if reply.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+            return claims  # as AD FS does: it has no more for this client than the ID token
         if reply.status != HTTPStatus.OK:
             raise unexpected(reply, url)
         more = decoded(reply.body, dict[str, Any], url)

@@ -51,6 +51,8 @@ class OwnProvider:
         self.lies = {}
         self.away = ""
         self.forbids_devices = False
+        # The status with which a path answers instead.
+        self.refuses = {}
         self.calls = []
         self.wrong = Counter()
         self.document = {
@@ -112,6 +114,8 @@ class OwnProvider:
     async def fetch(self, call: HttpCall) -> HttpReply:
         path = call.url.removeprefix(self.issuer)
         self._arrive(path)
+        if path in self.refuses:
+            return HttpReply(self.refuses[path], b"<html>No")
         if path == DISCOVERY:
             return _reply(self.document)
         if path == "/keys":
@@ -121,6 +125,8 @@ class OwnProvider:
             return _reply({"sub": f"sub-{person}", "groups": self.groups.get(person, [])})
         if path not in ("/token", "/device"):
             return HttpReply(404, b"not here")
+        if path == "/token" and call.authorization and "client_id" in call.form:
+            return _reply({"error": "invalid_request", "error_description": "named twice"}, 400)
         if not self._is_client(call):
             return _reply({"error": "invalid_client"}, 401)
         return self._token(call.form) if path == "/token" else self._device(call.form)

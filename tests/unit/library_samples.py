@@ -172,7 +172,9 @@ LIBRARY: tuple[Struct, ...] = (
         address="10.0.0.7",
         browser=True,
         ends_at=AT,
-        signed_on=identity.SignedOn(provider="identity-provider-1", sub="a1", sid="s", issued_at=7),
+        signed_on=identity.SignedOn(
+            provider="identity-provider-1", sub="a1", sid="s", issued_at=7, at=AT
+        ),
         trust="trust-1",
     ),
     identity.LoginLink(

@@ -58,6 +58,7 @@ async def test_a_provider_names_what_to_register_and_keeps_its_secret_sealed(wor
         ({"issuer": ISSUER, "client_secret": "s", "base": "dc=x"}, ["/client_secret", "/base"]),
         ({"issuer": ISSUER, "keys": json.dumps({"keys": [{"kty": "OKP", "d": "x"}]})}, ["/keys"]),
         ({"issuer": ISSUER, "keys": json.dumps({"keys": [{"kty": "oct", "k": "eA"}]})}, ["/keys"]),
+        ({"issuer": ISSUER, "keys": '{"keys": [{"kty": "RSA", "alg": "none"}]}'}, ["/keys"]),
         ({"ldap": ["dc1"], "person": "uid=ada"}, ["/ldap/0", "/base", "/person"]),
     ],
 )

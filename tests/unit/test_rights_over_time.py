@@ -86,6 +86,7 @@ async def test_joining_ends_an_operators_password_after_the_last_key_has_ended(
 async def test_an_old_session_without_a_password_cannot_add_a_login(world: Company) -> None:
     token = await world.sign_on("ada")
     world.clock.at += timedelta(minutes=6)
+    await world.sign_on("ada")  # in another terminal
     async with world.client(token=token) as client:
         answer = await client.post(f"{API}/me/actions/add-login", json={"provider": "office"})
     assert (answer.status_code, "sign on again" in answer.text) == (403, True)

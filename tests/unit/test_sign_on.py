@@ -204,6 +204,26 @@ async def test_groups_that_could_not_be_read_are_not_lost(world):
     assert await world.may(session)
 
 
+async def test_a_userinfo_that_is_not_for_this_client_has_no_groups(world):
+    session = await world.sign_on()
+    world.provider.lies, world.provider.refuses = {"groups": None}, {"/userinfo": 401}
+
+    assert "no groups came" in refusal(await world.try_sign_on())[1]
+    assert not await world.may(session)
+
+
+async def test_codes_that_a_firewall_refuses_hold_up_nobody(world):
+    begun = await world.begun()
+    world.provider.refuses = {"/token": 413}
+    for _ in range(FAILURES_MAX + 1):
+        answer = await world.finish(begun, {"code": "x", "state": begun["state"], "iss": ISSUER})
+        assert "status 413" in refusal(answer)[1]
+    tested = await world.send("POST", f"{PROVIDER}/actions/test", token="")
+    assert refusal(tested)[0] == "provider_failed"
+    world.provider.refuses = {}
+    assert await world.may(await world.sign_on())
+
+
 async def test_the_secret_goes_in_the_form_where_the_provider_wants_that(world):
     world.provider.document["token_endpoint_auth_methods_supported"] = ["client_secret_post"]
     assert await world.may(await world.sign_on())

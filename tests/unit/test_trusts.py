@@ -121,6 +121,11 @@ async def test_equal_names_in_two_tenants_are_never_guessed_between(world):
     assert await world.may(await token_of(world, tenant="default"))
 
 
+async def test_endpoints_that_programs_do_not_need_may_be_anything(world):
+    world.provider.document["authorization_endpoint"] = "urn:kubernetes:programmatic_authorization"
+    assert await world.may(await token_of(world))
+
+
 async def test_an_issuer_with_given_keys_is_never_asked(world):
     await world.admin("PATCH", "/identity-providers/builds", {"keys": world.provider.key_set()})
     world.provider.away = "behind a firewall"

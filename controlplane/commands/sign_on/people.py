@@ -149,7 +149,8 @@ class SignOn(Struct, frozen=True, kw_only=True, tag="sign_on"):
 
     def _open(self, transaction: Transaction, user: User, by: Author) -> str:
         ends_at = transaction.now + timedelta(hours=sign_on_settings(transaction).hours)
-        session = replace(self.session, user=user.id, signed_on=self._signed_on, ends_at=ends_at)
+        signed_on = replace(self._signed_on, at=transaction.now)
+        session = replace(self.session, user=user.id, signed_on=signed_on, ends_at=ends_at)
         return store_session(transaction, session, by)
 
 

@@ -6,7 +6,7 @@ import hmac
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import datetime, timedelta
+from datetime import timedelta
 
 from msgspec.structs import replace
 
@@ -44,7 +44,7 @@ from shared.errors import (
     TooManyAttempts,
     ValidationFailed,
 )
-from shared.identity import Session, User
+from shared.identity import Session
 from shared.problems import NAMED_MAX
 from shared.sign_on import IdentityProvider, LogOut, Person, ProviderKind
 
@@ -82,7 +82,7 @@ async def add_login(context: Context, principal: Principal, new: NewLogin) -> Si
             message = "is required: the present password of your account"
             raise ValidationFailed((FieldError("/password", "missing", message),))
         await proven_user(context, principal, new.password)
-    elif not _has_just_signed_on(user, context.clock.now()):
+    elif not _has_just_signed_on(context, principal):
         raise Forbidden(
             f"{user.name} has no password to confirm this with: sign on again, then add the login "
             f"within {JUST_NOW.seconds // 60} minutes"
@@ -225,8 +225,11 @@ async def _begin(
     return replace(view, handle=handle_of(context, begun), expires_at=begun.expires_at)
 
 
-def _has_just_signed_on(user: User, now: datetime) -> bool:
-    return any(each.signed_on_at and now - each.signed_on_at <= JUST_NOW for each in user.logins)
+def _has_just_signed_on(context: Context, principal: Principal) -> bool:
+    """Return whether the caller's own session is of a new sign-on, not just any of the user's."""
+    session = context.state.find(Session, principal.credential)
+    at = None if session is None or session.signed_on is None else session.signed_on.at
+    return at is not None and context.clock.now() - at <= JUST_NOW
 
 
 @contextmanager
@@ -246,8 +249,8 @@ def _without_role(provider: IdentityProvider, person: Person) -> str:
     came = f"your groups {shown}{more} have none" if shown else "no groups came with you"
     login = shlex.quote(f"{provider.name}:{printable(person.subject)}")
     return (
-        f"you have signed on at {provider.name}, but have no role here: {came}. "
-        "An administrator can give "
-        f"a group one (novacron identity-provider grant {provider.name} GROUP ROLE --in TENANT), "
-        f"or let in just you (novacron user create USER --login {login}, then novacron user grant)"
+        f"you have signed on at {provider.name}, but have no role here: {came}. An administrator "
+        f"can give a group one (novacron identity-provider grant {provider.name} GROUP ROLE --in "
+        f"TENANT), or let in just you (novacron user create USER --login {login}, then novacron "
+        "user grant)"
     )
