@@ -74,6 +74,7 @@ class RebalanceJournal(Struct, frozen=True, kw_only=True, tag="rebalance", gc=Fa
     """``planned_at`` is set once the ``moves`` are known. ``left_out``: more would have helped.
 
     Until the run ends, the VM of ``order.for_vm`` counts on the node ``room_on`` for all others.
+    ``warnings`` say what the plan costs; the run's notes have them at its end.
     """
 
     order: RebalanceOrder
@@ -82,3 +83,4 @@ class RebalanceJournal(Struct, frozen=True, kw_only=True, tag="rebalance", gc=Fa
     left_out: bool = False
     room_on: str = ""
     failures_in_a_row: int = 0
+    warnings: tuple[str, ...] = ()

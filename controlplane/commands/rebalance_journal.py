@@ -46,8 +46,12 @@ def with_moves(operation: Operation, changed: Mapping[int, PlannedMove]) -> Oper
 
 def closed(move: PlannedMove, why: str, state: MoveState = MoveState.DROPPED) -> PlannedMove:
     """Return a move that has ended, with the reason."""
-    outcome = why if len(why) <= OUTCOME_CHARS_MAX else f"{why[:OUTCOME_CHARS_MAX]}..."
-    return replace(move, state=state, outcome=outcome)
+    return replace(move, state=state, outcome=shortened(why))
+
+
+def shortened(text: str) -> str:
+    """Return a move's reason or outcome as the journal holds it."""
+    return text if len(text) <= OUTCOME_CHARS_MAX else f"{text[:OUTCOME_CHARS_MAX]}..."
 
 
 def all_closed(operation: Operation, why: str) -> Operation:

@@ -107,7 +107,11 @@ def plan_restarts(
         company = groups.left_with(vm)
         if placement.node is not None and company:
             requests = [(vm, request), *((each, request_for(each, node)) for each, node in company)]
-            if places := find_places(planner, requests):
+            places = find_places(planner, requests)
+            if not places and planner.snapshot.held is not None:
+                planner.hold(None)
+                places = find_places(planner, requests)
+            if places:
                 placement = replace(placement, node=places[vm.id])
         if placement.node is None:
             planner.put_back(loads)

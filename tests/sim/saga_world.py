@@ -37,12 +37,14 @@ from controlplane.services.node.drains import drain_node
 from controlplane.services.node.fencing import fence_node
 from controlplane.services.node.nodes import confirm_off, set_cordon
 from controlplane.services.node.power import test_power
+from controlplane.services.rebalance.rebalances import rebalance
 from controlplane.services.schemas.backups import (
     NewBackup,
     RestoreInto,
     RestoreOrder,
     VerifyOrder,
 )
+from controlplane.services.schemas.rebalances import NewRebalance
 from controlplane.services.schemas.requests import CordonOrder, DrainOrder, MigrateOrder, NewVm
 from controlplane.services.standby.standbys import NewStandby, create_standby
 from controlplane.services.standby.starts import StandbyStartOrder, start_from_standby
@@ -63,6 +65,7 @@ from shared.model import (
     VmSpec,
 )
 from shared.problems import problem
+from shared.rebalancing import REBALANCE
 from shared.states import OPERATION_ENDS, VmAction
 from tests.sim import saga_imports
 from tests.sim.backups import TARGETS, add_vault
@@ -287,6 +290,16 @@ async def _drain(world: SagaWorld, target: str) -> None:
     await drain_node(world.cluster.context(), ADMIN, target, DrainOrder())
 
 
+async def _uneven(world: SagaWorld) -> str:
+    for name in ("web", "db"):
+        await world.vm(name, SHARED_POOL)
+    return world.home
+
+
+async def _rebalance(world: SagaWorld, target: str) -> None:
+    await rebalance(world.cluster.context(), ADMIN, NewRebalance())
+
+
 async def _empty_node(world: SagaWorld) -> str:
     await _give_power(world)
     await world.cordon(world.home, cordoned=True)
@@ -393,6 +406,7 @@ SETUPS: dict[str, Setup] = {
     CLONE: Setup(_one_disk, _clone, back=("web",)),
     MOVE_DISK: Setup(_one_disk, _move_disk, back=("web",)),
     DRAIN: Setup(_full_node, _drain),
+    REBALANCE: Setup(_uneven, _rebalance),
     FENCE: Setup(_silent_node, _fence, back=("web",)),
     BACKUP: Setup(_written_vm, _back_up, back=("web",)),
     POWER_TEST: Setup(_empty_node, _test_power, cordoned=("node-1",)),

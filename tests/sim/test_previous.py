@@ -117,7 +117,10 @@ def test_a_seed_is_upgraded_in_its_middle() -> None:
     outcome = simulate(EVERY - 1, tell=lines.append)
     assert not outcome.violated
     replaced = [line for line in lines if "gets the present release" in line]
-    finalized = [line for line in lines if "state/cluster" in line]
+    written = [line for line in lines if "state/cluster" in line]
+    # At the new level, the loss of a node is noted there, too.
+    finalized = [line for line in written if "state/nodes/" not in line]
+    assert written[: len(finalized)] == finalized
     assert len(replaced) >= 7
     raised = previous_release.SCHEMA_LEVEL < SCHEMA_LEVEL
     assert len(finalized) == 1 + raised, "it is founded, and its level is raised once"

@@ -14,6 +14,8 @@ from controlplane.reconcilers.placement.capacity import Capacity, DoesNotFit
 from controlplane.reconcilers.placement.free_vms import SeekOtherNodes
 from controlplane.reconcilers.placement.placement import PlaceVms
 from controlplane.reconcilers.placement.starts import PermitStarts
+from controlplane.scheduler.evacuation import plan_restarts
+from controlplane.scheduler.held_room import room_for
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.executor import inline
@@ -21,7 +23,7 @@ from shared.model import ObservedPower, Operation
 from shared.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
 from shared.states import VmAction
 from shared.vm_properties import keeps_reservation
-from tests.unit import test_free_vms
+from tests.unit import test_balance, test_free_vms
 from tests.unit.core_world import BORN, LEADER
 from tests.unit.loss_world import DATA
 from tests.unit.term_parts import term_parts
@@ -208,3 +210,16 @@ async def test_a_vm_of_a_lost_node_takes_the_room_if_there_is_no_other(
     assert status.node == (world.other if takes_it else world.third)
     assert status.attempt is not None
     assert status.attempt.node == status.node
+
+
+def test_vms_of_a_lost_node_that_must_run_together_take_the_room_too() -> None:
+    nodes = [test_balance.node(name, 32) for name in "abc"]
+    pair = [test_balance.vm(name, "a", 6, **{"with": "g!"}) for name in ("p0", "p1")]
+    big = test_balance.make_vm("big", vcpus="1", memory=str(24 * 1024))
+    others = [test_balance.vm("b0", "b", 12), test_balance.vm("c0", "c", 22), big]
+    planner = test_balance.situation_of(nodes, [*pair, *others]).planner
+    planner.hold(room_for(big, None, "node-b"))
+
+    restarts = plan_restarts(planner, [(vm, nodes[0]) for vm in pair])
+
+    assert [each.placement.node for each in restarts] == ["node-b", "node-b"]

@@ -19,7 +19,8 @@ from controlplane.commands.vm.migration_queue import (
     why_balancer_waits,
 )
 from controlplane.commands.vm.migrations import MigrationLimits, drop_claim
-from shared.migration import MigrationJournal, StoppedMove
+from shared.backup_work import BackupClaim
+from shared.migration import Leftover, MigrationJournal, StoppedMove
 from shared.model import NodeState
 from shared.problems import problem
 from shared.rebalancing import TOO_BUSY
@@ -174,3 +175,20 @@ def test_a_guest_that_outruns_the_balancer_rests_for_a_week(
         world.age(days=days)
         world.apply(EndRest(vm_id=vm_id))
         assert (condition(world.vm(vm_id), TOO_BUSY) is not None) is expected
+
+
+def test_the_balancer_counts_the_copies_of_stopped_vms() -> None:
+    """Otherwise it would take each slot that the next stopped VM waits for."""
+    world = QueueWorld()
+    operation = world.operation(world.ask())
+    vm = world.vm(operation.target)
+    copy = Leftover(node=world.other_id, generation=2, fetch=operation.id, empty=True)
+    hold = BackupClaim(operation=operation.id, migrates=True)
+    status = replace(vm.status, migration=None, backup=hold, leftovers=(copy,))
+    stopped = StoppedMove(generation=1, was_stopped=True, was_proven=True)
+    journal = MigrationJournal(source=world.node_id, stopped=stopped, destination=world.other_id)
+    for record in (replace(vm, status=status), replace(operation, saga=journal)):
+        world.state.put(record, world.state.revision)
+
+    assert why_balancer_waits(world.state, world.node_id, world.third_id, ONE)
+    assert not world.says(world.ask(world.third_id), ONE)

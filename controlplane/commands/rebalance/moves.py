@@ -13,6 +13,7 @@ from controlplane.commands.rebalance_journal import (
     WITHDRAWN,
     closed,
     journal_of,
+    shortened,
     with_moves,
 )
 from controlplane.commands.sagas import CancelOperation, Effect, is_past_return
@@ -27,14 +28,17 @@ from shared.rebalancing import MoveState, PlannedMove, RebalanceJournal
 from shared.vm_properties import is_deleted
 
 
-def note_plan(moves: tuple[PlannedMove, ...], room_on: str, *, left_out: bool) -> Effect:
+def note_plan(
+    moves: tuple[PlannedMove, ...], room_on: str, *, left_out: bool, warnings: tuple[str, ...] = ()
+) -> Effect:
     """Record the plan; from now on ``room_on`` is kept for the order's VM."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         journal = RebalanceJournal(
             order=journal_of(operation).order,
             planned_at=transaction.now,
-            moves=moves,
+            moves=tuple(replace(move, reason=shortened(move.reason)) for move in moves),
+            warnings=warnings,
             left_out=left_out,
             room_on=room_on,
         )
@@ -203,9 +207,9 @@ def note_end(transaction: Transaction, operation: Operation) -> Operation:
     )
     _event(transaction, "cluster.rebalanced", operation, done=done, dropped=dropped, failed=failed)
     if done == len(journal.moves):
-        return replace(operation, notes=())
+        return replace(operation, notes=journal.warnings)
     note = f"{done} of {len(journal.moves)} moves were made: {dropped} dropped, {failed} failed"
-    return replace(operation, notes=(note,))
+    return replace(operation, notes=(note, *journal.warnings))
 
 
 def _event(transaction: Transaction, kind: str, operation: Operation, **counts: int) -> None:

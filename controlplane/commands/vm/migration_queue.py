@@ -42,8 +42,8 @@ class Waiter(Struct, frozen=True, kw_only=True):
 class MigrationQueue:
     """The migrations that hold slots, and those that wait, at one moment.
 
-    Copies of stopped VMs wait for the slots of all migrations, but keep no running VM waiting once
-    they have begun. Before the upgrade is finalized there is no order.
+    Copies of stopped VMs wait for the slots of all migrations, but once they have begun, they keep
+    only each other and the balancer waiting. Before the upgrade is finalized there is no order.
     """
 
     def __init__(self, records: ClusterState | Transaction, limits: MigrationLimits) -> None:
@@ -61,7 +61,8 @@ class MigrationQueue:
 
     def why_waits(self, waiter: Waiter, destination: str | None) -> str:
         """Return why a migration cannot begin now; without a destination, why it can go nowhere."""
-        running = [*self._live, *self._copies] if waiter.is_stopped else self._live
+        yields_to_copies = waiter.is_stopped or waiter.place[0] >= BALANCER
+        running = [*self._live, *self._copies] if yields_to_copies else self._live
         if full := self._no_slot(running, waiter, destination):
             return full
         ahead = [claim for place, claim in self._next if place < waiter.place]
