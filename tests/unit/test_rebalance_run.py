@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.rebalance.holds import why_over
-from controlplane.commands.rebalance.moves import begin_move, note_plan, withdraw_move
+from controlplane.commands.rebalance.moves import begin_move, note_end, note_plan, withdraw_move
 from controlplane.commands.rebalance.requests import RequestRebalance
 from controlplane.commands.rebalance_journal import journal_of
 from controlplane.commands.sagas import EndUndone
@@ -105,6 +105,18 @@ class Planned(MoveWorld):
 
     def move(self) -> PlannedMove:
         return journal_of(self.operation(self.run_id)).moves[0]
+
+
+def test_a_journal_holds_short_reasons_and_its_warnings_reach_the_run() -> None:
+    world = Planned()
+    plan = note_plan(
+        (replace(world.move(), reason="x" * 9000),), "", left_out=False, warnings=("!",)
+    )
+    world.note(world.run_id, "move", plan)
+    world.note(world.run_id, "move", note_end)
+
+    assert len(world.move().reason) < 400
+    assert "!" in world.operation(world.run_id).notes
 
 
 def test_move_is_not_begun_while_a_persons_migration_waits_for_the_slot() -> None:

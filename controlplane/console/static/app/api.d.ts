@@ -3416,7 +3416,8 @@ export interface ReasonView {
 
 /**
  * `planned_at` is set once the `moves` are known. `left_out`: more would have helped. Until the
- * run ends, the VM of `order.for_vm` counts on the node `room_on` for all others.
+ * run ends, the VM of `order.for_vm` counts on the node `room_on` for all others. `warnings` say
+ * what the plan costs; the run's notes have them at its end.
  */
 export interface RebalanceJournal {
   type: "rebalance";
@@ -3426,6 +3427,7 @@ export interface RebalanceJournal {
   left_out: boolean;
   room_on: string;
   failures_in_a_row: number;
+  warnings: string[];
 }
 
 export interface RebalanceList {
