@@ -232,7 +232,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(
         migrations.running_destination_is_cleaned,
         moves.arrived_guest_is_not_cleaned,
-        first=4,
+        first=11,
         among=MOVES,
     ),
     PlantedBug(
