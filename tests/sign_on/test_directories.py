@@ -104,7 +104,7 @@ async def test_a_rule_with_a_dn_counts_for_no_other_group(slapd):
     office = await office_at(slapd, (f"CN=Ops,{GROUPS}",))
     assert await office.groups_of("ada") == {f"cn=ops,{GROUPS}"}
     # One of their groups has the same name, and one has that DN as its name.
-    assert "you have no role here" in refusal(await office.log_in("clubber"))
+    assert "have no role here" in refusal(await office.log_in("clubber"))
 
 
 async def test_a_rule_with_a_name_counts_for_every_such_group_below_the_base(slapd, office):
