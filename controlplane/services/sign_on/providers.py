@@ -13,6 +13,7 @@ from controlplane.commands.sign_on.providers import (
     require_sign_on,
 )
 from controlplane.services.access_tokens import issuer_of
+from controlplane.services.authentication import NOT_READ_YET
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.identity.accounts import check_role, tenant_to_change
 from controlplane.services.identity.provider_views import rule_view
@@ -127,7 +128,7 @@ async def set_group_role(
 async def show_login_options(context: Context) -> LoginOptions:
     """Return the providers at which people log in, by name. Raises Unavailable."""
     if context.state.cluster() is None:
-        raise Unavailable("this replica has not read the cluster's records yet: try again")
+        raise Unavailable(NOT_READ_YET)
     found = [each.record for each in context.state.all_of(IdentityProvider)]
     return LoginOptions(
         providers=tuple(
