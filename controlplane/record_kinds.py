@@ -23,6 +23,7 @@ from shared.identity import (
 )
 from shared.images import Image
 from shared.imports import Import, ImportSource
+from shared.ledger_head import LedgerHead
 from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
@@ -109,6 +110,7 @@ OTHERS: tuple[type[Record], ...] = (
     Alert,
     BackupSeries,
     StandbySeries,
+    LedgerHead,
 )
 
 # The records that decide who may do what; the cluster's says for how long.

@@ -204,6 +204,22 @@ class PlacementLimits(Struct, frozen=True, kw_only=True, gc=False):
     spare_nodes: SpareNodesRule | None = None
 
 
+LedgerKeptDays = Annotated[
+    int,
+    Meta(
+        ge=62,
+        le=36_525,
+        description="days for which each replica keeps the ledger: last month's costs need 62",
+    ),
+]
+
+
+class LedgerSettings(Struct, frozen=True, kw_only=True, gc=False):
+    """``keep_days``: for how long replicas keep the files of the ledger."""
+
+    keep_days: LedgerKeptDays = 3653
+
+
 class MigrationSlots(Struct, frozen=True, kw_only=True, gc=False):
     """Limits on concurrent migrations; None: the replicas' ``[migrations]`` section counts."""
 

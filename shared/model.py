@@ -24,6 +24,7 @@ from shared.balancer_status import BalancerStatus
 from shared.cluster_settings import (
     AuditSettings,
     BackupSlots,
+    LedgerSettings,
     MigrationSlots,
     PlacementLimits,
     ProxySettings,
@@ -37,6 +38,7 @@ from shared.guest_requests import GuestRequest
 from shared.hardware import HardwareSpec, NicSlot
 from shared.import_work import OldSelf
 from shared.inventory import Inventory
+from shared.ledger import LedgerEntry
 from shared.mac_addresses import MacText, plain_mac
 from shared.migration import Leftover, MigrationClaim
 from shared.names import Labels, Name, OneLine
@@ -481,7 +483,8 @@ class Operation(Record, frozen=True, kw_only=True):
 class Event(Struct, frozen=True, kw_only=True, tag="event", gc=False):
     """An event in the history; ``seq`` has no gaps.
 
-    ``name`` is the object's name at that time; empty below schema level 4.
+    ``name`` is the object's name at that time; empty below schema level 4. ``ledger`` is the packed
+    note of its transaction (``shared/ledger.py``), if it carries that; users do not see it.
     """
 
     seq: int
@@ -493,6 +496,7 @@ class Event(Struct, frozen=True, kw_only=True, tag="event", gc=False):
     by: str
     data: dict[str, Any] = {}
     name: str = ""
+    ledger: bytes = b""
 
 
 class AuditRecord(Struct, frozen=True, kw_only=True, tag="audit", gc=False):
@@ -530,9 +534,10 @@ class FinishedOperation(Struct, frozen=True, kw_only=True, tag="operation", gc=F
 
     seq: int
     operation: Operation
+    ledger: bytes = b""
 
 
-HistoryEntry = Event | AuditRecord | FinishedOperation
+HistoryEntry = Event | AuditRecord | FinishedOperation | LedgerEntry
 
 
 class ApiKey(Record, frozen=True, kw_only=True):
@@ -584,3 +589,4 @@ class Cluster(Record, frozen=True, kw_only=True):
     rebalance: RebalanceSettings = RebalanceSettings()
     balancer: BalancerStatus = BalancerStatus()
     node_lost_at: datetime | None = None
+    ledger: LedgerSettings = LedgerSettings()

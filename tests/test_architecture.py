@@ -153,6 +153,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.images.sources",
         # The port and the adapter that signs what a use case has let in.
         "controlplane.issuer",
+        "controlplane.ledger.port",
         "controlplane.rules",
         "controlplane.sagas",
         "controlplane.scheduler",
@@ -180,6 +181,13 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     # The port to identity providers, their protocols, and its adapter.
     "controlplane/sign_on": ("controlplane.encryption", "controlplane.http_client", "shared"),
+    # Days are made of history, and their room of the scheduler's snapshot.
+    "controlplane/ledger": (
+        "controlplane.scheduler.snapshot",
+        "controlplane.state",
+        "controlplane.store.history",
+        "shared",
+    ),
     # The port to vaults, and its adapter.
     "controlplane/vaults": ("shared",),
     # Pure rules; ``ports.py`` names what the saga asks.
@@ -233,6 +241,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.alerts",
         "controlplane.commands",
         "controlplane.images",
+        "controlplane.ledger",
         "controlplane.ovn.port",
         "controlplane.ovn.projection",
         "controlplane.ovn.wiring",

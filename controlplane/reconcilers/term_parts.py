@@ -7,6 +7,7 @@ import random
 from msgspec import Struct
 
 from controlplane.encryption import Encryptor
+from controlplane.ledger.port import LedgerReader, NoLedger
 from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
@@ -30,3 +31,4 @@ class TermParts(Struct, frozen=True):
     vaults: VaultCalls
     encryptor: Encryptor | None
     cpu_use: CpuUse = NoCpuUse()
+    ledger: LedgerReader = NoLedger()

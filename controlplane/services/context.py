@@ -16,6 +16,7 @@ from controlplane.encryption import Encryptor
 from controlplane.images.contents import ImageContents
 from controlplane.images.sources import ImageSources
 from controlplane.issuer import CertificateIssuer
+from controlplane.ledger.port import LedgerReader, NoLedger
 from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
 from controlplane.services.console_tickets import ConsoleTickets
@@ -333,6 +334,7 @@ class Context(Struct, frozen=True):
     receivers: Receivers = NoReceivers()
     vaults: VaultCalls = no_vaults
     cpu_use: CpuUse = NoCpuUse()
+    ledger: LedgerReader = NoLedger()
     untrusted_proxies: UntrustedProxies = field(default_factory=UntrustedProxies)
 
     @property

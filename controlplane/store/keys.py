@@ -10,6 +10,7 @@ from shared.cloud_init import SealedSeed
 from shared.errors import RecordUnreadable
 from shared.idempotency import IdempotencyRecord
 from shared.identity import LoginLink, Preferences, Session, Share, SigningKey
+from shared.ledger_head import LedgerHead
 from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.sign_on import Guesses, LogOut
 from shared.standbys import StandbySeries
@@ -51,6 +52,7 @@ _FOLDERS: dict[type[Record], str] = {
     Alert: f"{LIBRARY}alerts/",
     BackupSeries: f"{LIBRARY}backups/",
     StandbySeries: f"{LIBRARY}standby-series/",
+    LedgerHead: f"{LIBRARY}ledger/",
     **{record: f"{LIBRARY}{name}s/" for record, name in RESOURCES.items()},
 }
 SEQ_DIGITS = 20

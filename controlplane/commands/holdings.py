@@ -1,0 +1,123 @@
+"""Says what records hold, and what a transaction changes of that. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+from typing import Protocol, TypeVar
+
+from shared.ledger import Holding, Note, seconds_of
+from shared.model import AttemptState, Node, NodeState, Record, Vm
+from shared.vm_properties import devices_by_name, is_deleted
+from shared.volumes import Volume
+
+R = TypeVar("R", bound=Record)
+# A holding, and whether its VM may run.
+Held = tuple[Holding, bool]
+
+
+class Records(Protocol):
+    def find(self, kind: type[R], record_id: str) -> R | None: ...
+
+
+class Changed(Records, Protocol):
+    """A transaction."""
+
+    now: datetime
+
+    def changes_of(self, kind: type[R]) -> Iterator[tuple[R | None, R | None]]: ...
+
+    def vms_on(self, node_id: str) -> Iterator[Vm]: ...
+
+
+def holding_of(vm: Vm) -> Holding:
+    """Return what a VM has; its vCPUs, memory and devices count only while it may run."""
+    spec, status = vm.spec, vm.status
+    disk_gib: dict[str, int] = {}
+    for disk in spec.disks:
+        if disk.volume is None:
+            disk_gib[disk.pool] = disk_gib.get(disk.pool, 0) + disk.size_gib
+    # Without a snapshot that its users see, older files are NovaCron's own business.
+    has_snapshots = any(not each.temporary for each in vm.disks.snapshots)
+    return Holding(
+        id=vm.id,
+        tenant=vm.tenant,
+        name=vm.name,
+        labels=vm.labels,
+        flavor=vm.flavor or "",
+        node=status.node or "",
+        vcpus=spec.vcpus,
+        memory_mib=spec.memory_mib,
+        devices=devices_by_name(spec),
+        disk_gib=disk_gib,
+        snapshot_gib=status.kept_gib if has_snapshots else {},
+        addresses=sum(port.address is not None and port.ovn is None for port in vm.ports),
+    )
+
+
+def held_by(records: Records, record: Vm | Volume | None) -> Held | None:
+    """Return a record's holding and whether it may run; None if it is gone for its users."""
+    if isinstance(record, Volume):
+        return _of_volume(record), False
+    if record is None or is_deleted(record):
+        return None
+    return holding_of(record), _may_run(records, record)
+
+
+def note_of(changed: Changed, balance: Iterable[Vm | Volume] = ()) -> Note:
+    """Return what a transaction changes, with the holdings of the records in ``balance``."""
+    lost, back, revived = _of_nodes(changed)
+    news = {record.id: held_by(changed, record) for record in (*balance, *revived)}
+    for before, after in (*changed.changes_of(Vm), *changed.changes_of(Volume)):
+        record, held = after or before, held_by(changed, after)
+        if record is not None and held != held_by(changed, before):
+            news[record.id] = held
+    present = [held for held in news.values() if held is not None]
+    return Note(
+        at_s=seconds_of(changed.now),
+        lost=lost,
+        back=back,
+        running=tuple(holding for holding, runs in present if runs),
+        resting=tuple(holding for holding, runs in present if not runs),
+        gone=tuple(record_id for record_id, held in news.items() if held is None),
+    )
+
+
+def _of_volume(volume: Volume) -> Holding:
+    return Holding(
+        id=volume.id,
+        tenant=volume.tenant,
+        name=volume.name,
+        node=volume.node or "",
+        disk_gib={volume.pool: volume.size_gib},
+        attached=volume.vm is not None,
+    )
+
+
+def _may_run(records: Records, vm: Vm) -> bool:
+    """Return whether a VM has an open attempt, in a boot of its node that is not over."""
+    attempt = vm.status.attempt
+    if attempt is None or attempt.state is AttemptState.ENDED:
+        return False
+    node = records.find(Node, attempt.node)
+    return node is not None and node.boot_id == attempt.boot_id
+
+
+def _of_nodes(changed: Changed) -> tuple[dict[str, int], tuple[str, ...], list[Vm]]:
+    """Return the nodes that are lost, those that are back, and VMs that may run after all.
+
+    These are on a node that was taken for off, and returns in the same boot.
+    """
+    lost, back, revived = dict[str, int](), list[str](), list[Vm]()
+    for before, after in changed.changes_of(Node):
+        if before is None:
+            continue
+        has_ended = after is not None and after.boot_id != before.boot_id
+        if has_ended:
+            is_silent = before.state is NodeState.SILENT
+            lost[before.id] = seconds_of(before.state_since if is_silent else changed.now)
+            revived += [vm for vm in changed.vms_on(before.id) if _may_run(changed, vm)]
+        is_news = has_ended or before.state is not NodeState.READY
+        if after is None or (after.state is NodeState.READY and is_news):
+            back.append(before.id)
+    return lost, tuple(back), sorted(revived, key=lambda vm: vm.id)

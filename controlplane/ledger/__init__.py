@@ -1,0 +1,1 @@
+"""The ledger of what VMs and volumes have held: its days, their files, and who keeps them."""

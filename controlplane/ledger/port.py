@@ -1,0 +1,57 @@
+"""Defines how forecasts, recommendations and costs read the ledger."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from datetime import date, datetime
+from typing import Protocol, TypeVar
+
+from shared.ledger import Day, Room
+
+T = TypeVar("T")
+
+
+class LedgerReader(Protocol):
+    """Any replica answers, also for the days that are not closed yet.
+
+    Its methods raise Unavailable if a day may exist that this replica can neither read nor get.
+    """
+
+    def begun_at(self) -> datetime | None:
+        """Return the first moment that the ledger still has; None if it has not begun."""
+        ...
+
+    async def read(self, first: date, last: date, work: Callable[[Iterator[Day]], T]) -> T:
+        """Return what ``work`` makes of the days from ``first`` to ``last``, oldest first.
+
+        It runs off the event loop, and each day is read when its turn comes. Days before the
+        ledger's begin and after today are left out.
+        """
+        ...
+
+    async def read_rooms(self, first: date, work: Callable[[Iterator[tuple[date, Room]]], T]) -> T:
+        """Return what ``work`` makes of each day's room since ``first``, as ``read`` does.
+
+        It is much quicker, and leaves out days whose room nobody has seen.
+        """
+        ...
+
+    async def room_now(self) -> Room:
+        """Return each node's room as it is."""
+        ...
+
+
+class NoLedger:
+    """A ledger that has not begun."""
+
+    def begun_at(self) -> datetime | None:
+        return None
+
+    async def read(self, first: date, last: date, work: Callable[[Iterator[Day]], T]) -> T:
+        return work(iter(()))
+
+    async def read_rooms(self, first: date, work: Callable[[Iterator[tuple[date, Room]]], T]) -> T:
+        return work(iter(()))
+
+    async def room_now(self) -> Room:
+        return ()
