@@ -33,9 +33,9 @@ from shared.ovn import OvnFacts
 from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
 from shared.samples import Sample
 from shared.vault import VaultPlace
-from tests.sim.ledger import Pausing, Restarting, SetOut
 from tests.sim.libvirtd import Libvirtd, Observer
 from tests.sim.process import Process, never_mind, outside
+from tests.sim.replay import Pausing, Restarting, SetOut
 
 Result = TypeVar("Result")
 

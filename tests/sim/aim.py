@@ -17,7 +17,7 @@ from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.sagas.workflows import SAGAS
 from shared.model import Operation
-from tests.sim.ledger import Committed, Ledger, SimEvent
+from tests.sim.replay import Committed, Replay, SimEvent
 from tests.sim.workload import Workload
 
 # A saga waits for an election or for a slot before it comes where it is wanted.
@@ -55,9 +55,9 @@ TARGETS: tuple[Target, ...] = (
 class Aim:
     """``take`` gets every event; ``spawn`` runs a client's call beside the fault."""
 
-    def __init__(self, workload: Workload, ledger: Ledger) -> None:
+    def __init__(self, workload: Workload, replay: Replay) -> None:
         self._workload = workload
-        self._ledger = ledger
+        self._replay = replay
         self._waiting: list[tuple[Target, asyncio.Future[Operation]]] = []
 
     def take(self, event: SimEvent) -> None:

@@ -21,7 +21,7 @@ from shared.schedules import Schedule
 from shared.vm_properties import is_deleted
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
-from tests.sim.ledger import Ledger, WrongBackup
+from tests.sim.replay import Replay, WrongBackup
 
 ADDRESS = "vault:8446"
 TARGETS = ("backup-target-1", "backup-target-2")
@@ -74,11 +74,11 @@ async def add_vault(cluster: SimCluster) -> SimulatedVault:
 
 
 class Backups:
-    def __init__(self, cluster: SimCluster, ledger: Ledger, seed: int) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay, seed: int) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._rng = random.Random(f"backups of {seed}")
-        self.client = Client(cluster, ledger, random.Random(self._rng.getrandbits(64)))
+        self.client = Client(cluster, replay, random.Random(self._rng.getrandbits(64)))
         self._content = 0
 
     async def run(self, duration_s: float) -> None:
@@ -115,7 +115,7 @@ class Backups:
         """Back some VM up, and cancel some backups."""
         while True:
             await asyncio.sleep(self._rng.uniform(*ASK_S))
-            vms = sorted(vm.id for vm in self._ledger.vms.values() if _has_disks(vm))
+            vms = sorted(vm.id for vm in self._replay.vms.values() if _has_disks(vm))
             if not vms:
                 continue
             target = self._rng.choice(TARGETS)
@@ -125,7 +125,7 @@ class Backups:
                 await self._cancel()
 
     async def _cancel(self) -> None:
-        claims = (vm.status.backup for vm in self._ledger.vms.values())
+        claims = (vm.status.backup for vm in self._replay.vms.values())
         under_way = sorted(claim.operation for claim in claims if claim is not None)
         if under_way:
             await self.client.cancel(self._rng.choice(under_way))

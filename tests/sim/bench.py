@@ -18,8 +18,8 @@ from shared.model import SCHEMA_LEVEL, BootSpec, DiskSpec, OperationState, Power
 from shared.states import VmAction
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.invariants import Judge, everything_settles
-from tests.sim.ledger import SimEvent
 from tests.sim.process import adopt_by_context
+from tests.sim.replay import SimEvent
 from tests.sim.virtual_loop import run_virtual
 
 
@@ -90,14 +90,14 @@ class Bench:
 
     def on_the_move(self) -> list[str]:
         """Return the names of the VMs whose transfer may be under way."""
-        claimed = ((vm.name, vm.status.migration) for vm in self.judge.ledger.vms.values())
+        claimed = ((vm.name, vm.status.migration) for vm in self.judge.replay.vms.values())
         stages = (MigrationStage.REQUESTED, MigrationStage.PREPARE)
         return [name for name, claim in claimed if claim and claim.stage not in stages]
 
     def places(self) -> dict[str, str]:
         """Return the name of the node that each VM is bound to."""
-        ledger = self.judge.ledger
-        return {vm.name: ledger.nodes[vm.status.node or ""].name for vm in ledger.vms.values()}
+        replay = self.judge.replay
+        return {vm.name: replay.nodes[vm.status.node or ""].name for vm in replay.vms.values()}
 
     async def until(
         self, holds: Callable[[], bool], limit_s: float = 200, look_s: float = 0.1
@@ -108,7 +108,7 @@ class Bench:
 
     def complaints(self) -> list[str]:
         found = [node.found() for node in self.cluster.nodes.values()]
-        return list(everything_settles(self.judge.ledger, found))
+        return list(everything_settles(self.judge.replay, found))
 
     async def settled(self, limit_s: float = 200) -> None:
         await self.until(lambda: not self.complaints(), limit_s)

@@ -43,10 +43,10 @@ from shared.errors import NotFound, NovacronError, OutcomeUnknown, StateConflict
 from shared.model import DEFAULT_TENANT, NodeState, VmSpec
 from shared.states import OPERATION_ENDS, VmAction
 from tests.sim.cluster import ADMIN, SimCluster
-from tests.sim.ledger import Acknowledged, DeleteAsked, Ledger, SaidOff, ToldGone, Viewed
 from tests.sim.node import SimNode
 from tests.sim.previous_processes import serve_use_case
 from tests.sim.process import current
+from tests.sim.replay import Acknowledged, DeleteAsked, Replay, SaidOff, ToldGone, Viewed
 from tests.sim.replica import SimReplica
 
 # How long a client goes on trying, and how long it follows what was accepted.
@@ -72,10 +72,10 @@ class Client:
     """
 
     def __init__(
-        self, cluster: SimCluster, ledger: Ledger, rng: random.Random, prefix: str = ""
+        self, cluster: SimCluster, replay: Replay, rng: random.Random, prefix: str = ""
     ) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._rng = rng
         self._principal = replace(ADMIN, name="user")
         self._tenant = DEFAULT_TENANT

@@ -18,8 +18,8 @@ from shared.vm_properties import written_files
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
 from tests.sim.kept_backups import Blocks, contents
-from tests.sim.ledger import Committed, Ledger, SimEvent, WrongClone
 from tests.sim.node import SHARED_POOL, SimNode
+from tests.sim.replay import Committed, Replay, SimEvent, WrongClone
 
 ASK_S = (10.0, 60.0)
 # From the request to what disturbs it; a clone takes about as long.
@@ -30,11 +30,11 @@ _PREFIX = "clone-"
 
 
 class Clones:
-    def __init__(self, cluster: SimCluster, ledger: Ledger, seed: int) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay, seed: int) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._rng = random.Random(f"clones of {seed}")
-        self.client = Client(cluster, ledger, random.Random(self._rng.getrandbits(64)))
+        self.client = Client(cluster, replay, random.Random(self._rng.getrandbits(64)))
         self._made = 0
         # By clone: what its original's files had before they were read.
         self._expected: dict[str, dict[str, Blocks]] = {}
@@ -46,7 +46,7 @@ class Clones:
         end_s = loop.time() + duration_s
         while loop.time() < end_s:
             await asyncio.sleep(self._rng.uniform(*ASK_S))
-            vms = sorted(filter(_has_disks, self._ledger.vms.values()), key=lambda vm: vm.id)
+            vms = sorted(filter(_has_disks, self._replay.vms.values()), key=lambda vm: vm.id)
             clones = [vm for vm in vms if vm.name.startswith(_PREFIX)]
             if len(clones) >= CLONES_MAX:
                 await self.client.delete(clones[0].id)
@@ -55,15 +55,15 @@ class Clones:
                 await asyncio.gather(self._clone(original), self._meanwhile(original))
 
     def faults(self, event: SimEvent) -> Iterator[WrongClone]:
-        """Yield how a clone that an event calls whole differs; the ledger has taken the event."""
-        if not isinstance(event, Committed) or self._ledger.restoring:
+        """Yield how a clone that an event calls whole differs; the replay has taken the event."""
+        if not isinstance(event, Committed) or self._replay.restoring:
             return
         for _, _, record in event.records:
             if isinstance(record, Operation) and record.target not in self._expected:
                 self._note_files(record)
         for entry in event.history:
             if isinstance(entry, Event) and entry.kind == "vm.cloned":
-                yield from map(WrongClone, self._differences(self._ledger.vms[entry.object]))
+                yield from map(WrongClone, self._differences(self._replay.vms[entry.object]))
 
     async def _clone(self, original: Vm) -> None:
         self._made += 1
@@ -80,7 +80,7 @@ class Clones:
     async def _meanwhile(self, original: Vm) -> None:
         """Start or stop the original, or cancel the clone."""
         await asyncio.sleep(self._rng.uniform(*MEANWHILE_S))
-        draw, operations = self._rng.random(), self._ledger.operations.values()
+        draw, operations = self._rng.random(), self._replay.operations.values()
         under_way = sorted(each.id for each in operations if isinstance(each.saga, CloneJournal))
         if draw < 0.2 and under_way:
             await self.client.cancel(under_way[0])
@@ -91,9 +91,9 @@ class Clones:
         journal = operation.saga
         if not isinstance(journal, CloneJournal) or not journal.files:
             return
-        pools = {disk.name: disk.pool for disk in self._ledger.vms[journal.original].spec.disks}
-        runs = ((vm_id, generation) for (_, vm_id), generation in self._ledger.running.items())
-        if any(each[0] == journal.original and each in self._ledger.disowned for each in runs):
+        pools = {disk.name: disk.pool for disk in self._replay.vms[journal.original].spec.disks}
+        runs = ((vm_id, generation) for (_, vm_id), generation in self._replay.running.items())
+        if any(each[0] == journal.original and each in self._replay.disowned for each in runs):
             self._excused.add(operation.target)
         storage = self._node(journal.source).state.storage
         self._expected[operation.target] = {
@@ -110,7 +110,7 @@ class Clones:
             yield f"{clone.name} has other data than its original had"
 
     def _node(self, node_id: str) -> SimNode:
-        return self._cluster.nodes[self._ledger.names[node_id]]
+        return self._cluster.nodes[self._replay.names[node_id]]
 
 
 def _has_disks(vm: Vm) -> bool:

@@ -49,10 +49,10 @@ from shared.virtualization import KVM
 from tests.sim.clocks import HostClock
 from tests.sim.commits import committed
 from tests.sim.etcd import Commit, EtcdHosts
-from tests.sim.ledger import SimEvent
 from tests.sim.network import Kinds, Network, NetworkSettings
 from tests.sim.node import SHARED_POOL, SimNode
 from tests.sim.power import PowerDevices
+from tests.sim.replay import SimEvent
 from tests.sim.replica import SimReplica
 from tests.sim.trace import Trace
 from tests.sim.virtual_loop import VirtualLoop, true_time_s

@@ -1,4 +1,4 @@
-"""Decodes the revisions of etcd into the ledger's events."""
+"""Decodes the revisions of etcd into the replay's events."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from controlplane.store import keys
 from shared.codec import unpack
 from shared.coordination import LeaderKey
 from shared.model import HistoryEntry, Record
-from tests.sim.ledger import Committed
+from tests.sim.replay import Committed
 
 
 def committed(

@@ -70,9 +70,9 @@ from tests.sign_on.own_provider import COMPANY, OFFICE
 from tests.sim.clocks import BIRTH
 from tests.sim.cluster import SimCluster
 from tests.sim.invariants.teams import REFUSED_AFTER_S
-from tests.sim.ledger import Ledger
 from tests.sim.provider import SimProvider
-from tests.sim.sign_on_ledger import Acted, Entered, Given, Taken, TurnedAway
+from tests.sim.replay import Replay
+from tests.sim.sign_on_replay import Acted, Entered, Given, Taken, TurnedAway
 from tests.sim.virtual_loop import true_time_s
 from tests.sim.visitors import HOME, Visitor, token_of
 
@@ -136,10 +136,10 @@ class BackdateSignOns(Struct, frozen=True):
 class Company:
     """``held`` has the last sessions and keys of each person; ``oidc`` and ``office`` are ids."""
 
-    def __init__(self, cluster: SimCluster, ledger: Ledger, rng: random.Random) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay, rng: random.Random) -> None:
         self._cluster = cluster
         self.provider = cluster.providers = SimProvider(cluster, random.Random(rng.random()))
-        self.visitor = Visitor(cluster, ledger, random.Random(rng.random()), self.provider)
+        self.visitor = Visitor(cluster, replay, random.Random(rng.random()), self.provider)
         people = (*SIGN_ON, *AT_DIRECTORY, JOINS)
         self.provider.groups = {each: list(RULES) for each in people} | {
             STAYS_AT_DIRECTORY: [BOARD]

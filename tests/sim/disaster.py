@@ -16,8 +16,8 @@ from controlplane.store.etcd_pool import EtcdStore
 from shared.ids import IdSource
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.etcd_link import EtcdLink
-from tests.sim.ledger import DeleteAsked, RecordsLost
 from tests.sim.process import Process
+from tests.sim.replay import DeleteAsked, RecordsLost
 
 
 class Disaster:

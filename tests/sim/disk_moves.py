@@ -18,8 +18,8 @@ from shared.vm_properties import attempt_generation, disk_of_file
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
 from tests.sim.kept_backups import Blocks
-from tests.sim.ledger import Committed, Ledger, LostWrites, SimEvent
 from tests.sim.node import SHARED_POOL
+from tests.sim.replay import Committed, LostWrites, Replay, SimEvent
 
 ASK_S = (10.0, 60.0)
 # From the request to what disturbs it; a move at full speed takes about as long.
@@ -41,13 +41,13 @@ class MovedDisks:
     Later writes have higher contents.
     """
 
-    def __init__(self, cluster: SimCluster, ledger: Ledger) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._seen: dict[tuple[str, str], _Seen] = {}
 
     def faults(self, event: SimEvent) -> Iterator[LostWrites]:
-        """Yield what guests lack after an event, which the ledger has taken."""
+        """Yield what guests lack after an event, which the replay has taken."""
         if isinstance(event, LostWrites):
             return
         for _, _, record in event.records if isinstance(event, Committed) else ():
@@ -55,15 +55,15 @@ class MovedDisks:
                 key = (record.id, disk_of_file(record.disks.move.files[-1].copy))
                 self._seen.setdefault(key, _Seen(record.disks.rewound))
         for (vm_id, disk), seen in list(self._seen.items()):
-            vm = self._ledger.vms.get(vm_id)
+            vm = self._replay.vms.get(vm_id)
             is_over = vm is None or vm.deleting or vm.status.migration is not None
-            if vm is None or is_over or vm.disks.rewound != seen.rewound or self._ledger.restoring:
+            if vm is None or is_over or vm.disks.rewound != seen.rewound or self._replay.restoring:
                 del self._seen[vm_id, disk]
             else:
                 yield from map(LostWrites, self._lacks(vm, disk, seen))
 
     def _lacks(self, vm: Vm, disk: str, seen: _Seen) -> Iterator[str]:
-        node = self._cluster.nodes.get(self._ledger.names.get(vm.status.node or "", ""))
+        node = self._cluster.nodes.get(self._replay.names.get(vm.status.node or "", ""))
         domain = None if node is None else node.state.domains.get(vm.domain_name)
         if node is None or domain is None or not domain.is_active():
             return
@@ -81,17 +81,17 @@ class MovedDisks:
 
 
 class DiskMoves:
-    def __init__(self, cluster: SimCluster, ledger: Ledger, seed: int) -> None:
-        self._ledger = ledger
+    def __init__(self, cluster: SimCluster, replay: Replay, seed: int) -> None:
+        self._replay = replay
         self._rng = random.Random(f"moves of disks of {seed}")
-        self.client = Client(cluster, ledger, random.Random(self._rng.getrandbits(64)))
+        self.client = Client(cluster, replay, random.Random(self._rng.getrandbits(64)))
 
     async def run(self, duration_s: float) -> None:
         loop = asyncio.get_running_loop()
         end_s = loop.time() + duration_s
         while loop.time() < end_s:
             await asyncio.sleep(self._rng.uniform(*ASK_S))
-            vms = sorted(filter(_has_disks, self._ledger.vms.values()), key=lambda vm: vm.id)
+            vms = sorted(filter(_has_disks, self._replay.vms.values()), key=lambda vm: vm.id)
             if vms:
                 vm = self._rng.choice(vms)
                 await asyncio.gather(self._move(vm), self._meanwhile(vm.id))
@@ -105,7 +105,7 @@ class DiskMoves:
     async def _meanwhile(self, vm_id: str) -> None:
         """Start or stop the VM, or cancel the move."""
         await asyncio.sleep(self._rng.uniform(*MEANWHILE_S))
-        draw, vm = self._rng.random(), self._ledger.vms.get(vm_id)
+        draw, vm = self._rng.random(), self._replay.vms.get(vm_id)
         if draw < 0.2 and vm is not None and vm.disks.move is not None:
             await self.client.cancel(vm.disks.move.operation)
         elif draw < 0.6:

@@ -13,16 +13,16 @@ from shared.vm_properties import is_deleted
 from tests.sim.backups import ADDRESS
 from tests.sim.cluster import SimCluster
 from tests.sim.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport
-from tests.sim.ledger import Committed, Ledger, RecordsLost, SimEvent, Started
 from tests.sim.old_hosts import Disks, OldHosts, OldMachine
+from tests.sim.replay import Committed, RecordsLost, Replay, SimEvent, Started
 
 
 class ImportWitness:
     """Gives a cluster's vault its ``hosts``. ``imports`` are the records, by the old VM's key."""
 
-    def __init__(self, cluster: SimCluster, ledger: Ledger) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self.hosts = cluster.vaults.reached(ADDRESS).sources = OldHosts(self._take_effect)
         self.imports: dict[str, Import] = {}
         self._epoch = 0
@@ -35,7 +35,7 @@ class ImportWitness:
         self._left: dict[str, None] = {}
 
     def take(self, event: SimEvent) -> None:
-        """Follow an event, which the ledger has taken already."""
+        """Follow an event, which the replay has taken already."""
         if isinstance(event, Committed):
             self._take_commit(event)
         elif isinstance(event, Started) and event.vm_id in self._origins:
@@ -48,12 +48,12 @@ class ImportWitness:
 
     def vm_of(self, machine: OldMachine) -> Vm | None:
         record = self.imports.get(machine.found.key)
-        vm = None if record is None else self._ledger.vms.get(record.vm)
+        vm = None if record is None else self._replay.vms.get(record.vm)
         return None if vm is None or is_deleted(vm) else vm
 
     def operation_of(self, machine: OldMachine) -> Operation | None:
         record = self.imports.get(machine.found.key)
-        return None if record is None else self._ledger.operations.get(record.operation)
+        return None if record is None else self._replay.operations.get(record.operation)
 
     def new_guests(self, machine: OldMachine) -> list[str]:
         """Return the nodes that have a guest of an old VM, unless a person's lie has left it."""
@@ -62,12 +62,12 @@ class ImportWitness:
             for node in self._cluster.nodes.values()
             for vm_id, generation in node.found().running.items()
             if self._origins.get(vm_id) is machine
-            and (vm_id, generation) not in self._ledger.disowned
+            and (vm_id, generation) not in self._replay.disowned
         ]
 
     def complaints(self) -> Iterator[str]:
         """I29, at rest: One guest runs if one ran, or a person is told; and nothing is left."""
-        for vm in self._ledger.vms.values():
+        for vm in self._replay.vms.values():
             if _hold(vm) is Hold.ARRIVING and not is_deleted(vm):
                 yield f"a start has left {vm.name} behind"
         for key, record in self.imports.items():
@@ -103,7 +103,7 @@ class ImportWitness:
             elif kind is Import:
                 self.imports = {key: r for key, r in self.imports.items() if r.id != record_id}
         for _, _, record in commit.records:
-            if isinstance(record, Operation) and not self._ledger.restoring:
+            if isinstance(record, Operation) and not self._replay.restoring:
                 self._follow_start(record)
         for entry in commit.history:
             if isinstance(entry, FinishedOperation):
@@ -118,7 +118,7 @@ class ImportWitness:
         self._phases[vm_id] = operation.phase
         if operation.phase == "use" and before != "use":
             old.told_off = None
-        elif before == "use" and _hold(self._ledger.vms.get(vm_id)) is Hold.NONE:
+        elif before == "use" and _hold(self._replay.vms.get(vm_id)) is Hold.NONE:
             if old.told_off is None and not journal.handover.confirmed:
                 self._cluster.observe(UnprovenOff(f"nobody has said that {old.name} is off"))
             # On a person's word, the last copy counts, whatever a dead machine has had since.

@@ -37,9 +37,9 @@ from tests.sim.cluster import SimCluster
 from tests.sim.faults import links, nodes, processes
 from tests.sim.faults.scene import Scene
 from tests.sim.import_witness import ImportWitness
-from tests.sim.ledger import Ledger, SimEvent
 from tests.sim.node import SHARED_POOL
 from tests.sim.old_hosts import LATE_MAX_S, OldMachine, Trouble
+from tests.sim.replay import Replay, SimEvent
 
 KINDS = ("proxmox", "libvirt", "files")
 THINK_S = (0.5, 8.0)
@@ -63,15 +63,15 @@ FAULTS = (
 
 
 class Imports:
-    """One person for each old VM; ``take`` gets every event, after the ledger."""
+    """One person for each old VM; ``take`` gets every event, after the replay."""
 
-    def __init__(self, cluster: SimCluster, ledger: Ledger, seed: int) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay, seed: int) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._rng = random.Random(f"imports of {seed}")
-        self._scene = Scene(cluster, ledger, self._rng)
-        self.client = Client(cluster, ledger, random.Random(self._rng.getrandbits(64)), "import-")
-        self.witness = ImportWitness(cluster, ledger)
+        self._scene = Scene(cluster, replay, self._rng)
+        self.client = Client(cluster, replay, random.Random(self._rng.getrandbits(64)), "import-")
+        self.witness = ImportWitness(cluster, replay)
         self.machines = [
             self.witness.hosts.add_machine(kind, f"old-{kind}", runs=self._rng.random() < 0.85)
             for kind in KINDS
@@ -145,7 +145,7 @@ class Imports:
 
     async def _begin(self, old: OldMachine) -> None:
         """Delete what an ended import has left here, give the old VM its lock back, and copy."""
-        if left := [vm for vm in self._ledger.vms.values() if vm.name == old.name]:
+        if left := [vm for vm in self._replay.vms.values() if vm.name == old.name]:
             await self.client.delete(left[0].id)
             return
         if not self.witness.new_guests(old) and old.at_rest and old.locked:

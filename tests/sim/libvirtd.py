@@ -20,7 +20,8 @@ from agent.simulated.driver import SimulatedDriver
 from agent.simulated.node import SimulatedNodeState
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.model import ObservedPower
-from tests.sim.ledger import (
+from tests.sim.process import Process, later, never_mind, outside
+from tests.sim.replay import (
     Arrived,
     Ended,
     Erased,
@@ -32,7 +33,6 @@ from tests.sim.ledger import (
     Started,
     StillRuns,
 )
-from tests.sim.process import Process, later, never_mind, outside
 from tests.sim.virtual_loop import true_time_s
 
 Result = TypeVar("Result")

@@ -22,9 +22,9 @@ from tests.sim.client import Client
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.processes import start_replica
 from tests.sim.faults.scene import Scene
-from tests.sim.ledger import Ledger
 from tests.sim.node import SimNode
 from tests.sim.power import DeviceFault, GivePower
+from tests.sim.replay import Replay
 
 # How many losses come in the middle of a migration or a drain.
 AIMED_SHARE = 0.6
@@ -68,14 +68,14 @@ class Losses:
     def __init__(
         self,
         cluster: SimCluster,
-        ledger: Ledger,
+        replay: Replay,
         client: Client,
         aim: Aim,
         seed: int,
         settings: LossSettings,
     ) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._client = client
         self._aim = aim
         self._seed = seed
@@ -83,7 +83,7 @@ class Losses:
         self._faulty_devices = settings.faulty_devices
         self._device_faults = settings.device_faults
         self._rng = random.Random(f"losses of {seed}")
-        self._scene = Scene(cluster, ledger, self._rng)
+        self._scene = Scene(cluster, replay, self._rng)
         self.happened = self._scene.happened
 
     async def run(self, duration_s: float, note: Callable[[str], None], *, errors: bool) -> None:
@@ -139,7 +139,7 @@ class Losses:
 
     async def _install_devices(self) -> None:
         """Give most nodes a power device, some of which do not do as they are asked."""
-        ids = {node.name: node.id for node in self._ledger.nodes.values()}
+        ids = {node.name: node.id for node in self._replay.nodes.values()}
         for name in self._cluster.nodes if self._count else ():
             if self._rng.random() >= DEVICE_SHARE:
                 continue
@@ -169,7 +169,7 @@ class Losses:
 
     async def _operate(self, node: SimNode, boot_id: str) -> None:
         """Look after the node at once, or late; one with a power device seldom needs that."""
-        has_device = any(n.name == node.name and n.power for n in self._ledger.nodes.values())
+        has_device = any(n.name == node.name and n.power for n in self._replay.nodes.values())
         await self._scene.last(*(OPERATOR_S[1] if has_device else self._rng.choice(OPERATOR_S)))
         await self._confirm(node, boot_id)
 
@@ -209,7 +209,7 @@ class Losses:
         if not await self._scene.until(lambda: self._is_off(name), RECORDED_LIMIT_S):
             return
         await self._scene.last(0.0, 0.5)
-        leader = self._ledger.leader
+        leader = self._replay.leader
         if leader is not None:
             replica = self._cluster.replicas[leader.replica]
             replica.crash()
@@ -217,5 +217,5 @@ class Losses:
             start_replica(replica)
 
     def _is_off(self, name: str) -> bool:
-        nodes = self._ledger.nodes.values()
+        nodes = self._replay.nodes.values()
         return any(each.name == name and ended_boot(each.boot_id) is not None for each in nodes)

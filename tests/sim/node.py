@@ -40,11 +40,11 @@ from tests.sim.backup_ports import ProcessBackups
 from tests.sim.disk_ports import ProcessDisks, ProcessRestores
 from tests.sim.image_ports import NotesOfProcess, ProcessImages
 from tests.sim.invariants import Found
-from tests.sim.ledger import Died
 from tests.sim.libvirtd import Libvirtd
 from tests.sim.node_ovn import NodeOvn
 from tests.sim.previous_processes import make_agent
 from tests.sim.process import Process
+from tests.sim.replay import Died
 from tests.sim.standby_ports import ProcessStandbys
 
 if TYPE_CHECKING:

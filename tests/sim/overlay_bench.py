@@ -20,11 +20,11 @@ from shared.tasks import until_one_ends
 from shared.vm_properties import CONNECTED, condition
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.invariants import Violation
-from tests.sim.ledger import SimEvent
 from tests.sim.node import SimNode
 from tests.sim.overlay_witness import OverlayWitness, nics_of
 from tests.sim.overlays import APP
 from tests.sim.process import adopt_by_context
+from tests.sim.replay import SimEvent
 from tests.sim.replica import SimReplica
 from tests.sim.virtual_loop import run_virtual
 
@@ -38,8 +38,8 @@ class OverlayBench(Bench):
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(3, ovn=True, **settings)
-        self.ledger = self.judge.ledger
-        self.witness = OverlayWitness(self.cluster, self.ledger)
+        self.replay = self.judge.replay
+        self.witness = OverlayWitness(self.cluster, self.replay)
         self.first, self.second, self.third = self.cluster.nodes.values()
         self._violations: asyncio.Queue[Violation] = asyncio.Queue()
         # Called after each event.
@@ -62,8 +62,8 @@ class OverlayBench(Bench):
 
     @property
     def leader(self) -> SimReplica:
-        assert self.ledger.leader is not None
-        return self.cluster.replicas[self.ledger.leader.replica]
+        assert self.replay.leader is not None
+        return self.cluster.replicas[self.replay.leader.replica]
 
     @property
     def state(self) -> OvnState | None:
@@ -71,10 +71,10 @@ class OverlayBench(Bench):
         return None if self.witness.service is None else self.witness.service.state
 
     def vm(self, name: str) -> Vm:
-        return next(vm for vm in self.ledger.vms.values() if vm.name == name)
+        return next(vm for vm in self.replay.vms.values() if vm.name == name)
 
     def record(self, node: SimNode) -> Node:
-        return next(each for each in self.ledger.nodes.values() if each.name == node.name)
+        return next(each for each in self.replay.nodes.values() if each.name == node.name)
 
     def why_unconnected(self, name: str) -> str:
         said = condition(self.vm(name), CONNECTED)

@@ -20,8 +20,8 @@ from shared.networks import Network
 from shared.ovn import OvnService, OvnState
 from shared.vm_properties import CONNECTED, condition
 from tests.sim.cluster import SimCluster
-from tests.sim.ledger import Committed, Ledger, RecordsLost, SimEvent
 from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
+from tests.sim.replay import Committed, RecordsLost, Replay, SimEvent
 
 LOOK_S = 1.0
 # A write may hang for 10 s, and a leader needs as long to find that it has lost its term.
@@ -40,11 +40,11 @@ class Nic(Struct, frozen=True):
 
 
 class OverlayWitness:
-    """``take`` gets every event after the ledger. ``service`` is what the leader has recorded."""
+    """``take`` gets every event after the replay. ``service`` is what the leader has recorded."""
 
-    def __init__(self, cluster: SimCluster, ledger: Ledger) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self.networks: dict[str, Network] = {}
         self.service: OvnService | None = None
         # Every NIC that there ever was: a guest may outlive its record.
@@ -89,7 +89,7 @@ class OverlayWitness:
             if self.service is not None:
                 yield f"OVN is recorded as {self.service.state.value} without a network"
             return
-        leader = None if self._ledger.leader is None else self._ledger.leader.replica
+        leader = None if self._replay.leader is None else self._replay.leader.replica
         serving = self._cluster.ovn.serving()
         if [each.machine for each in serving] != [leader]:
             yield f"{leader} leads, and {[each.machine for each in serving]} serve OVN"
@@ -100,7 +100,7 @@ class OverlayWitness:
         for each in replicas:
             if each.machine != leader and not each.is_copy_current:
                 yield f"{each.machine} has no copy of OVN's database"
-        for node in self._ledger.nodes.values():
+        for node in self._replay.nodes.values():
             if node.ovn_behind_since is not None:
                 yield f"{node.name} is recorded as behind"
         yield from self._differences(serving[0])
@@ -118,14 +118,14 @@ class OverlayWitness:
             row, port, vm = wiring.ports[uuid], bound[uuid].port, bound[uuid].vm
             wanted = (port.network_key, port.mac, bare_address(port.address or ""), port.guarded)
             is_equal = (row.switch, row.mac, row.address, row.guarded) == wanted
-            is_home = row.nodes[:1] == (self._ledger.names[vm.status.node or ""],)
+            is_home = row.nodes[:1] == (self._replay.names[vm.status.node or ""],)
             if not (is_equal and is_home and self._may_be_on(uuid, row.nodes)):
                 yield f"OVN has {row} for {bound[uuid]}"
 
     def _unconnected(self) -> Iterator[str]:
         places: dict[str, Place] = {}
         for nic in self._nics():
-            node = self._cluster.nodes.get(self._ledger.names.get(nic.vm.status.node or "", ""))
+            node = self._cluster.nodes.get(self._replay.names.get(nic.vm.status.node or "", ""))
             if node is None or nic.vm.status.migration or not node.state.ovn_taps().get(nic.uuid):
                 continue
             places[nic.uuid] = Place(node.name, nic.uuid)
@@ -164,12 +164,12 @@ class OverlayWitness:
 
     def _may_be_on(self, uuid: str, nodes: tuple[str, ...]) -> bool:
         """Return whether the records allow a NIC on nodes; none stands for any."""
-        vm = self._ledger.vms.get(self._known[uuid].vm.id)
+        vm = self._replay.vms.get(self._known[uuid].vm.id)
         if vm is None or vm.status.unproven is not None:
             return vm is not None
         claim = vm.status.migration
         ids = (vm.status.node, *((claim.source, claim.destination) if claim else ()))
-        return bool(nodes) and set(nodes) <= {self._ledger.names.get(each or "") for each in ids}
+        return bool(nodes) and set(nodes) <= {self._replay.names.get(each or "") for each in ids}
 
     def _check_transfer(self, nic: Nic) -> None:
         """Look at the destination's flows in the moment in which a record begins a transfer."""
@@ -178,14 +178,14 @@ class OverlayWitness:
         stages = (earlier and earlier.stage, claim and claim.stage)
         if claim is None or stages != (MigrationStage.PREPARE, MigrationStage.TRANSFER):
             return
-        node = self._cluster.nodes[self._ledger.names[claim.destination or ""]]
+        node = self._cluster.nodes[self._replay.names[claim.destination or ""]]
         port = node.ovn.chassis.flows.wiring.ports.get(nic.uuid)
         has_rebooted = not node.powered or node.libvirtd.boot_id != claim.boot_id
         if not has_rebooted and (port is None or node.name not in port.nodes):
             self._cluster.observe(EarlyTransfer(f"{node.name} does not await {nic}"))
 
     def _nics(self) -> Iterator[Nic]:
-        return (nic for vm in self._ledger.vms.values() for nic in nics_of(vm))
+        return (nic for vm in self._replay.vms.values() for nic in nics_of(vm))
 
 
 def nics_of(vm: Vm) -> list[Nic]:

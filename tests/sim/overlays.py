@@ -27,9 +27,9 @@ from tests.sim.client import Client
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.ovn import FAULTS_OF_OVN
 from tests.sim.faults.scene import Scene
-from tests.sim.ledger import Ledger
 from tests.sim.node import SHARED_POOL
 from tests.sim.overlay_witness import OverlayWitness, nics_of
+from tests.sim.replay import Replay
 from tests.sim.teams import Administrator
 
 ASK_S = (2.0, 20.0)
@@ -50,9 +50,9 @@ class Operator(Client):
     """Works for one tenant."""
 
     def __init__(
-        self, cluster: SimCluster, ledger: Ledger, rng: random.Random, tenant: str
+        self, cluster: SimCluster, replay: Replay, rng: random.Random, tenant: str
     ) -> None:
-        super().__init__(cluster, ledger, rng, prefix=f"overlays-{tenant}-")
+        super().__init__(cluster, replay, rng, prefix=f"overlays-{tenant}-")
         self._tenant = tenant
         self._principal = replace(self._principal, scope=Scope(tenant))
 
@@ -62,7 +62,7 @@ class Operator(Client):
 
     def vms(self) -> list[Vm]:
         """Return the tenant's VMs in overlay networks."""
-        vms = (vm for _, vm in sorted(self._ledger.vms.items()))
+        vms = (vm for _, vm in sorted(self._replay.vms.items()))
         return [vm for vm in vms if vm.tenant == self._tenant and nics_of(vm)]
 
     async def change(self, use_case: Callable[..., Any], *arguments: Any) -> None:
@@ -72,24 +72,24 @@ class Operator(Client):
 class Overlays:
     """``outcomes`` counts how the operators' calls ended."""
 
-    def __init__(self, cluster: SimCluster, ledger: Ledger, seed: int) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay, seed: int) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._rng = random.Random(f"overlays of {seed}")
-        self._scene = Scene(cluster, ledger, self._part())
+        self._scene = Scene(cluster, replay, self._part())
         self._operators: list[Operator] = []
         self._made = 0
-        self.witness = OverlayWitness(cluster, ledger)
+        self.witness = OverlayWitness(cluster, replay)
         self.outcomes: Counter[str] = Counter()
 
     async def run(self, duration_s: float, note: Callable[[str], None]) -> None:
         """Work for so long; ``note`` counts what the faults meet."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + duration_s
-        administrator = Administrator(self._cluster, self._ledger, self._part(), "overlays-")
+        administrator = Administrator(self._cluster, self._replay, self._part(), "overlays-")
         other = await administrator.order(create_tenant, NewTenant(name="overlays"))
         for tenant in (DEFAULT_TENANT, *([other.id] if other else [])):
-            self._operators.append(Operator(self._cluster, self._ledger, self._part(), tenant))
+            self._operators.append(Operator(self._cluster, self._replay, self._part(), tenant))
             self._operators[-1].outcomes = self.outcomes
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._work(end_s))
@@ -139,7 +139,7 @@ class Overlays:
 
     async def _cancel(self, operator: Operator, vm_id: str) -> None:
         await asyncio.sleep(self._rng.uniform(*CANCEL_S))
-        vm = self._ledger.vms.get(vm_id)
+        vm = self._replay.vms.get(vm_id)
         if vm is not None and vm.status.migration is not None:
             await operator.cancel(vm.status.migration.operation)
 
@@ -162,7 +162,7 @@ class Overlays:
 
         Its node is cut off from the replicas alone, and a person errs in confirming that it is off.
         """
-        node = self._cluster.nodes.get(self._ledger.names.get(vm.status.node or "", ""))
+        node = self._cluster.nodes.get(self._replay.names.get(vm.status.node or "", ""))
         if node is None:
             return
         others = [each for each in self._operators if each.tenant != vm.tenant]

@@ -14,7 +14,7 @@ from shared.sign_on import Directory, Person
 from tests.sign_on.own_provider import OwnProvider
 from tests.sim.cluster import SimCluster
 from tests.sim.process import current, never_mind, outside
-from tests.sim.sign_on_ledger import Guessed
+from tests.sim.sign_on_replay import Guessed
 
 T = TypeVar("T")
 

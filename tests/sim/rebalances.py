@@ -31,8 +31,8 @@ from tests.sim.client import Client, served, use
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.processes import start_agent, start_replica
 from tests.sim.faults.scene import Scene
-from tests.sim.ledger import Ledger
 from tests.sim.node import SHARED_POOL
+from tests.sim.replay import Replay
 
 # With the VMs of other users the nodes are nearly full.
 VMS_MAX = 18
@@ -54,14 +54,14 @@ CLOSED_S = (1.0, 20.0)
 
 
 class Rebalances:
-    def __init__(self, cluster: SimCluster, ledger: Ledger, seed: int) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay, seed: int) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._rng = random.Random(f"rebalances of {seed}")
-        self._scene = Scene(cluster, ledger, self._rng)
+        self._scene = Scene(cluster, replay, self._rng)
         self._made = 0
         self.happened = self._scene.happened
-        self.client = Client(cluster, ledger, random.Random(self._rng.getrandbits(64)), "balance-")
+        self.client = Client(cluster, replay, random.Random(self._rng.getrandbits(64)), "balance-")
         for node in cluster.nodes.values():
             node.labels = LABEL
         self._set_dates(-AGE_S)
@@ -86,13 +86,13 @@ class Rebalances:
         await self._ask(NewRebalance(copy_disks=True))
         await self._make_room()
         while loop.time() < end_s:
-            cluster = self._ledger.rebalances.cluster
+            cluster = self._replay.rebalances.cluster
             if is_auto and cluster is not None and cluster.rebalance.mode is not RebalanceMode.AUTO:
                 await self._set(rebalance=RebalancePatch(mode=RebalanceMode.AUTO, at=("00:00",)))
             await self._scene.last(*ASK_S)
             ask = self._rng.choice((self._even_out, self._even_out, self._repair, self._make_room))
             await asyncio.gather(ask(), self._disturb(), self._disturb())
-        for run in self._ledger.rebalances.runs.values():
+        for run in self._replay.rebalances.runs.values():
             self.client.outcomes.update(f"planned move {move.state.value}" for move in run.moves)
 
     async def delete_waiting(self) -> None:
@@ -141,7 +141,7 @@ class Rebalances:
         if not moves:
             return
         run, move = self._rng.choice(moves[len(moves) // 2 :])
-        source, destination = (self._ledger.names[n] for n in (move.source, move.destination))
+        source, destination = (self._replay.names[n] for n in (move.source, move.destination))
         ways: tuple[Callable[[], Awaitable[object]], ...] = (
             lambda: self.client.cancel(run.id),
             lambda: self.client.act(move.vm, VmAction.STOP),
@@ -165,8 +165,8 @@ class Rebalances:
         await asyncio.gather(*(self.client.request("migrate", work) for work in works))
 
     async def _kill_leader(self) -> None:
-        if self._ledger.leader is not None:
-            replica = self._cluster.replicas[self._ledger.leader.replica]
+        if self._replay.leader is not None:
+            replica = self._cluster.replicas[self._replay.leader.replica]
             replica.crash()
             await self._scene.last(0.2, 5.0)
             start_replica(replica)
@@ -179,8 +179,8 @@ class Rebalances:
     async def _drain(self, node_name: str) -> None:
         """Empty a node as far as there is room, and open it again."""
         await self.client.drain(node_name)
-        for operation in list(self._ledger.operations.values()):
-            if self._ledger.names.get(operation.target) == node_name and operation.by == "user":
+        for operation in list(self._replay.operations.values()):
+            if self._replay.names.get(operation.target) == node_name and operation.by == "user":
                 await self.client.cancel(operation.id)
         await self.client.uncordon(node_name)
 
@@ -219,21 +219,21 @@ class Rebalances:
         return f"spread-{self._made}"
 
     def _vms(self) -> list[Vm]:
-        vms = self._ledger.vms.values()
+        vms = self._replay.vms.values()
         return [vm for vm in vms if vm.tenant == DEFAULT_TENANT and not vm.deleting]
 
     def open_moves(self) -> list[tuple[Operation, PlannedMove]]:
         """Return the moves that wait or are under way, each with its run."""
         return [
             (operation, move)
-            for operation in self._ledger.operations.values()
+            for operation in self._replay.operations.values()
             if isinstance(operation.saga, RebalanceJournal)
             for move in operation.saga.moves
             if move.state in (MoveState.WAITING, MoveState.MOVING)
         ]
 
     def _all_have_joined(self) -> bool:
-        nodes = self._ledger.nodes.values()
+        nodes = self._replay.nodes.values()
         return sum(node.unheard_since is None for node in nodes) == len(self._cluster.nodes)
 
     def _set_dates(self, off_s: float) -> None:

@@ -33,12 +33,12 @@ from shared.version import VERSION
 from tests.sim.encryptor import PlainEncryptor
 from tests.sim.etcd_link import EtcdLink
 from tests.sim.image_disk import ImageDisk
-from tests.sim.ledger import Died
 from tests.sim.network import Stream
 from tests.sim.peer_port import PeersOfProcess
 from tests.sim.power import PowerOfProcess
 from tests.sim.previous_processes import make_replica, replica_kinds, serve_as
 from tests.sim.process import Process, later
+from tests.sim.replay import Died
 from tests.sim.vault_port import VaultsOfProcess
 
 if TYPE_CHECKING:

@@ -18,9 +18,9 @@ from shared.states import VmAction, vm_phase
 from tests.sim.client import Client
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.scene import Scene
-from tests.sim.ledger import Ledger
 from tests.sim.libvirtd import LateStart
 from tests.sim.node import SHARED_POOL, SimNode
+from tests.sim.replay import Replay
 
 # From a refused start until libvirt carries it out after all: another node may have the VM by then.
 LATE_S = (1.0, 90.0)
@@ -36,13 +36,13 @@ DEAF_SHARE = 0.4
 class Restarts:
     """``count`` VMs are stopped and started again, spread over the time."""
 
-    def __init__(self, cluster: SimCluster, ledger: Ledger, seed: int) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay, seed: int) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._rng = random.Random(f"restarts of {seed}")
-        self._scene = Scene(cluster, ledger, self._rng)
+        self._scene = Scene(cluster, replay, self._rng)
         self.happened = self._scene.happened
-        self.client = Client(cluster, ledger, self._rng)
+        self.client = Client(cluster, replay, self._rng)
 
     async def run(self, count: int, duration_s: float) -> None:
         async with asyncio.TaskGroup() as under_way:
@@ -55,13 +55,13 @@ class Restarts:
         disks = self._rng.choice(((), (DiskSpec(name="data", size_gib=1, pool=SHARED_POOL),)))
         boot = BootSpec(kernel="tiny-kernel", initrd="tiny-initrd")
         await self.client.create(name, VmSpec(vcpus=1, memory_mib=512, boot=boot, disks=disks))
-        found = [vm for vm in self._ledger.vms.values() if _is_named(vm, name)]
+        found = [vm for vm in self._replay.vms.values() if _is_named(vm, name)]
         if not found or vm_phase(found[0]) is not VmPhase.RUNNING:
             return
         vm_id = found[0].id
         await self.client.act(vm_id, VmAction.STOP)
-        vm = self._ledger.vms.get(vm_id)
-        node = None if vm is None else self._ledger.nodes.get(vm.status.node or "")
+        vm = self._replay.vms.get(vm_id)
+        node = None if vm is None else self._replay.nodes.get(vm.status.node or "")
         if node is None:
             return
         trouble = self._rng.choice(
@@ -123,12 +123,12 @@ class Restarts:
         ]
 
     def _has_left(self, vm_id: str, node: SimNode) -> bool:
-        vm = self._ledger.vms.get(vm_id)
-        now = None if vm is None else self._ledger.nodes.get(vm.status.node or "")
+        vm = self._replay.vms.get(vm_id)
+        now = None if vm is None else self._replay.nodes.get(vm.status.node or "")
         return now is None or now.name != node.name
 
     def _has_failed(self, vm_id: str) -> bool:
-        vm = self._ledger.vms.get(vm_id)
+        vm = self._replay.vms.get(vm_id)
         return vm is None or bool(vm.status.failed_on)
 
     async def _start_and_wait(self, vm_id: str) -> None:

@@ -38,7 +38,7 @@ async def copy(world: SagaWorld, name: str) -> None:
 async def copied_vm(world: SagaWorld) -> str:
     name = await old_vm(world)
     await copy(world, name)
-    await world.until(lambda: not world.ledger.operations)
+    await world.until(lambda: not world.replay.operations)
     return name
 
 
@@ -49,7 +49,7 @@ async def start(world: SagaWorld, name: str) -> None:
 async def started_vm(world: SagaWorld) -> str:
     name = await copied_vm(world)
     await start_import(world.cluster.context(), ADMIN, name, ImportStart())
-    await world.until(lambda: not world.ledger.operations)
+    await world.until(lambda: not world.replay.operations)
     return name
 
 

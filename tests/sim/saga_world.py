@@ -73,10 +73,10 @@ from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.import_witness import ImportWitness
 from tests.sim.invariants import Judge, Violation, everything_settles
 from tests.sim.kept_backups import keep_backup, write
-from tests.sim.ledger import Committed, SaidOff, SimEvent
 from tests.sim.node import SHARED_POOL
 from tests.sim.power import GivePower
 from tests.sim.process import adopt_by_context, outside
+from tests.sim.replay import Committed, SaidOff, SimEvent
 from tests.sim.replica import SimReplica
 from tests.sim.virtual_loop import run_virtual
 
@@ -104,13 +104,13 @@ class SagaWorld:
         self._judge = Judge()
         self._violation: Violation | None = None
         self._kill: Kill | None = None
-        self.ledger = self._judge.ledger
+        self.replay = self._judge.replay
         self.cluster = SimCluster(
             ClusterSettings(replicas=3, nodes=2, held_up_share=0.0, backups=True),
             random.Random(1),
             observe=self._observe,
         )
-        self.import_witness = ImportWitness(self.cluster, self.ledger)
+        self.import_witness = ImportWitness(self.cluster, self.replay)
         self.home, self.away = self.cluster.nodes
         self.kind = ""
         self.history: list[Operation] = []
@@ -128,10 +128,10 @@ class SagaWorld:
         boot = BootSpec(kernel="tiny-kernel")
         spec = VmSpec(vcpus=1, memory_mib=256, boot=boot, disks=disks)
         view = await create_vm(self.cluster.context(), ADMIN, NewVm(name=name, spec=spec))
-        await self.until(lambda: view.id in self.ledger.finished)
+        await self.until(lambda: view.id in self.replay.finished)
         if power is Power.STOPPED:
             stop = await act_on_vm(self.cluster.context(), ADMIN, name, VmAction.STOP)
-            await self.until(lambda: stop.id in self.ledger.finished)
+            await self.until(lambda: stop.id in self.replay.finished)
         return view.target
 
     async def run(self, kind: str, kill: Kill | None) -> Operation:
@@ -145,7 +145,7 @@ class SagaWorld:
         assert leader.process is not None, "it leads"
         # In the leader's process: it may die before it answers.
         leader.process.spawn(setup.ask(self, target), "request")
-        await self.until(lambda: self.history and self.history[-1].id in self.ledger.finished)
+        await self.until(lambda: self.history and self.history[-1].id in self.replay.finished)
         for node in self.cluster.nodes.values():
             if node.powered and node.process is None:
                 node.start_agent()
@@ -164,7 +164,7 @@ class SagaWorld:
         while not holds():
             if self._violation is not None:
                 raise self._violation
-            assert loop.time() < end_s, tell() if tell else self.ledger.operations
+            assert loop.time() < end_s, tell() if tell else self.replay.operations
             await asyncio.sleep(LOOK_S)
 
     async def _rest(self) -> None:
@@ -188,18 +188,18 @@ class SagaWorld:
 
     def complaints(self) -> list[str]:
         found = [node.found() for node in self.cluster.nodes.values()]
-        return [*everything_settles(self.ledger, found), *self.import_witness.complaints()]
+        return [*everything_settles(self.replay, found), *self.import_witness.complaints()]
 
     def places(self) -> dict[str, tuple[str, str]]:
         """Return where each VM is, by name, and in which power."""
-        nodes = {node.id: node.name for node in self.ledger.nodes.values()}
+        nodes = {node.id: node.name for node in self.replay.nodes.values()}
         return {
             vm.name: (nodes.get(vm.status.node or "", ""), vm.spec.power.value)
-            for vm in self.ledger.vms.values()
+            for vm in self.replay.vms.values()
         }
 
     def cordoned(self) -> list[str]:
-        return [node.name for node in self.ledger.nodes.values() if node.cordoned]
+        return [node.name for node in self.replay.nodes.values() if node.cordoned]
 
     async def cordon(self, name: str, *, cordoned: bool) -> None:
         await set_cordon(self.cluster.context(), ADMIN, name, OPEN, cordoned=cordoned)
@@ -340,7 +340,7 @@ async def _silent_node(world: SagaWorld) -> str:
     await world.vm("web", "default")
     node_id = await _give_power(world)
     world.cluster.nodes[world.home].crash_agent()
-    await world.until(lambda: world.ledger.nodes[node_id].state is NodeState.SILENT)
+    await world.until(lambda: world.replay.nodes[node_id].state is NodeState.SILENT)
     return world.home
 
 
@@ -350,7 +350,7 @@ async def _fence(world: SagaWorld, target: str) -> None:
 
 async def _backed_up(world: SagaWorld, power: Power) -> str:
     """Return the id of a backup of a VM at home, whose guest has written on since."""
-    vm = world.ledger.vms[await world.vm("web", "default", power=power)]
+    vm = world.replay.vms[await world.vm("web", "default", power=power)]
     boot = replace(vm.spec.boot, cmdline="nova.agent")
     archived = replace(vm, spec=replace(vm.spec, boot=boot))
     backup = await keep_backup(world.cluster, archived, {"d0": {1: 1}})
@@ -385,12 +385,12 @@ async def _lost_with_a_standby(world: SagaWorld) -> str:
     vm_id, context = await world.vm("web", "default"), world.cluster.context()
     await world.cordon(world.away, cordoned=False)
     await create_standby(context, ADMIN, NewStandby(name="web", vm=vm_id))
-    await world.until(lambda: any(each.copies for each in world.ledger.series.values()))
+    await world.until(lambda: any(each.copies for each in world.replay.series.values()))
     await world.cordon(world.away, cordoned=True)
-    home, node_id = world.cluster.nodes[world.home], world.ledger.vms[vm_id].status.node or ""
+    home, node_id = world.cluster.nodes[world.home], world.replay.vms[vm_id].status.node or ""
     home.is_gone = True
     home.lose_power()
-    await world.until(lambda: world.ledger.nodes[node_id].state is NodeState.SILENT)
+    await world.until(lambda: world.replay.nodes[node_id].state is NodeState.SILENT)
     world.cluster.observe(SaidOff(home.name, home.libvirtd.boot_id))
     await confirm_off(context, ADMIN, home.name)
     await world.until(lambda: not world.complaints(), tell=world.complaints)

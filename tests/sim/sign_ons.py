@@ -35,9 +35,9 @@ from tests.sim.company import (
     Held,
 )
 from tests.sim.invariants.teams import REFUSED_AFTER_S
-from tests.sim.ledger import Ledger
 from tests.sim.provider import FALSE_CLAIMS, FALSE_NONCES, QUICK_S, SLOW_S
-from tests.sim.sign_on_ledger import TurnedAway
+from tests.sim.replay import Replay
+from tests.sim.sign_on_replay import TurnedAway
 from tests.sim.virtual_loop import true_time_s
 from tests.sim.visitors import HOME, OTHER_STATE, USED_CODE
 
@@ -61,12 +61,12 @@ EVERYBODY = (*SIGNING_ON, GUESSED, JOINS, PROGRAM)
 class SignOns:
     """Make it before the cluster starts: it gives the replicas their provider."""
 
-    def __init__(self, cluster: SimCluster, ledger: Ledger, seed: int) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay, seed: int) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._rng = random.Random(f"sign-ons of {seed}")
         self._trouble = random.Random(f"provider of {seed}")
-        self.company = Company(cluster, ledger, self._rng)
+        self.company = Company(cluster, replay, self._rng)
         self._tasks = asyncio.TaskGroup()
 
     async def run(self, duration_s: float) -> None:
@@ -74,7 +74,7 @@ class SignOns:
         with suppress(TimeoutError):
             async with asyncio.timeout(duration_s), self._tasks:
                 await asyncio.sleep(BEGIN_S)
-                tenants = sorted({DEFAULT_TENANT, *self._ledger.teams.tenants})
+                tenants = sorted({DEFAULT_TENANT, *self._replay.teams.tenants})
                 self.company.tenant = self._rng.choice(tenants)
                 await self._found()
                 self._tasks.create_task(self._disturb_provider())
@@ -180,7 +180,7 @@ class SignOns:
         ways = [company.in_browser, company.in_terminal]
         if person in (*AT_DIRECTORY, PROGRAM):
             ways = [company.as_program if person == PROGRAM else company.at_directory]
-        elif person == JOINS and (company.oidc, JOINS) not in self._ledger.teams.sign_ons.accounts:
+        elif person == JOINS and (company.oidc, JOINS) not in self._replay.teams.sign_ons.accounts:
             return await company.join(person, keep_password=self._rng.random() < 0.5)
         held = await self._rng.choice(ways)(person)
         self._act(person)

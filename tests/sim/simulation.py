@@ -36,11 +36,11 @@ from tests.sim.invariants import (
     replicas_agree,
 )
 from tests.sim.invariants.settled import acknowledged_is_kept
-from tests.sim.ledger import Died, SimEvent
 from tests.sim.losses import Losses, LossSettings
 from tests.sim.overlays import Overlays
 from tests.sim.process import adopt_by_context
 from tests.sim.rebalances import VMS_MAX, Rebalances
+from tests.sim.replay import Died, SimEvent
 from tests.sim.restarts import Restarts
 from tests.sim.sign_ons import SignOns
 from tests.sim.sizes import sizes
@@ -178,39 +178,39 @@ class _Run:
             observe=self._observe,
             schema_level=previous_release.SCHEMA_LEVEL if upgrades else SCHEMA_LEVEL,
         )
-        ledger = self._judge.ledger
+        replay = self._judge.replay
         workload = Workload(
             cluster,
-            ledger,
+            replay,
             cluster.part(),
             operations=self._settings.operations,
             duration_s=self._settings.duration_s,
             moves=self._settings.moves,
             crowded=self._settings.crowded,
         )
-        self._aim = Aim(workload, ledger)
+        self._aim = Aim(workload, replay)
         faults = self._faults = Faults(
             cluster,
-            ledger,
+            replay,
             cluster.part(),
             self._aim,
             self._seed,
             FAULTS_OF_MOVES if self._settings.moves else FAULTS,
         )
         self._losses = Losses(
-            cluster, ledger, workload.client, self._aim, self._seed, self._settings.losses
+            cluster, replay, workload.client, self._aim, self._seed, self._settings.losses
         )
         upgrade = Upgrade(cluster, workload.client, cluster.part()) if upgrades else None
         if self._settings.teams.has_sign_ons(self._seed):
-            self._sign_ons = SignOns(cluster, ledger, self._seed)
+            self._sign_ons = SignOns(cluster, replay, self._seed)
             self._sign_ons.company.outcomes = workload.client.outcomes
         if balances:
-            self._rebalances = Rebalances(cluster, ledger, self._seed)
+            self._rebalances = Rebalances(cluster, replay, self._seed)
             self._rebalances.client.outcomes = workload.client.outcomes
             workload.vms_max = VMS_MAX
         story = self._story(cluster, workload, (faults, self._losses), upgrade)
         if cluster.settings.ovn:
-            self._overlays = Overlays(cluster, ledger, self._seed)
+            self._overlays = Overlays(cluster, replay, self._seed)
             self._overlays.outcomes = workload.client.outcomes
             story = until_one_ends(story, self._overlays.witness.watch())
         await self._unless_stopped(story)
@@ -258,33 +258,33 @@ class _Run:
                 losses.run(self._settings.duration_s, faults.note, errors=upgrade is None)
             )
             if upgrade is None and self._settings.restarts:
-                restarts = Restarts(cluster, self._judge.ledger, self._seed)
+                restarts = Restarts(cluster, self._judge.replay, self._seed)
                 restarts.client.outcomes = workload.client.outcomes
                 self._restarts = restarts
                 tasks.create_task(restarts.run(self._settings.restarts, self._settings.duration_s))
             if cluster.settings.backups:
-                backups = Backups(cluster, self._judge.ledger, self._seed)
+                backups = Backups(cluster, self._judge.replay, self._seed)
                 backups.client.outcomes = workload.client.outcomes
                 tasks.create_task(backups.run(self._settings.duration_s))
             if cluster.settings.backups and self._settings.clones:
-                self._clones = Clones(cluster, self._judge.ledger, self._seed)
+                self._clones = Clones(cluster, self._judge.replay, self._seed)
                 self._clones.client.outcomes = workload.client.outcomes
                 tasks.create_task(self._clones.run(self._settings.duration_s))
             if cluster.settings.backups and self._settings.disk_moves:
-                self._moved = MovedDisks(cluster, self._judge.ledger)
-                disk_moves = DiskMoves(cluster, self._judge.ledger, self._seed)
+                self._moved = MovedDisks(cluster, self._judge.replay)
+                disk_moves = DiskMoves(cluster, self._judge.replay, self._seed)
                 disk_moves.client.outcomes = workload.client.outcomes
                 tasks.create_task(disk_moves.run(self._settings.duration_s))
             if cluster.settings.backups and self._seed % 3 in self._settings.standbys:
-                self._standbys = Standbys(cluster, self._judge.ledger, self._seed)
+                self._standbys = Standbys(cluster, self._judge.replay, self._seed)
                 self._standbys.client.outcomes = workload.client.outcomes
                 tasks.create_task(self._standbys.run(self._settings.duration_s))
             if cluster.settings.backups and self._settings.stopped_moves:
-                self._stopped_moves = StoppedMoves(cluster, self._judge.ledger, self._seed)
+                self._stopped_moves = StoppedMoves(cluster, self._judge.replay, self._seed)
                 self._stopped_moves.client.outcomes = workload.client.outcomes
                 tasks.create_task(self._stopped_moves.run(self._settings.duration_s))
             if cluster.settings.backups and _has_imports(self._seed, self._settings.imports_every):
-                self._imports = Imports(cluster, self._judge.ledger, self._seed)
+                self._imports = Imports(cluster, self._judge.replay, self._seed)
                 self._imports.client.outcomes = workload.client.outcomes
                 tasks.create_task(self._imports.run(self._settings.duration_s))
             if self._overlays is not None:
@@ -296,7 +296,7 @@ class _Run:
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
             elif self._settings.teams.tenants:  # until an upgrade's end there is one tenant
-                teams = Teams(cluster, self._judge.ledger, self._seed, self._settings.teams)
+                teams = Teams(cluster, self._judge.replay, self._seed, self._settings.teams)
                 teams.outcomes = workload.client.outcomes
                 tasks.create_task(teams.run(self._settings.duration_s))
         measuring.cancel()
@@ -313,7 +313,7 @@ class _Run:
     async def _measure(self, cluster: SimCluster) -> None:
         while True:
             await asyncio.sleep(MEASURE_PERIOD_S)
-            for measured in sizes(cluster, self._judge.ledger):
+            for measured in sizes(cluster, self._judge.replay):
                 self._observe(measured)
             for counted in recounts(cluster):
                 self._observe(counted)
@@ -341,8 +341,8 @@ class _Run:
                 if replica.control_plane is not None
             }
             complaints = [
-                *everything_settles(self._judge.ledger, found),
-                *replicas_agree(self._judge.ledger, states),
+                *everything_settles(self._judge.replay, found),
+                *replicas_agree(self._judge.replay, states),
                 *await self._forgotten(cluster),
                 *(() if self._imports is None else self._imports.witness.complaints()),
                 *(() if self._overlays is None else self._overlays.witness.complaints()),
@@ -354,15 +354,15 @@ class _Run:
 
     async def _forgotten(self, cluster: SimCluster) -> list[str]:
         """Read every acknowledged operation at every replica."""
-        ledger, complaints = self._judge.ledger, list[str]()
+        replay, complaints = self._judge.replay, list[str]()
         for name, replica in cluster.replicas.items():
             if replica.control_plane is None:
                 complaints.append(f"{name} is down")
                 continue
             context, found = replica.control_plane.context(), dict[str, Operation | None]()
-            for operation_id in ledger.acknowledged:
+            for operation_id in replay.acknowledged:
                 found[operation_id] = await find_operation(context, JUDGE, operation_id)
-            complaints += acknowledged_is_kept(ledger, name, found)
+            complaints += acknowledged_is_kept(replay, name, found)
         return complaints
 
     async def _unless_stopped(self, work: Any) -> None:

@@ -14,7 +14,7 @@ from controlplane.app import ControlPlane
 from controlplane.sessions.agent_sessions import QUERIES_PER_NODE_MAX
 from controlplane.store.applier import WAITING_COMMANDS_MAX
 from tests.sim.cluster import SimCluster
-from tests.sim.ledger import Ledger, Measured
+from tests.sim.replay import Measured, Replay
 
 # A replica's loops, and for each node the tasks of its session, with some requests on top.
 REPLICA_TASKS, TASKS_A_NODE = 80, 16
@@ -23,34 +23,34 @@ AGENT_TASKS = 60
 REMAINS = 4
 
 
-def sizes(cluster: SimCluster, ledger: Ledger) -> Iterator[Measured]:
+def sizes(cluster: SimCluster, replay: Replay) -> Iterator[Measured]:
     for replica in cluster.replicas.values():
         process, control_plane = replica.process, replica.control_plane
         if process is not None and control_plane is not None:
             tasks = REPLICA_TASKS + TASKS_A_NODE * len(cluster.nodes)
             yield Measured(process.incarnation, "tasks", process.task_count, tasks)
-            yield from _of_leader(process.incarnation, control_plane, ledger)
+            yield from _of_leader(process.incarnation, control_plane, replay)
     for node in cluster.nodes.values():
         if node.process is not None and node.agent is not None:
             incarnation = node.process.incarnation
             yield Measured(incarnation, "tasks", node.process.task_count, AGENT_TASKS)
-            yield from _of_agent(incarnation, node.agent, ledger)
+            yield from _of_agent(incarnation, node.agent, replay)
 
 
-def _of_leader(incarnation: str, replica: ControlPlane, ledger: Ledger) -> Iterator[Measured]:
+def _of_leader(incarnation: str, replica: ControlPlane, replay: Replay) -> Iterator[Measured]:
     agent_sessions, applier = replica.leader.agent_sessions, replica.leader._applier
     if agent_sessions is None or applier is None:
         return
     yield Measured(incarnation, "commands", len(applier._waiting), WAITING_COMMANDS_MAX)
-    yield Measured(incarnation, "sessions", len(agent_sessions._sessions), len(ledger.nodes))
+    yield Measured(incarnation, "sessions", len(agent_sessions._sessions), len(replay.nodes))
     for session in agent_sessions._sessions.values():
         yield Measured(incarnation, "queries", len(session.queries), QUERIES_PER_NODE_MAX)
-        gone = session.sent.keys() - ledger.vms.keys()
+        gone = session.sent.keys() - replay.vms.keys()
         yield Measured(incarnation, "orders about VMs that are gone", len(gone), REMAINS)
 
 
-def _of_agent(incarnation: str, agent: Agent, ledger: Ledger) -> Iterator[Measured]:
-    known, vms = agent.fence._vms, ledger.vms.keys()
+def _of_agent(incarnation: str, agent: Agent, replay: Replay) -> Iterator[Measured]:
+    known, vms = agent.fence._vms, replay.vms.keys()
     yield Measured(incarnation, "VMs remembered", len(known.keys() - vms), REMAINS)
     orders = agent.reconciler._desired.keys() - vms
     yield Measured(incarnation, "orders about VMs that are gone", len(orders), REMAINS)

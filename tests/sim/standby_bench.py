@@ -15,9 +15,9 @@ from shared.standby_rules import kept_copies, present_series
 from shared.standbys import StandbyCopy, StandbySeries
 from shared.vm_properties import written_files
 from tests.sim.bench import ADMIN, Bench
-from tests.sim.ledger import SimEvent
 from tests.sim.node import SimNode
 from tests.sim.process import adopt_by_context
+from tests.sim.replay import SimEvent
 from tests.sim.standbys import CopyWitness, Moment
 from tests.sim.test_node_loss import lose
 from tests.sim.virtual_loop import run_virtual
@@ -31,8 +31,8 @@ class StandbyBench(Bench):
 
     def __init__(self, nodes: int) -> None:
         super().__init__(nodes)
-        self.ledger = self.judge.ledger
-        self.witness = CopyWitness(self.cluster, self.ledger, random.Random(1))
+        self.replay = self.judge.replay
+        self.witness = CopyWitness(self.cluster, self.replay, random.Random(1))
         self.events: list[SimEvent] = []
         self.vm_id = ""
 
@@ -43,25 +43,25 @@ class StandbyBench(Bench):
 
     @property
     def vm(self) -> Vm:
-        return self.ledger.vms[self.vm_id]
+        return self.replay.vms[self.vm_id]
 
     @property
     def node(self) -> SimNode:
-        return self.cluster.nodes[self.ledger.names[self.vm.status.node or ""]]
+        return self.cluster.nodes[self.replay.names[self.vm.status.node or ""]]
 
     @property
     def series(self) -> StandbySeries | None:
-        return present_series(self.ledger.series.values())
+        return present_series(self.replay.series.values())
 
     @property
     def keeper(self) -> SimNode:
         """The node that gets the copies."""
         assert self.series is not None
-        return self.cluster.nodes[self.ledger.names[self.series.node]]
+        return self.cluster.nodes[self.replay.names[self.series.node]]
 
     @property
     def copies(self) -> list[StandbyCopy]:
-        return [each.copy for each in kept_copies(self.ledger.series.values())]
+        return [each.copy for each in kept_copies(self.replay.series.values())]
 
     async def begin(self, disks: tuple[DiskSpec, ...] = LOCAL, **spec: Any) -> None:
         self.vm_id = await self.start(disks=disks, **spec)
@@ -88,9 +88,9 @@ class StandbyBench(Bench):
         return self.witness.moment(self.node.name, list(files))
 
     def salvaged_data(self) -> Moment:
-        volumes = [self.ledger.volumes[each.volume] for each in self.vm.status.salvaged]
+        volumes = [self.replay.volumes[each.volume] for each in self.vm.status.salvaged]
         files = [PoolFile(pool=each.pool, name=each.files[-1]) for each in volumes]
-        return self.witness.moment(self.ledger.names[volumes[0].node or ""], files)
+        return self.witness.moment(self.replay.names[volumes[0].node or ""], files)
 
     def files_of_standbys(self) -> list[str]:
         found = (node.found().volumes for node in self.cluster.nodes.values())

@@ -20,7 +20,7 @@ from shared.model import DEFAULT_TENANT, Vm
 from shared.standbys import StandbyCopy, StandbySeries, copy_file
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
-from tests.sim.ledger import Committed, Ledger, SimEvent, WrongCopy
+from tests.sim.replay import Committed, Replay, SimEvent, WrongCopy
 from tests.sim.virtual_loop import true_time_s
 
 # No other part of the load writes to these blocks.
@@ -37,9 +37,9 @@ Moment = tuple[tuple[tuple[int, int], ...], ...]
 class CopyWitness:
     """Has guests write, and tells of recorded copies that are not their disks of one moment."""
 
-    def __init__(self, cluster: SimCluster, ledger: Ledger, rng: random.Random) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay, rng: random.Random) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._rng = rng
         self._content = 0
         self._moments: set[Moment] = set()
@@ -70,11 +70,11 @@ class CopyWitness:
         return tuple(tuple(each for each in disk if each[0] in BLOCKS) for disk in blocks)
 
     def take(self, event: SimEvent) -> None:
-        """Look at a commit before the ledger takes it."""
+        """Look at a commit before the replay takes it."""
         for _, _, record in event.records if isinstance(event, Committed) else ():
             if not isinstance(record, StandbySeries):
                 continue
-            known = self._ledger.series.get(record.id)
+            known = self._replay.series.get(record.id)
             since_s = self._last_s.setdefault(record.id, true_time_s())
             if record.copies and known is not None and record.copies[-1] not in known.copies:
                 self._last_s[record.id] = true_time_s()
@@ -82,7 +82,7 @@ class CopyWitness:
                     self._cluster.observe(WrongCopy(f"a copy of {record.vm} {why}"))
 
     def _fault(self, series: StandbySeries, copy: StandbyCopy, since_s: float) -> str:
-        node_name = self._ledger.names[series.node]
+        node_name = self._replay.names[series.node]
         storage = self._cluster.nodes[node_name].state.storage
         files = [
             PoolFile(pool=disk.pool, name=copy_file(series.id, disk.name, copy.id))
@@ -92,11 +92,11 @@ class CopyWitness:
             unflushed = any((file.pool, name) in storage.unflushed for name in storage.chain(file))
             if unflushed or not storage.is_whole(file):
                 return f"is recorded, and {node_name} does not have all of {file.name}"
-        moment, vm = self.moment(node_name, files), self._ledger.vms.get(series.vm)
+        moment, vm = self.moment(node_name, files), self._replay.vms.get(series.vm)
         if any(moment) and moment not in self._moments:
             return "has what its disks never had at one moment"
         # Disks that were taken back, or that two guests have, may be as they were long ago.
-        is_steady = vm is not None and not vm.disks.rewound and not self._ledger.disowned
+        is_steady = vm is not None and not vm.disks.rewound and not self._replay.disowned
         if is_steady and self._until_s.get((series.vm, moment), math.inf) < since_s:
             return "lacks what its guest wrote before the transfer"
         return ""
@@ -108,11 +108,11 @@ class CopyWitness:
 
 
 class Standbys:
-    def __init__(self, cluster: SimCluster, ledger: Ledger, seed: int) -> None:
-        self._ledger = ledger
+    def __init__(self, cluster: SimCluster, replay: Replay, seed: int) -> None:
+        self._replay = replay
         self._rng = random.Random(f"standbys of {seed}")
-        self.client = Client(cluster, ledger, random.Random(self._rng.getrandbits(64)), "standby-")
-        self.witness = CopyWitness(cluster, ledger, random.Random(self._rng.getrandbits(64)))
+        self.client = Client(cluster, replay, random.Random(self._rng.getrandbits(64)), "standby-")
+        self.witness = CopyWitness(cluster, replay, random.Random(self._rng.getrandbits(64)))
         self._standbys: dict[str, str] = {}
 
     async def run(self, duration_s: float) -> None:
@@ -130,16 +130,16 @@ class Standbys:
         """Give VMs a standby, and delete some."""
         while True:
             await asyncio.sleep(self._rng.uniform(*ASK_S))
-            self._standbys = {v: s for v, s in self._standbys.items() if v in self._ledger.vms}
+            self._standbys = {v: s for v, s in self._standbys.items() if v in self._replay.vms}
             vms = sorted(
                 vm.id
-                for vm in self._ledger.vms.values()
+                for vm in self._replay.vms.values()
                 if _has_local_disk(vm) and vm.id not in self._standbys
             )
             if vms and len(self._standbys) < STANDBYS_MAX:
                 await self._create(self._rng.choice(vms))
             elif salvaged := sorted(
-                each.id for each in self._ledger.volumes.values() if each.salvage
+                each.id for each in self._replay.volumes.values() if each.salvage
             ):
                 await self._delete_volume(self._rng.choice(salvaged))
             elif self._standbys and self._rng.random() < 0.2:
@@ -176,9 +176,9 @@ class Standbys:
         """Start VMs from one of their copies, whenever their nodes are silent: also too early."""
         while True:
             await asyncio.sleep(self._rng.uniform(*OWNER_S))
-            for _, series in sorted(self._ledger.series.items()):
-                vm = self._ledger.vms.get(series.vm)
-                node = None if vm is None else self._ledger.nodes.get(vm.status.node or "")
+            for _, series in sorted(self._replay.series.items()):
+                vm = self._replay.vms.get(series.vm)
+                node = None if vm is None else self._replay.nodes.get(vm.status.node or "")
                 if series.copies and node is not None and node.unheard_since is not None:
                     order = StandbyStartOrder(copy=self._rng.choice(series.copies).id)
                     start = use(start_from_standby, series.vm, order)

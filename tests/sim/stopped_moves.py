@@ -16,7 +16,7 @@ from shared.states import VmAction
 from shared.vm_properties import all_files, stopped_move_of
 from tests.sim.client import Client
 from tests.sim.cluster import SimCluster
-from tests.sim.ledger import Committed, Ledger, SimEvent, WrongArrival
+from tests.sim.replay import Committed, Replay, SimEvent, WrongArrival
 
 ASK_S = (20.0, 90.0)
 # From the request to what disturbs it; a move takes about as long.
@@ -24,11 +24,11 @@ MEANWHILE_S = (0.0, 4.0)
 
 
 class StoppedMoves:
-    def __init__(self, cluster: SimCluster, ledger: Ledger, seed: int) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay, seed: int) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._rng = random.Random(f"stopped moves of {seed}")
-        self.client = Client(cluster, ledger, random.Random(self._rng.getrandbits(64)))
+        self.client = Client(cluster, replay, random.Random(self._rng.getrandbits(64)))
         self._files: dict[str, tuple[MovedFile, ...]] = {}
 
     async def run(self, duration_s: float) -> None:
@@ -36,7 +36,7 @@ class StoppedMoves:
         end_s = loop.time() + duration_s
         while loop.time() < end_s:
             await asyncio.sleep(self._rng.uniform(*ASK_S))
-            vm_ids = sorted(vm.id for vm in self._ledger.vms.values() if self._is_local(vm))
+            vm_ids = sorted(vm.id for vm in self._replay.vms.values() if self._is_local(vm))
             if vm_ids:
                 vm_id = self._rng.choice(vm_ids)
                 await self.client.act(vm_id, VmAction.STOP)
@@ -44,8 +44,8 @@ class StoppedMoves:
                 await self.client.act(vm_id, VmAction.START)
 
     def faults(self, event: SimEvent) -> Iterator[WrongArrival]:
-        """Yield what a VM lacks on the node that an event binds it to; the ledger has taken it."""
-        if not isinstance(event, Committed) or self._ledger.restoring:
+        """Yield what a VM lacks on the node that an event binds it to; the replay has taken it."""
+        if not isinstance(event, Committed) or self._replay.restoring:
             return
         for _, _, record in event.records:
             journal = record.saga if isinstance(record, Operation) else None
@@ -55,13 +55,13 @@ class StoppedMoves:
             if journal.stopped.files:
                 self._files[record.id] = journal.stopped.files
             elif self._files.pop(record.id, None) and journal.figures is not None:
-                vm = self._ledger.vms[record.target]
+                vm = self._replay.vms[record.target]
                 yield from map(WrongArrival, self._differences(vm, journal.source))
 
     async def _meanwhile(self, vm_id: str) -> None:
         """Start the VM, or cancel its migration."""
         await asyncio.sleep(self._rng.uniform(*MEANWHILE_S))
-        draw, vm = self._rng.random(), self._ledger.vms.get(vm_id)
+        draw, vm = self._rng.random(), self._replay.vms.get(vm_id)
         moving = None if vm is None else stopped_move_of(vm)
         if draw < 0.2 and moving is not None:
             await self.client.cancel(moving)
@@ -69,7 +69,7 @@ class StoppedMoves:
             await self.client.act(vm_id, VmAction.START)
 
     def _differences(self, vm: Vm, source: str) -> Iterator[str]:
-        names, nodes = self._ledger.names, self._cluster.nodes
+        names, nodes = self._replay.names, self._cluster.nodes
         old, new = (nodes[names[each or ""]].state.storage for each in (source, vm.status.node))
         for file in sorted(all_files(vm.id, vm.spec, vm.disks), key=lambda each: each.name):
             # A guest may stop between a merge and the deletion of its file.
@@ -82,6 +82,6 @@ class StoppedMoves:
                 yield f"{vm.name} is bound to a node where {file.name} has other data"
 
     def _is_local(self, vm: Vm) -> bool:
-        node = self._ledger.nodes.get(vm.status.node or "")
+        node = self._replay.nodes.get(vm.status.node or "")
         is_free = vm.tenant == DEFAULT_TENANT and not vm.deleting
         return is_free and node is not None and bool(unshared_disks(vm, node))

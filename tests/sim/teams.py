@@ -48,9 +48,9 @@ from shared.quotas import MEASURES, Quota
 from shared.vm_properties import is_deleted
 from tests.sim.client import Client, has_missed_something, use, write
 from tests.sim.cluster import SimCluster
-from tests.sim.ledger import Admitted, Counted, Ledger, Shown
 from tests.sim.process import current
-from tests.sim.team_ledger import COUNTED, amounts_of, owner_of
+from tests.sim.replay import Admitted, Counted, Replay, Shown
+from tests.sim.team_replay import COUNTED, amounts_of, owner_of
 from tests.sim.virtual_loop import true_time_s
 
 SECRET = "s" * 52
@@ -104,9 +104,9 @@ class Member(Client):
     """A user who works for a tenant, with or without a role there."""
 
     def __init__(
-        self, cluster: SimCluster, ledger: Ledger, rng: random.Random, user_id: str, key_id: str
+        self, cluster: SimCluster, replay: Replay, rng: random.Random, user_id: str, key_id: str
     ) -> None:
-        super().__init__(cluster, ledger, rng)
+        super().__init__(cluster, replay, rng)
         self.user_id = user_id
         self._token = str(Token(key_id, SECRET))
         self._prefix = f"{user_id}-"
@@ -196,14 +196,14 @@ class Teams:
     """``outcomes`` counts how the users' calls ended."""
 
     def __init__(
-        self, cluster: SimCluster, ledger: Ledger, seed: int, settings: TeamSettings
+        self, cluster: SimCluster, replay: Replay, seed: int, settings: TeamSettings
     ) -> None:
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._settings = settings
         self.outcomes: Counter[str] = Counter()
         self._rng = random.Random(f"teams of {seed}")
-        self._administrator = Administrator(cluster, ledger, self._part(), "administrator-")
+        self._administrator = Administrator(cluster, replay, self._part(), "administrator-")
         self._tenants: list[str] = []
         self._members: list[Member] = []
         self._made = 0
@@ -230,7 +230,7 @@ class Teams:
         user = await self._administrator.order(create_user, NewUser(name=f"user-{self._made}"))
         key_id = None if user is None else await self._administrator.give_key(user.id)
         if key_id is not None:
-            member = Member(self._cluster, self._ledger, self._part(), user.id, key_id)
+            member = Member(self._cluster, self._replay, self._part(), user.id, key_id)
             member.outcomes = self.outcomes
             self._members.append(member)
             await self._grant(member)
@@ -276,8 +276,8 @@ class Teams:
                 await self._one(self._rng.choice(self._members))
 
     async def _one(self, member: Member) -> None:
-        vms = sorted(vm.id for vm in self._ledger.vms.values() if not is_deleted(vm))
-        own = [vm_id for vm_id in vms if self._ledger.vms[vm_id].tenant == member.tenant]
+        vms = sorted(vm.id for vm in self._replay.vms.values() if not is_deleted(vm))
+        own = [vm_id for vm_id in vms if self._replay.vms[vm_id].tenant == member.tenant]
         others = [vm_id for vm_id in vms if vm_id not in own]
         draw = self._rng.random()
         if draw < 0.45:

@@ -13,8 +13,8 @@ from shared.adoption import AdoptionStage
 from shared.model import ObservedPower, OperationState, VmPhase
 from shared.states import vm_phase
 from tests.sim.bench import ADMIN, Bench, run
-from tests.sim.ledger import DeleteAsked
 from tests.sim.node import SimNode
+from tests.sim.replay import DeleteAsked
 
 PET = "pet"
 UUID = "0f0f0f0f-1111-4222-8333-444444444444"
@@ -70,7 +70,7 @@ def test_a_guest_is_marked_whatever_dies_meanwhile_and_runs_on(
         ended = await bench.ended(operation)
         assert ended.state is OperationState.SUCCEEDED, ended.error
         await bench.settled()
-        (vm,) = bench.judge.ledger.vms.values()
+        (vm,) = bench.judge.replay.vms.values()
         assert vm.adoption is not None
         assert (vm.adoption.stage, vm_phase(vm)) == (AdoptionStage.MANAGED, VmPhase.RUNNING)
         assert (node.state.domains[PET], guest.power) == (guest, ObservedPower.RUNNING)
@@ -83,13 +83,13 @@ def test_managed_vm_restarts_after_a_crash_or_power_loss_and_can_migrate() -> No
         node = await home(bench)
         await managed(bench, node)
         node.state.guest_crashes(PET)
-        (vm_id,) = bench.judge.ledger.vms
-        await bench.until(lambda: bench.judge.ledger.vms[vm_id].status.generation == 2)
+        (vm_id,) = bench.judge.replay.vms
+        await bench.until(lambda: bench.judge.replay.vms[vm_id].status.generation == 2)
         await bench.settled()
         node.lose_power()
         node.boot()
         await bench.settled()
-        assert vm_phase(bench.judge.ledger.vms[vm_id]) is VmPhase.RUNNING
+        assert vm_phase(bench.judge.replay.vms[vm_id]) is VmPhase.RUNNING
         ended = await bench.ended(await bench.migrate(PET))
         assert ended.state is OperationState.SUCCEEDED, ended.error
         assert PET not in node.state.domains
@@ -112,10 +112,10 @@ def test_a_domain_that_was_undefined_outlives_its_guest_whatever_dies_meanwhile(
         await trouble(bench, node)
         await bench.until(lambda: not node.state.domains[PET].undefined)
         node.state.guest_crashes(PET)
-        (vm_id,) = bench.judge.ledger.vms
-        await bench.until(lambda: bench.judge.ledger.vms[vm_id].status.generation == 2)
+        (vm_id,) = bench.judge.replay.vms
+        await bench.until(lambda: bench.judge.replay.vms[vm_id].status.generation == 2)
         await bench.settled()
-        assert vm_phase(bench.judge.ledger.vms[vm_id]) is VmPhase.RUNNING
+        assert vm_phase(bench.judge.replay.vms[vm_id]) is VmPhase.RUNNING
 
     run(story)
 
@@ -145,15 +145,15 @@ def test_a_release_waits_for_a_node_that_is_away_and_leaves_the_guest() -> None:
         node = await home(bench)
         await managed(bench, node)
         node.crash_agent()
-        (vm_id,) = bench.judge.ledger.vms
+        (vm_id,) = bench.judge.replay.vms
         bench.judge.take(DeleteAsked(vm_id))
         operation = await release_vm(bench.cluster.context(), ADMIN, PET)
         await asyncio.sleep(5.0)
-        assert bench.judge.ledger.vms
+        assert bench.judge.replay.vms
         node.start_agent()
         assert (await bench.ended(operation)).state is OperationState.SUCCEEDED
         guest = node.state.domains[PET]
         assert (guest.vm_id, guest.power) == (None, ObservedPower.RUNNING)
-        assert not bench.judge.ledger.vms
+        assert not bench.judge.replay.vms
 
     run(story)

@@ -8,8 +8,8 @@ from controlplane.services.node.lost_nodes import remove_lost_node
 from controlplane.services.vm.vms import delete_vm
 from shared.model import DiskSpec, OperationState
 from tests.sim.bench import ADMIN, Bench, run
-from tests.sim.ledger import DeleteAsked
 from tests.sim.node import SHARED_POOL
+from tests.sim.replay import DeleteAsked
 from tests.sim.test_node_loss import lose, node_of
 
 # A deletion that waits for no node.
@@ -35,7 +35,7 @@ def test_a_vm_of_a_lost_node_is_deleted_at_once_and_swept_later(
 
         assert await bench.make(disks=(LOCAL,)) != vm_id  # its name is free
         old.boot()
-        await bench.until(lambda: vm_id not in bench.judge.ledger.vms)
+        await bench.until(lambda: vm_id not in bench.judge.replay.vms)
         await bench.settled()
         assert not old.found().volumes
 
@@ -49,8 +49,8 @@ def test_a_lost_node_goes_with_the_vms_that_only_it_had() -> None:
         await lose(bench, old)
         bench.cluster.observe(DeleteAsked(vm_id))
         await remove_lost_node(bench.cluster.context(), ADMIN, old.name)
-        ledger = bench.judge.ledger
-        await bench.until(lambda: all(n.name != old.name for n in ledger.nodes.values()), 10)
-        assert vm_id not in ledger.vms
+        replay = bench.judge.replay
+        await bench.until(lambda: all(n.name != old.name for n in replay.nodes.values()), 10)
+        assert vm_id not in replay.vms
 
     run(story)

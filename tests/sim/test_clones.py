@@ -40,11 +40,11 @@ SLOW_S = 20.0
 
 
 def vm(bench: Bench, name: str = NAME) -> Vm:
-    return next(each for each in bench.judge.ledger.vms.values() if each.name == name)
+    return next(each for each in bench.judge.replay.vms.values() if each.name == name)
 
 
 def node(bench: Bench, name: str = NAME) -> SimNode:
-    return bench.cluster.nodes[bench.judge.ledger.names[vm(bench, name).status.node or ""]]
+    return bench.cluster.nodes[bench.judge.replay.names[vm(bench, name).status.node or ""]]
 
 
 def other_node(bench: Bench) -> SimNode:
@@ -105,18 +105,18 @@ async def clone(bench: Bench, name: str = "copy", **order: Any) -> OperationView
 
 
 async def until_step(bench: Bench, operation: OperationView, step: str) -> None:
-    operations = bench.judge.ledger.operations
+    operations = bench.judge.replay.operations
     await bench.until(lambda: operations[operation.id].phase == step, look_s=0.001)
 
 
 async def end_of(bench: Bench, operation: OperationView) -> OperationState:
-    await bench.until(lambda: operation.id in bench.judge.ledger.finished, LIMIT_S)
-    return bench.judge.ledger.finished[operation.id].state
+    await bench.until(lambda: operation.id in bench.judge.replay.finished, LIMIT_S)
+    return bench.judge.replay.finished[operation.id].state
 
 
 async def succeeds(bench: Bench, operation: OperationView) -> None:
     state = await end_of(bench, operation)
-    assert state is OperationState.SUCCEEDED, bench.judge.ledger.finished[operation.id].error
+    assert state is OperationState.SUCCEEDED, bench.judge.replay.finished[operation.id].error
 
 
 def test_clone_has_the_disks_of_its_moment_while_the_original_writes_on() -> None:

@@ -37,7 +37,7 @@ async def test_simulated_cluster_serves_on_a_real_loop() -> None:
         ended = await get_operation(cluster.context(), ADMIN, operation.id, WaitQuery(wait=20))
         assert ended.state is OperationState.SUCCEEDED
         found = [node.found() for node in cluster.nodes.values()]
-        assert not list(everything_settles(judge.ledger, found))
+        assert not list(everything_settles(judge.replay, found))
         assert cluster.control_plane("replica-1").leader.term is not None
     finally:
         await cluster.stop()
@@ -114,7 +114,7 @@ def test_a_node_that_lost_power_runs_nothing_until_permitted_anew() -> None:
         node.boot()
         await asyncio.sleep(120)
         assert list(node.found().running.values()) == [2]
-        assert not list(everything_settles(judge.ledger, [node.found()]))
+        assert not list(everything_settles(judge.replay, [node.found()]))
         await cluster.stop()
 
     run_virtual(main(), adopt_by_context)
@@ -143,7 +143,7 @@ def test_a_replica_whose_history_cannot_be_written_goes_on_serving() -> None:
         disk._database.execute("PRAGMA query_only = OFF")
         await asyncio.sleep(10)
         assert await disk.copied_seq() == state.last_seq
-        assert not list(everything_settles(judge.ledger, [cluster.nodes["node-1"].found()]))
+        assert not list(everything_settles(judge.replay, [cluster.nodes["node-1"].found()]))
         await cluster.stop()
 
     run_virtual(main(), adopt_by_context)

@@ -47,7 +47,7 @@ def test_a_vm_that_cannot_migrate_keeps_its_group_before_anything_moves() -> Non
     async def story(bench: Bench) -> None:
         home = await start_group(bench, "web-2")
         # Another tool has left a domain of its name on both of the other nodes.
-        vm = next(each for each in bench.judge.ledger.vms.values() if each.name == "web-2")
+        vm = next(each for each in bench.judge.replay.vms.values() if each.name == "web-2")
         for name, node in bench.cluster.nodes.items():
             if name != home:
                 node.state.add_foreign(vm.domain_name, "somebody-elses")
@@ -79,7 +79,7 @@ def test_a_group_that_a_cancelled_drain_left_apart_comes_together_again() -> Non
                 await refuse()
             await migrate(name, generation, outgoing)
 
-        second = next(each for each in bench.judge.ledger.vms.values() if each.name == "web-2")
+        second = next(each for each in bench.judge.replay.vms.values() if each.name == "web-2")
         migrate = bench.cluster.nodes[home].libvirtd._driver.migrate
         repair = replace_call(bench.cluster.nodes[home], "migrate", hold_second)
         drain = await begin(bench, home)

@@ -58,7 +58,7 @@ def test_a_node_that_starts_no_guests_gets_none_until_it_does_again() -> None:
         home = await home_of(bench)
         node = bench.cluster.nodes[home]
         node.libvirtd.refuses_guests = True
-        vm = next(iter(bench.judge.ledger.vms.values()))
+        vm = next(iter(bench.judge.replay.vms.values()))
         node.state.guest_crashes(vm.domain_name)
         await asyncio.sleep(20)
         assert await faults_of(bench, home) == [NodeFaultKind.STARTS_NO_GUESTS]

@@ -50,7 +50,7 @@ class Scene:
 
     @property
     def vm(self) -> Vm:
-        return self.bench.judge.ledger.vms[self.vm_id]
+        return self.bench.judge.replay.vms[self.vm_id]
 
     @property
     def node(self) -> SimNode:
@@ -252,7 +252,7 @@ def test_vm_waits_for_a_node_that_is_lost_during_the_switch(
         await asyncio.sleep(60)
         assert it.node is old
         assert "only that node knows" in loss_blocker(
-            it.vm, bench.judge.ledger.nodes[it.vm.status.node or ""]
+            it.vm, bench.judge.replay.nodes[it.vm.status.node or ""]
         )
         old.boot()
         ended = await bench.ended(asked)

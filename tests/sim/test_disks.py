@@ -70,7 +70,7 @@ def test_a_node_that_loses_its_pools_over_a_boot_starts_nothing_on_empty_disks()
         node.lose_power()
         mounts.unmount()
         node.boot()
-        vms = bench.judge.ledger.vms
+        vms = bench.judge.replay.vms
         await bench.until(lambda: vms[vm_id].status.crashes >= 2)
         assert vm_phase(vms[vm_id]) is VmPhase.CRASHED
         fault = vms[vm_id].status.fault
@@ -139,7 +139,7 @@ def test_a_drain_waits_for_a_node_that_cannot_look_but_not_for_ever() -> None:
         away.libvirtd.go_away()
         gives_up = await drain(bench, home)
         assert away.name in reason(await bench.ended(gives_up, 2 * ASK_LIMIT.total_seconds()))
-        bound = [vm.name for vm in bench.judge.ledger.vms.values() if vm.status.node]
+        bound = [vm.name for vm in bench.judge.replay.vms.values() if vm.status.node]
         assert bound == ["rest"], "the other one went"
         away.libvirtd.come_back()
         await bench.settled()

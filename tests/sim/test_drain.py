@@ -27,8 +27,8 @@ from shared.migration import DrainJournal
 from shared.model import DiskSpec, ObservedPower, Operation, OperationState, Power
 from shared.states import VmAction
 from tests.sim.bench import ADMIN, Bench, run
-from tests.sim.ledger import DeleteAsked
 from tests.sim.node import SHARED_POOL, SimNode
+from tests.sim.replay import DeleteAsked
 from tests.sim.test_node_loss import lose
 
 LOCAL = (DiskSpec(name="root", size_gib=1),)
@@ -161,7 +161,7 @@ def test_a_node_with_something_left_of_a_vm_is_not_given_it_anew() -> None:
         await asyncio.sleep(5)
         node.lose_power()
         assert (await bench.ended(moved, 240)).state is OperationState.FAILED
-        (vm,) = bench.judge.ledger.vms.values()
+        (vm,) = bench.judge.replay.vms.values()
         assert [left.arrival for left in vm.status.leftovers] == [True]
         await bench.ended(await act_on_vm(context, ADMIN, "web-1", VmAction.STOP))
         assert (await (await begin(bench, home)).ended()).state is OperationState.SUCCEEDED
@@ -315,7 +315,7 @@ def test_a_guest_that_has_just_crashed_is_moved_once_it_runs_again() -> None:
         (domain,) = bench.cluster.nodes[home].state.domains.values()
         domain.end(ObservedPower.CRASHED)
         await bench.until(
-            lambda: all(vm.status.crashes for vm in bench.judge.ledger.vms.values()), look_s=0.01
+            lambda: all(vm.status.crashes for vm in bench.judge.replay.vms.values()), look_s=0.01
         )
         ended = await (await begin(bench, home)).ended()
         assert ended.state is OperationState.SUCCEEDED, ended.error
@@ -333,7 +333,7 @@ def test_a_guest_that_never_stays_up_does_not_hold_a_drain_until_its_deadline() 
         (domain,) = bench.cluster.nodes[home].state.domains.values()
         domain.end(ObservedPower.CRASHED)
         await bench.until(
-            lambda: all(vm.status.crashes for vm in bench.judge.ledger.vms.values()), look_s=0.01
+            lambda: all(vm.status.crashes for vm in bench.judge.replay.vms.values()), look_s=0.01
         )
         drain = await begin(bench, home)
         ended = await drain.ended()
@@ -456,10 +456,10 @@ def test_a_destination_that_is_lost_costs_a_drain_another_try() -> None:
         bench.cluster.fabric.times = replace(times, transfer_s=200.0)
         drain = await begin(bench, home)
         await bench.until(lambda: bool(bench.on_the_move()))
-        claim = next(vm.status.migration for vm in bench.judge.ledger.vms.values())
+        claim = next(vm.status.migration for vm in bench.judge.replay.vms.values())
         assert claim is not None
         bench.cluster.fabric.times = times
-        lost = bench.judge.ledger.nodes[claim.destination or ""].name
+        lost = bench.judge.replay.nodes[claim.destination or ""].name
         await lose(bench, bench.cluster.nodes[lost])
         await bench.until(lambda: bench.places()["web-1"] not in (home, lost), 120)
         assert [each.count for each in (await drain.journal()).tries] == [2]

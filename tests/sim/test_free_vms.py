@@ -49,7 +49,7 @@ def test_a_vm_that_is_known_to_be_stopped_need_not_wait_for_a_silent_node() -> N
         await act(bench, VmAction.STOP)
         cut_off(bench, old)
         # A permit that is on its way when the node falls silent would keep the VM there.
-        nodes = bench.judge.ledger.nodes
+        nodes = bench.judge.replay.nodes
         await bench.until(lambda: any(n.state is NodeState.SILENT for n in nodes.values()))
         assert await act(bench, VmAction.START, ELSEWHERE_WITHIN_S) is OperationState.SUCCEEDED
         assert runners(bench, vm_id) == [bench.places()["web-1"]] != [old.name]

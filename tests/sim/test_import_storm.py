@@ -24,9 +24,9 @@ from tests.sim.disaster import Disaster
 from tests.sim.faults.healing import heal
 from tests.sim.imports import Imports
 from tests.sim.invariants import INVARIANTS, Judge, Violation, guests
-from tests.sim.ledger import SimEvent
 from tests.sim.planted.importing import restore_holds_no_import
 from tests.sim.process import adopt_by_context
+from tests.sim.replay import SimEvent
 from tests.sim.simulation import ELECTION, SESSIONS, STORE
 from tests.sim.test_restore_storm import STRAYS, is_beyond_help
 from tests.sim.trace import Tell, Trace
@@ -56,7 +56,7 @@ class ImportStorm(Bench):
             shape, random.Random(seed), observe=self.observe, trace=Trace(tell)
         )
         self.disaster = Disaster(self)
-        self.imports = Imports(self.cluster, self.judge.ledger, seed)
+        self.imports = Imports(self.cluster, self.judge.replay, seed)
 
     def observe(self, event: SimEvent) -> None:
         try:
@@ -77,7 +77,7 @@ class ImportStorm(Bench):
     def unsettled(self) -> list[str]:
         """Return the complaints that no operator is needed for."""
         self.imports.end_watches()
-        every = self.judge.ledger.vms.values()
+        every = self.judge.replay.vms.values()
         vms = [vm for vm in every if vm.id in self._deleted or _needs_a_person(vm)]
         left = [
             *STRAYS,
@@ -99,7 +99,7 @@ class ImportStorm(Bench):
         people.cancel()
         await asyncio.gather(people, return_exceptions=True)
         self.cluster.network.heal_all()
-        self._deleted = tuple(self.judge.ledger.delete_asked)
+        self._deleted = tuple(self.judge.replay.delete_asked)
         await self.disaster.lose_etcd()
         await self.pause(0, 20)
         await self.disaster.restore(backup)

@@ -33,9 +33,9 @@ from tests.sim.disaster import Disaster
 from tests.sim.import_witness import ImportWitness
 from tests.sim.invariants import Violation
 from tests.sim.kept_backups import contents, write
-from tests.sim.ledger import SimEvent
 from tests.sim.old_hosts import Trouble
 from tests.sim.process import adopt_by_context
+from tests.sim.replay import SimEvent
 from tests.sim.simulation import ELECTION, SESSIONS, STORE
 from tests.sim.virtual_loop import run_virtual
 
@@ -60,7 +60,7 @@ class ImportBench(Bench):
         )
         self.cluster = SimCluster(shape, self.cluster.part(), observe=self.observe)
         self.disaster = Disaster(self)
-        self.witness = ImportWitness(self.cluster, self.judge.ledger)
+        self.witness = ImportWitness(self.cluster, self.judge.replay)
         self.old = self.witness.hosts.add_machine("libvirt", NAME)
         self.host = self.old.source
 
@@ -106,11 +106,11 @@ class ImportBench(Bench):
 
     async def end_of(self, operation: OperationView) -> OperationState:
         """Return how an operation has ended, once the VM of a failed start is gone."""
-        ledger = self.judge.ledger
+        replay = self.judge.replay
         await self.until(
-            lambda: operation.id in ledger.finished and not ledger.operations, END_LIMIT_S, look_s=1
+            lambda: operation.id in replay.finished and not replay.operations, END_LIMIT_S, look_s=1
         )
-        return ledger.finished[operation.id].state
+        return replay.finished[operation.id].state
 
     async def restore(self, backup: bytes) -> None:
         await self.disaster.strike(backup)
@@ -155,7 +155,7 @@ async def test_guest_here_runs_on_if_the_old_one_has_lost_its_disk(it: ImportBen
     it.old.found = replace(it.old.found, obstacles=(gone,))
 
     assert await it.end_of(await it.begin_back()) is OperationState.FAILED
-    (vm,) = it.judge.ledger.vms.values()
+    (vm,) = it.judge.replay.vms.values()
     assert (hold_of(vm), vm.spec.power, it.old.runs) == (Hold.NONE, Power.RUNNING, False)
 
 
@@ -169,7 +169,7 @@ async def test_restore_leaves_the_choice_to_a_person_after_a_way_back(it: Import
     await it.restore(backup)
     await asyncio.sleep(90)
 
-    (vm,) = it.judge.ledger.vms.values()
+    (vm,) = it.judge.replay.vms.values()
     assert (hold_of(vm), it.old.locked) == (Hold.RESTORED, False)
 
 
@@ -182,7 +182,7 @@ async def test_start_fails_after_a_person_has_run_the_old_guest(it: ImportBench)
 
     assert await it.end_of(start) is OperationState.FAILED
     assert (it.old.runs, it.old.locked, it.old.autostart) == (True, False, True)
-    assert not it.judge.ledger.vms
+    assert not it.judge.replay.vms
 
 
 @story
@@ -282,7 +282,7 @@ async def test_restore_gives_no_right_to_the_vm_of_a_failed_start(it: ImportBenc
     start = await it.begin_start("fetch")
     it.cluster.nodes["node-1"].crash_agent()
     await it.cancel(start)
-    await it.until(lambda: start.id in it.judge.ledger.finished)
+    await it.until(lambda: start.id in it.judge.replay.finished)
     it.old.stop_by_hand()
 
     await it.disaster.strike(await it.disaster.back_up())
@@ -299,7 +299,7 @@ async def test_alert_ends_when_a_held_vm_is_deleted_and_its_old_guest_runs(it: I
     await it.end_of(start)
     await it.end_of(await it.begin_back())
     await it.restore(backup)
-    await it.until(lambda: it.record.old_runs_since is not None and not it.judge.ledger.operations)
+    await it.until(lambda: it.record.old_runs_since is not None and not it.judge.replay.operations)
 
     await it.disaster.delete(NAME)
 
@@ -335,12 +335,12 @@ async def test_way_back_says_why_it_waits_after_the_guest_here_has_ended(it: Imp
     backup = await it.disaster.back_up()
     await it.end_of(start)
     await it.restore(backup)
-    await it.until(lambda: it.record.runs is Runs.NEW and not it.judge.ledger.operations)
+    await it.until(lambda: it.record.runs is Runs.NEW and not it.judge.replay.operations)
 
     back = await it.begin_back()
     await asyncio.sleep(30)
 
-    assert "may still carry out a start" in "".join(it.judge.ledger.operations[back.id].notes)
+    assert "may still carry out a start" in "".join(it.judge.replay.operations[back.id].notes)
     assert not it.old.runs
 
 
@@ -380,14 +380,14 @@ async def test_way_back_keeps_what_was_written_while_the_disks_still_followed(
     it: ImportBench,
 ) -> None:
     start = await start_import(it.cluster.context(), ADMIN, NAME, ImportStart(at_once=True))
-    ledger, node = it.judge.ledger, it.cluster.nodes["node-1"]
-    await it.until(lambda: ledger.vms[start.target].disks_before is not None)
-    write(node, ledger.vms[start.target], {99: 1})
+    replay, node = it.judge.replay, it.cluster.nodes["node-1"]
+    await it.until(lambda: replay.vms[start.target].disks_before is not None)
+    write(node, replay.vms[start.target], {99: 1})
     expected = {"root": {**it.old.disks["scsi0"], 99: 1}}
 
     back = await it.begin_back()
-    await it.until(lambda: back.id in ledger.finished)
-    assert start.id not in ledger.finished
+    await it.until(lambda: back.id in replay.finished)
+    assert start.id not in replay.finished
 
     await it.settled()
-    assert contents(node, ledger.vms[start.target]) == expected
+    assert contents(node, replay.vms[start.target]) == expected

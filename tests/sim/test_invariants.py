@@ -48,7 +48,8 @@ from tests.sim.invariants import (
 )
 from tests.sim.invariants.guests import HELD_WITHIN_S, last_copy_is_kept, single_runner
 from tests.sim.invariants.records import key_is_used_once
-from tests.sim.ledger import (
+from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
+from tests.sim.replay import (
     Acknowledged,
     Admitted,
     Arrived,
@@ -77,8 +78,7 @@ from tests.sim.ledger import (
     WrongClone,
     WrongCopy,
 )
-from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
-from tests.sim.sign_on_ledger import Acted, Entered, Given, Guessed, Taken, TurnedAway
+from tests.sim.sign_on_replay import Acted, Entered, Given, Guessed, Taken, TurnedAway
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 TEAM = Tenant(id="tenant-a", name="a", created_at=NOW, updated_at=NOW, quota=Quota(vms=0))
@@ -350,7 +350,7 @@ def test_an_invariant_can_fail(name: str) -> None:
     for event in (*GOOD, *before):
         judge.take(event)
     only = Judge([each for each in INVARIANTS if each.__name__ == name])
-    only.ledger = judge.ledger
+    only.replay = judge.replay
     with pytest.raises(Violation) as caught:
         only.take(bad)
     assert caught.value.name == name
@@ -436,7 +436,7 @@ def test_judge_accepts_a_second_guest_only_after_a_false_confirmation() -> None:
     for event in (*GOOD, RUNS, SaidOff("a", "boot-1", is_lie=True)):
         judge.take(event)
     only = Judge([single_runner])
-    only.ledger = judge.ledger
+    only.replay = judge.replay
     elsewhere = replace(RUNS, node="b", generation=2)
     only.take(elsewhere)
     with pytest.raises(Violation, match="single_runner"):
@@ -484,7 +484,7 @@ def test_judge_rejects_two_answers_to_one_idempotency_key() -> None:
     for good in (*GOOD, Acknowledged("op-a", "vm-a", "key"), Acknowledged("op-a", "vm-a", "key")):
         judge.take(good)
     only = Judge([key_is_used_once])
-    only.ledger = judge.ledger
+    only.replay = judge.replay
     with pytest.raises(Violation, match="key was answered"):
         only.take(Acknowledged("op-b", "vm-a", "key"))
 
@@ -534,7 +534,7 @@ def test_judge_rejects_erasing_the_last_copy(case: tuple[tuple[SimEvent, ...], s
     for event in (*GOOD, *story):
         judge.take(event)
     only = Judge([last_copy_is_kept])
-    only.ledger = judge.ledger
+    only.replay = judge.replay
     erased = Erased(node, "vm-a", "vm-a-root.qcow2")
     if allowed:
         only.take(erased)
@@ -563,4 +563,4 @@ def test_judge_accepts_a_stop_and_a_deletion_that_were_asked_for() -> None:
     )
     for event in wanted:
         judge.take(event)
-    assert not judge.ledger.vms
+    assert not judge.replay.vms

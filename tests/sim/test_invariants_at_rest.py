@@ -19,9 +19,9 @@ from tests.sim.invariants import (
     replicas_agree,
 )
 from tests.sim.invariants.settled import acknowledged_is_kept
-from tests.sim.ledger import (
+from tests.sim.replay import (
     Acknowledged,
-    Ledger,
+    Replay,
 )
 from tests.sim.test_invariants import (
     ATTEMPT,
@@ -37,8 +37,8 @@ from tests.sim.test_invariants import (
 )
 
 
-def settled() -> tuple[Ledger, Found]:
-    ledger = Ledger()
+def settled() -> tuple[Replay, Found]:
+    replay = Replay()
     running = replace(
         VM,
         status=replace(
@@ -47,16 +47,16 @@ def settled() -> tuple[Ledger, Found]:
             attempt=replace(ATTEMPT, state=AttemptState.RUNNING),
         ),
     )
-    ledger.take(commit(1, NODE, running))
+    replay.take(commit(1, NODE, running))
     found = Found(
         node="a", running={"vm-a": 1}, paused=(), defined={"vm-a": 1}, volumes=("vm-a-root.qcow2",)
     )
-    return ledger, found
+    return replay, found
 
 
 def test_a_cluster_at_rest_has_settled() -> None:
-    ledger, found = settled()
-    assert not list(everything_settles(ledger, [found]))
+    replay, found = settled()
+    assert not list(everything_settles(replay, [found]))
 
 
 @pytest.mark.parametrize(
@@ -70,8 +70,8 @@ def test_a_cluster_at_rest_has_settled() -> None:
     ],
 )
 def test_judge_compares_settled_nodes_to_records(change: dict[str, object], complaint: str) -> None:
-    ledger, found = settled()
-    complaints = list(everything_settles(ledger, [replace(found, **change)]))
+    replay, found = settled()
+    complaints = list(everything_settles(replay, [replace(found, **change)]))
     assert len(complaints) == 1
     assert complaint in complaints[0]
 
@@ -88,26 +88,26 @@ def test_judge_compares_settled_nodes_to_records(change: dict[str, object], comp
     ],
 )
 def test_judge_rejects_unfinished_records_after_settling(record: Record, complaint: str) -> None:
-    ledger, found = settled()
-    ledger.take(commit(2, record))
-    assert any(complaint in each for each in everything_settles(ledger, [found]))
+    replay, found = settled()
+    replay.take(commit(2, record))
+    assert any(complaint in each for each in everything_settles(replay, [found]))
 
 
 def test_an_operation_that_a_replica_has_lost_is_seen() -> None:
-    ledger = Ledger()
+    replay = Replay()
     for event in (*GOOD, Acknowledged("op-a", "vm-a"), finished(3, 3)):
-        ledger.take(event)
-    ended = ledger.finished["op-a"]
-    assert not list(acknowledged_is_kept(ledger, "r", {"op-a": ended}))
+        replay.take(event)
+    ended = replay.finished["op-a"]
+    assert not list(acknowledged_is_kept(replay, "r", {"op-a": ended}))
     for kept in (None, OPERATION):
-        assert len(list(acknowledged_is_kept(ledger, "r", {"op-a": kept}))) == 1
+        assert len(list(acknowledged_is_kept(replay, "r", {"op-a": kept}))) == 1
 
 
 def test_a_replica_that_dropped_something_is_seen() -> None:
-    ledger, _ = settled()
+    replay, _ = settled()
     state = ClusterState()
-    for record in (*ledger.nodes.values(), *ledger.vms.values()):
+    for record in (*replay.nodes.values(), *replay.vms.values()):
         state.put(record, 1)
-    assert not list(replicas_agree(ledger, {"r": state}))
+    assert not list(replicas_agree(replay, {"r": state}))
     state.remove(Vm, "vm-a")
-    assert list(replicas_agree(ledger, {"r": state})) == ["r remembers other VMs than etcd has"]
+    assert list(replicas_agree(replay, {"r": state})) == ["r remembers other VMs than etcd has"]

@@ -19,7 +19,7 @@ from shared.rebalancing import REBALANCE, MovePurpose, PlannedMove, RebalanceJou
 from shared.spec_parts import MigrationSpec
 from shared.virtualization import KVM
 from tests.sim.invariants import INVARIANTS, Judge, Violation, rebalances
-from tests.sim.ledger import Committed, Ledger
+from tests.sim.replay import Committed, Replay
 from tests.sim.test_invariants import ATTEMPT, CLAIM, NODE, NOW, OPERATION, SPEC, VM, commit, gone
 
 OWN = [each for each in INVARIANTS if each.__module__ == rebalances.__name__]
@@ -58,16 +58,16 @@ def queued(name: str, destination: str | None = None) -> Vm:
     return vm(name, 256, migration=replace(WAITS, operation=f"op-{name}", destination=destination))
 
 
-def after(*records: Record) -> Ledger:
-    ledger = Ledger()
-    ledger.take(commit(1, CLUSTER, NODE, NODE_B, NODE_C, BARE, run()))
-    ledger.take(commit(2, *records))
-    return ledger
+def after(*records: Record) -> Replay:
+    replay = Replay()
+    replay.take(commit(1, CLUSTER, NODE, NODE_B, NODE_C, BARE, run()))
+    replay.take(commit(2, *records))
+    return replay
 
 
-def judge(ledger: Ledger, event: Committed) -> None:
+def judge(replay: Replay, event: Committed) -> None:
     only = Judge(OWN)
-    only.ledger = ledger
+    only.replay = replay
     only.take(event)
 
 
@@ -129,10 +129,10 @@ def test_an_invariant_of_rebalancing_can_fail(name: str) -> None:
 
 
 def test_a_move_that_has_ended_is_not_asked_for_again() -> None:
-    ledger = after(replace(MOVE, saga=MigrationJournal(source="node-a", destination="node-b")))
-    ledger.take(gone(3, MOVE))
+    replay = after(replace(MOVE, saga=MigrationJournal(source="node-a", destination="node-b")))
+    replay.take(gone(3, MOVE))
     with pytest.raises(Violation, match="once more"):
-        judge(ledger, commit(4, replace(MOVE, id="op-again")))
+        judge(replay, commit(4, replace(MOVE, id="op-again")))
 
 
 def test_sound_moves_and_placements_break_nothing() -> None:

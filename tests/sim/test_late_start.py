@@ -70,7 +70,7 @@ async def tell(hold_s: float) -> float | None:
     await asyncio.sleep(SETTLED_WITHIN_S)
     ended = await get_operation(cluster.context(), ADMIN, operation.id, WaitQuery(wait=0))
     assert ended.state is OperationState.SUCCEEDED, f"held up for {hold_s} s: {ended.phase}"
-    assert not list(everything_settles(judge.ledger, [node.found()]))
+    assert not list(everything_settles(judge.replay, [node.found()]))
     await cluster.stop()
     if permitted.done():
         return permitted.result()

@@ -75,7 +75,7 @@ def test_a_guest_that_dies_before_it_goes_on_goes_on_where_it_was(spec: dict[str
         assert ended.state is OperationState.FAILED
         assert await bench.where() == before
         await bench.settled()
-        (vm,) = bench.judge.ledger.vms.values()
+        (vm,) = bench.judge.replay.vms.values()
         assert (vm_phase(vm), vm.status.crashes) == (VmPhase.RUNNING, 0)
         assert destination.domains == {}
 

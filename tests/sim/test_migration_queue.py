@@ -39,7 +39,7 @@ MEMBER = replace(ADMIN, permissions=ADMIN.permissions - {Permission.CLUSTER_READ
 
 
 def vm_of(bench: Bench, name: str) -> Vm:
-    return next(vm for vm in bench.judge.ledger.vms.values() if vm.name == name)
+    return next(vm for vm in bench.judge.replay.vms.values() if vm.name == name)
 
 
 async def rebalance(bench: Bench, name: str) -> OperationView:

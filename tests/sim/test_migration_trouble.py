@@ -37,7 +37,7 @@ LOCAL = (DiskSpec(name="root", size_gib=1),)
 
 
 def vm_of(bench: Bench, name: str = "web-1") -> Vm:
-    return next(vm for vm in bench.judge.ledger.vms.values() if vm.name == name)
+    return next(vm for vm in bench.judge.replay.vms.values() if vm.name == name)
 
 
 def stage_of(bench: Bench) -> MigrationStage | None:

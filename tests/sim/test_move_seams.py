@@ -17,8 +17,8 @@ from tests.sim import test_clones as clones
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
 from tests.sim.kept_backups import contents, write
-from tests.sim.ledger import DeleteAsked
 from tests.sim.node import SHARED_POOL
+from tests.sim.replay import DeleteAsked
 from tests.sim.test_disk_moves import BY, LOCAL, NAME, SLOW, WRITTEN, Scene, scene
 from tests.sim.test_drain import refuse, replace_call
 from tests.sim.test_node_loss import lose
@@ -82,7 +82,7 @@ def test_vm_that_is_deleted_while_its_node_is_lost_during_the_switch_leaves_no_f
         await lose(bench, old)
         await delete(it)
         old.boot()
-        await bench.until(lambda: not bench.judge.ledger.vms)
+        await bench.until(lambda: not bench.judge.replay.vms)
         assert (old.found().volumes, old.found().shared_volumes) == ((), ())
 
     run(story)
@@ -104,7 +104,7 @@ def test_volume_keeps_its_shared_files_if_its_node_is_lost_for_good_during_the_s
         await lose(bench, old)
         await it.act(VmAction.STOP)
         await remove_lost_node(context, ADMIN, old.name)
-        await bench.until(lambda: asked.id in bench.judge.ledger.finished)
+        await bench.until(lambda: asked.id in bench.judge.replay.finished)
         await it.act(VmAction.START)
         assert contents(it.node, it.vm) == {"root": WRITTEN, "data": WRITTEN}
 
@@ -155,7 +155,7 @@ def test_restore_of_the_cluster_frees_a_vm_that_never_ran_from_its_migration() -
         for each in bench.cluster.nodes.values():
             replace_call(each, "start", refuse)
         vm_id = (await bench.begin_making(disks=clones.DISKS[:1])).target
-        await bench.until(lambda: any(x.status.crashes for x in bench.judge.ledger.vms.values()))
+        await bench.until(lambda: any(x.status.crashes for x in bench.judge.replay.vms.values()))
         it, disaster = Scene(bench, vm_id), Disaster(bench)
         await it.act(VmAction.STOP)
         await attach(it, LOCAL)

@@ -32,7 +32,7 @@ Moment = Callable[[Bench], bool]
 
 
 def vm_of(bench: Bench) -> Vm:
-    (vm,) = bench.judge.ledger.vms.values()
+    (vm,) = bench.judge.replay.vms.values()
     return vm
 
 
@@ -107,7 +107,7 @@ async def lose_an_end(bench: Bench, end: str, moment: Moment, *, cancel: bool) -
 
 def booked(bench: Bench) -> str | None:
     claim = vm_of(bench).status.migration
-    node = None if claim is None else bench.judge.ledger.nodes.get(claim.destination or "")
+    node = None if claim is None else bench.judge.replay.nodes.get(claim.destination or "")
     return None if node is None else node.name
 
 
@@ -149,7 +149,7 @@ def test_a_vm_waits_for_the_lost_node_that_has_its_newest_data_and_says_so() -> 
         noted = condition(vm_of(bench), LOCATED)
         assert noted is not None
         assert f"switch {lost} on again" in noted.message
-        (operation,) = bench.judge.ledger.operations.values()
+        (operation,) = bench.judge.replay.operations.values()
         assert operation.notes == (noted.message,)
         await asyncio.sleep(60)
         assert guests(bench) == []
@@ -185,7 +185,7 @@ def test_a_guest_continues_where_it_was_when_its_newest_data_is_given_up() -> No
         lost = await cut_off_after_the_switch(bench)
         await give_up(bench, lost)
         await bench.until(lambda: guests(bench) == [home], limit_s=30)
-        nodes = bench.judge.ledger.nodes
+        nodes = bench.judge.replay.nodes
         await bench.until(lambda: lost not in {node.name for node in nodes.values()}, limit_s=30)
         vm = vm_of(bench)
         assert (vm.status.migration, vm.status.leftovers) == (None, ())

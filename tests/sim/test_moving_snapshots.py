@@ -74,7 +74,7 @@ def test_a_vm_moves_with_its_snapshots_and_can_still_use_them() -> None:
         await succeeded(bench, await act_on_vm(context, ADMIN, "web-1", VmAction.START))
         await succeeded(bench, await bench.migrate())
         await bench.settled()
-        assert [each.name for each in bench.judge.ledger.vms[vm_id].disks.snapshots] == ["two"]
+        assert [each.name for each in bench.judge.replay.vms[vm_id].disks.snapshots] == ["two"]
         assert (await ends(bench))[0] is home
 
     run(story)
@@ -91,7 +91,7 @@ def test_a_snapshot_over_an_image_finds_the_image_on_its_new_node() -> None:
         home, _ = await ends(bench)
         assert image in home.state.storage.copies
         assert image in home.state.storage.over.values()
-        (origin,) = bench.judge.ledger.vms[vm_id].origins
+        (origin,) = bench.judge.replay.vms[vm_id].origins
         assert not origin.copied
         await bench.settled()
 
@@ -182,7 +182,7 @@ def test_a_guest_that_ends_meanwhile_stays_where_its_files_are() -> None:
         home, away = await ends(bench)
         moving = await bench.migrate()
         await bench.until(lambda: bool(away.state.storage.partial))
-        home.state.guest_powers_off(bench.judge.ledger.vms[vm_id].domain_name)
+        home.state.guest_powers_off(bench.judge.replay.vms[vm_id].domain_name)
         ended = await bench.ended(moving)
         assert ended.error is not None
         assert ended.error.code == "guest_ended"

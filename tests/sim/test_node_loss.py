@@ -10,8 +10,8 @@ from controlplane.services.node.nodes import confirm_off, get_node
 from shared.model import DiskSpec, NodeState
 from shared.vm_properties import PLACED, condition
 from tests.sim.bench import ADMIN, Bench, run
-from tests.sim.ledger import SaidOff
 from tests.sim.node import SHARED_POOL, SimNode
+from tests.sim.replay import SaidOff
 
 # From a person's word until a VM runs elsewhere.
 RESTART_LIMIT_S = 10.0
@@ -34,7 +34,7 @@ async def confirm(bench: Bench, node: SimNode) -> None:
 
 
 async def until_silent(bench: Bench, node: SimNode) -> None:
-    nodes = bench.judge.ledger.nodes
+    nodes = bench.judge.replay.nodes
     await bench.until(
         lambda: any(n.name == node.name and n.state is NodeState.SILENT for n in nodes.values())
     )
@@ -67,7 +67,7 @@ def test_a_vm_with_a_local_disk_waits_for_its_node_and_keeps_its_disk() -> None:
         old = node_of(bench)
         await lose(bench, old)
         await asyncio.sleep(60)
-        placed = condition(bench.judge.ledger.vms[vm_id], PLACED)
+        placed = condition(bench.judge.replay.vms[vm_id], PLACED)
         assert placed is not None
         assert "its disk root is only there" in placed.message
         old.boot()
@@ -85,7 +85,7 @@ def test_a_guest_that_ran_unheard_keeps_its_local_disk() -> None:
         await bench.cluster.start()
         await bench.cluster.until_ready()
         operation = await bench.begin_making(disks=(DiskSpec(name="root", size_gib=1),))
-        vm_id, vms = operation.target, bench.judge.ledger.vms
+        vm_id, vms = operation.target, bench.judge.replay.vms
         await bench.until(lambda: vm_id in vms and vms[vm_id].status.generation > 0, look_s=0.0001)
         old = node_of(bench)
         for replica in bench.cluster.replicas:
@@ -133,7 +133,7 @@ def test_a_node_that_was_said_to_be_off_by_mistake_raises_an_alarm(pool: str) ->
         assert vm_id in old.found().running
         for link in links:
             bench.cluster.network.heal(*link)
-        nodes = bench.judge.ledger.nodes
+        nodes = bench.judge.replay.nodes
         await bench.until(lambda: any(node.hands_off for node in nodes.values()), ALARM_LIMIT_S)
         await bench.settled()
         runners = [each for each in bench.cluster.nodes.values() if vm_id in each.found().running]

@@ -47,7 +47,7 @@ def stage(bench: OverlayBench) -> MigrationStage | None:
 
 
 def phase(bench: OverlayBench) -> str:
-    return next((each.phase for each in bench.ledger.operations.values() if each.saga), "")
+    return next((each.phase for each in bench.replay.operations.values() if each.saga), "")
 
 
 async def until_logged(caplog: pytest.LogCaptureFixture, text: str) -> None:

@@ -29,9 +29,9 @@ from shared.states import VmAction
 from tests import previous_release
 from tests.sim.bench import ADMIN
 from tests.sim.disaster import Disaster
-from tests.sim.ledger import SaidOff
 from tests.sim.overlay_bench import LEADER_FAULTS, TAKEOVER_LIMIT_S, LeaderFault, OverlayBench, run
 from tests.sim.overlays import APP
+from tests.sim.replay import SaidOff
 from tests.sim.test_fencing import cut_off
 from tests.sim.test_node_loss import SHARED, confirm, lose, until_silent
 
@@ -141,7 +141,7 @@ def test_node_that_falls_behind_is_recorded_until_it_follows_again() -> None:
         async with bench.talking():
             bench.first.ovn.deafen()
             await bench.until(lambda: bench.record(bench.first).ovn_behind_since is not None, 65)
-        behind = [each.name for each in bench.ledger.nodes.values() if each.ovn_behind_since]
+        behind = [each.name for each in bench.replay.nodes.values() if each.ovn_behind_since]
         assert behind == [bench.first.name]
         assert "node_ovn_behind" in await findings(bench)
         assert "does not take in changes" in await bench.fails(await bench.move("b", bench.first))
@@ -313,7 +313,7 @@ def test_vm_of_a_lost_node_is_connected_on_its_new_one(by: str) -> None:
         if by == "standby":
             new = NewStandby(name="shops", vm="a", every_s=30, on_node_loss="restart")
             await create_standby(bench.cluster.context(), ADMIN, new)
-            await bench.until(lambda: bool(list(kept_copies(bench.ledger.series.values()))))
+            await bench.until(lambda: bool(list(kept_copies(bench.replay.series.values()))))
         await lose(bench, bench.first)
         await bench.until(bench.talk, 20)
         async with bench.talking():

@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from shared.rebalancing import MoveState, RebalanceJournal
-from tests.sim.ledger import SimEvent
 from tests.sim.losses import LossSettings
 from tests.sim.planted import REBALANCES
 from tests.sim.rebalances import Rebalances
+from tests.sim.replay import SimEvent
 from tests.sim.simulation import simulate
 from tests.sim.test_restore_storm import Storm, check, play, unsettled
 
@@ -36,7 +36,7 @@ def test_the_load_has_runs_that_move_vms() -> None:
 class RestoredRun(Storm):
     def __init__(self, seed: int) -> None:
         super().__init__(seed, nodes=4, node_memory_mib=4096, kvm=True)
-        self.users = Rebalances(self.cluster, self.judge.ledger, seed)
+        self.users = Rebalances(self.cluster, self.judge.replay, seed)
 
     def _judge(self, event: SimEvent) -> None:
         super()._judge(event)
@@ -45,7 +45,7 @@ class RestoredRun(Storm):
 
 async def restore_during_a_run(it: RestoredRun) -> None:
     """Back up while a run moves VMs, let it go on for a while, and restore that backup."""
-    ledger = it.judge.ledger
+    replay = it.judge.replay
     await it.cluster.start()
     await it.users.begin()
     users = asyncio.create_task(it.users.run(600))
@@ -69,7 +69,7 @@ async def restore_during_a_run(it: RestoredRun) -> None:
     await it.users.run(30)
     await it.users.delete_waiting()
     await it.until(lambda: not unsettled(it), 900, look_s=5)
-    ended = [each.saga for each in ledger.finished.values()]
+    ended = [each.saga for each in replay.finished.values()]
     states = {m.state for each in ended if isinstance(each, RebalanceJournal) for m in each.moves}
     assert not states & {MoveState.WAITING, MoveState.MOVING}
 

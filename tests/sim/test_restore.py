@@ -36,8 +36,8 @@ from shared.vm_properties import attempt_generation, condition
 from tests import previous_release
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
-from tests.sim.ledger import Ended, SaidOff, SimEvent
 from tests.sim.node import SimNode
+from tests.sim.replay import Ended, SaidOff, SimEvent
 
 ROOT = (DiskSpec(name="root", size_gib=1),)
 Story = Callable[[Bench, Disaster], Awaitable[None]]
@@ -77,7 +77,7 @@ async def create(bench: Bench, name: str, **spec: object) -> str:
 
 
 def vm(bench: Bench, vm_id: str) -> Vm:
-    return bench.judge.ledger.vms[vm_id]
+    return bench.judge.replay.vms[vm_id]
 
 
 def replace_agent(node: SimNode, *, is_previous: bool) -> None:
@@ -138,7 +138,7 @@ def test_restore_finds_later_changes_in_whatever_order_nodes_return(
         assert doubt.reason == "not_found"
         status = await disaster.status()
         assert (status.unrecorded, status.unproven) == (1, 0)
-        assert new not in bench.judge.ledger.vms
+        assert new not in bench.judge.replay.vms
         # Its disk is gone: started by its user, it says so, and gets no empty one.
         start = await act_on_vm(bench.cluster.context(), ADMIN, "deleted", VmAction.START)
         ended = await bench.ended(start)
@@ -188,8 +188,8 @@ def test_a_node_that_never_comes_back_is_declared_gone_and_its_vms_wait_for_it()
         home = bench.cluster.nodes[await bench.where() or ""]
         home.crash_agent()
         await disaster.strike(backup)
-        ledger = bench.judge.ledger
-        node = next(node for node in ledger.nodes.values() if node.name == home.name)
+        replay = bench.judge.replay
+        node = next(node for node in replay.nodes.values() if node.name == home.name)
         await asyncio.sleep(60)
         submit = bench.cluster.context().execute
         bench.cluster.observe(SaidOff(home.name, home.libvirtd.boot_id, is_lie=True))
@@ -253,7 +253,7 @@ def test_a_backup_made_in_the_middle_of_a_move_keeps_both_nodes_until_they_have_
         unproven = vm(bench, vm_id).status.unproven
         assert unproven is not None
         assert len(unproven.nodes) == 2
-        assert bench.judge.ledger.finished[operation.id].error is not None
+        assert bench.judge.replay.finished[operation.id].error is not None
         await disaster.until_recovered()
         assert await bench.where() == place
         await bench.until(lambda: vm_phase(vm(bench, vm_id)) is VmPhase.RUNNING)
@@ -290,7 +290,7 @@ def test_a_copy_of_history_that_is_ahead_of_the_backup_misses_nothing_of_after()
             for action in (VmAction.PAUSE, VmAction.RESUME):
                 acted = await act_on_vm(bench.cluster.context(), ADMIN, "web-1", action)
                 await bench.ended(acted)
-        lost_seq = bench.judge.ledger.last_seq
+        lost_seq = bench.judge.replay.last_seq
         await asyncio.sleep(10)
         restoration = await disaster.strike(backup)
         await disaster.until_recovered()
@@ -298,7 +298,7 @@ def test_a_copy_of_history_that_is_ahead_of_the_backup_misses_nothing_of_after()
         first = restoration.mark.seq - restoration.ended - 1
         assert first > lost_seq
         history, state = bench.cluster.context().history, bench.cluster.context().state
-        await bench.until(lambda: state.last_seq == bench.judge.ledger.last_seq)
+        await bench.until(lambda: state.last_seq == bench.judge.replay.last_seq)
         await asyncio.sleep(10)
         copied = [seq for seq, _ in await history.bodies(lost_seq, state.last_seq)]
         assert copied == list(range(first, state.last_seq + 1))
@@ -386,7 +386,7 @@ def test_a_node_that_joined_after_the_backup_keeps_what_it_runs() -> None:
         two = [name for name in bench.cluster.nodes if name != late.name]
         await bench.until(
             lambda: (
-                {n.name for n in bench.judge.ledger.nodes.values() if n.state is NodeState.READY}
+                {n.name for n in bench.judge.replay.nodes.values() if n.state is NodeState.READY}
                 == set(two)
             )
         )

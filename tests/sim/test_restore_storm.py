@@ -20,9 +20,9 @@ from tests.sim.bench import Bench
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.disaster import Disaster
 from tests.sim.invariants import Violation, everything_settles
-from tests.sim.ledger import SimEvent
 from tests.sim.node import SimNode
 from tests.sim.process import adopt_by_context
+from tests.sim.replay import SimEvent
 from tests.sim.virtual_loop import run_virtual
 from tests.sim.workload import Workload
 
@@ -64,7 +64,7 @@ class Storm(Bench):
     async def use(self, operations: int, duration_s: float) -> None:
         workload = Workload(
             self.cluster,
-            self.judge.ledger,
+            self.judge.replay,
             self.cluster.part(),
             operations=operations,
             duration_s=duration_s,
@@ -151,7 +151,7 @@ async def story(it: Storm) -> None:
 
 def check(it: Storm, before: dict[str, dict[str, int]]) -> None:
     """Complain about guests that the disaster has cost."""
-    vms, now, wanted = it.judge.ledger.vms, it.guests(), it.judge.ledger.ends_wanted_earlier
+    vms, now, wanted = it.judge.replay.vms, it.guests(), it.judge.replay.ends_wanted_earlier
     for vm_id, where in before.items():
         vm = vms.get(vm_id)
         deleted = vm is not None and vm.deleting
@@ -170,7 +170,7 @@ def check(it: Storm, before: dict[str, dict[str, int]]) -> None:
 
 def ended_by_itself(it: Storm, vm_id: str) -> bool:
     """Return whether a guest's kernel command line may have made it power off by itself."""
-    vm = it.judge.ledger.vms.get(vm_id)
+    vm = it.judge.replay.vms.get(vm_id)
     for node in it.cluster.nodes.values():
         domain = node.state.domains.get(vm_id)
         if domain is not None and domain.spec is not None and domain.spec.boot.cmdline:
@@ -180,10 +180,10 @@ def ended_by_itself(it: Storm, vm_id: str) -> bool:
 
 def unsettled(it: Storm) -> list[str]:
     found = [node.found() for node in it.cluster.nodes.values()]
-    left = [*STRAYS, *(vm.name + " " for vm in it.judge.ledger.vms.values() if is_beyond_help(vm))]
+    left = [*STRAYS, *(vm.name + " " for vm in it.judge.replay.vms.values() if is_beyond_help(vm))]
     return [
         complaint
-        for complaint in everything_settles(it.judge.ledger, found)
+        for complaint in everything_settles(it.judge.replay, found)
         if not any(each in complaint for each in left)
     ]
 

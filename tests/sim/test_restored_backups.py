@@ -45,12 +45,12 @@ async def backed_up(bench: Bench) -> tuple[str, str]:
 
 
 def vm_of(bench: Bench, vm_id: str) -> Vm:
-    return bench.judge.ledger.vms[vm_id]
+    return bench.judge.replay.vms[vm_id]
 
 
 def node_of(bench: Bench, vm_id: str) -> Any:
     node_id = vm_of(bench, vm_id).status.node or ""
-    return bench.cluster.nodes[bench.judge.ledger.nodes[node_id].name]
+    return bench.cluster.nodes[bench.judge.replay.nodes[node_id].name]
 
 
 def seen(bench: Bench, vm_id: str) -> dict[str, dict[int, int]]:
@@ -101,7 +101,7 @@ def test_a_vm_runs_on_all_of_its_backup_or_all_is_as_before(
         operation = await restore(bench, backup, into=kind)
         await asyncio.sleep(after_s)
         DISTURBANCES[dies](bench)
-        await bench.until(lambda: operation.id in bench.judge.ledger.finished, LIMIT_S)
+        await bench.until(lambda: operation.id in bench.judge.replay.finished, LIMIT_S)
         await bench.cluster.until_ready()
         ended = await bench.ended(operation)
         await bench.settled()
@@ -111,7 +111,7 @@ def test_a_vm_runs_on_all_of_its_backup_or_all_is_as_before(
             assert seen(bench, operation.target) == SAVED
         else:
             assert dies != "nothing", ended.error
-            assert (operation.target in bench.judge.ledger.vms) == (kind is RestoreInto.SAME_VM)
+            assert (operation.target in bench.judge.replay.vms) == (kind is RestoreInto.SAME_VM)
         if kind is RestoreInto.NEW_VM or ended.state is not OperationState.SUCCEEDED:
             assert seen(bench, vm_id) == old
 
@@ -127,7 +127,7 @@ def test_a_guest_runs_from_its_backup_at_once_and_keeps_what_it_writes(dies: str
         await bench.until(lambda: vm_phase(vm_of(bench, vm_id)) is VmPhase.RUNNING, 20)
         write(node_of(bench, vm_id), vm_of(bench, vm_id), LATER)
         DISTURBANCES[dies](bench)
-        await bench.until(lambda: operation.id in bench.judge.ledger.finished, LIMIT_S)
+        await bench.until(lambda: operation.id in bench.judge.replay.finished, LIMIT_S)
         await bench.cluster.until_ready()
         ended = await bench.ended(operation)
         await bench.settled()
@@ -166,6 +166,6 @@ def test_a_backup_is_started_and_leaves_no_vm() -> None:
         (series,) = (stored.record for stored in context.state.all_of(BackupSeries))
         assert series.backups[0].verification is not None
         assert series.backups[0].verification.booted
-        assert list(bench.judge.ledger.vms) == [vm_id]
+        assert list(bench.judge.replay.vms) == [vm_id]
 
     run(story)

@@ -14,7 +14,7 @@ from tests.sim.test_invariants_at_rest import settled
 
 
 def test_a_vm_may_wait_for_the_newest_data_of_a_lost_destination() -> None:
-    ledger, found = settled()
+    replay, found = settled()
     claim = MOVING.status.migration
     assert claim is not None
     assert claim.destination is not None
@@ -22,20 +22,20 @@ def test_a_vm_may_wait_for_the_newest_data_of_a_lost_destination() -> None:
     lost = Found(node="b", running={}, paused=(), defined={}, volumes=(), is_gone=True)
     copied = replace(claim, copied=("root",))
     moving = replace(MOVING, status=replace(MOVING.status, migration=copied))
-    ledger.take(commit(2, other, moving, OPERATION))
+    replay.take(commit(2, other, moving, OPERATION))
     stopped = replace(found, running={})
-    assert list(everything_settles(ledger, [stopped, lost])), "it does not say that it waits"
+    assert list(everything_settles(replay, [stopped, lost])), "it does not say that it waits"
 
     waits = Condition(type=LOCATED, status=False, message="it may have the newest data", since=NOW)
     waiting = replace(moving, status=replace(moving.status, conditions=(waits,)))
-    ledger.take(commit(3, waiting))
-    assert not list(everything_settles(ledger, [stopped, lost]))
+    replay.take(commit(3, waiting))
+    assert not list(everything_settles(replay, [stopped, lost]))
 
     # A drain of the node that it cannot leave waits with it.
     journal = DrainJournal(left=(VmLeft(vm=MOVING.id, name=MOVING.name, reason="waits"),))
     drain = replace(OPERATION, id="op-drain", kind="node.drain", target=NODE.id, saga=journal)
-    ledger.take(commit(4, drain))
-    assert not list(everything_settles(ledger, [stopped, lost]))
+    replay.take(commit(4, drain))
+    assert not list(everything_settles(replay, [stopped, lost]))
     journal = DrainJournal(left=(*journal.left, VmLeft(vm="vm-2", name="vm-2", reason="waits")))
-    ledger.take(commit(5, replace(drain, saga=journal)))
-    assert list(everything_settles(ledger, [stopped, lost])), "another VM could leave"
+    replay.take(commit(5, replace(drain, saga=journal)))
+    assert list(everything_settles(replay, [stopped, lost])), "another VM could leave"

@@ -19,9 +19,9 @@ from tests.sim.company import JOINS, PROGRAM, STAYS, WRONG_PASSWORD, Company, He
 from tests.sim.faults.healing import heal
 from tests.sim.invariants import Violation
 from tests.sim.invariants.teams import REFUSED_AFTER_S
-from tests.sim.ledger import SimEvent
 from tests.sim.planted import SIGN_ONS
 from tests.sim.process import adopt_by_context
+from tests.sim.replay import SimEvent
 from tests.sim.replica import SimReplica
 from tests.sim.simulation import simulate
 from tests.sim.virtual_loop import run_virtual
@@ -39,7 +39,7 @@ class Office(Bench):
     def __init__(self) -> None:
         super().__init__(nodes=0, replicas=3)
         self.violations: list[str] = []
-        self.company = Company(self.cluster, self.judge.ledger, random.Random(1))
+        self.company = Company(self.cluster, self.judge.replay, random.Random(1))
 
     def observe(self, event: SimEvent) -> None:
         try:

@@ -32,8 +32,8 @@ from shared.standbys import StandbySeries
 from shared.states import VmAction
 from tests.sim.bench import ADMIN
 from tests.sim.client import use, write
-from tests.sim.ledger import Committed, DeleteAsked
 from tests.sim.node import SHARED_POOL
+from tests.sim.replay import Committed, DeleteAsked
 from tests.sim.standby_bench import EVERY_S, LOCAL, StandbyBench, run
 from tests.sim.test_node_loss import lose
 
@@ -126,7 +126,7 @@ def test_standby_by_label_covers_a_later_vm_and_leaves_shared_disks_alone() -> N
         await bench.succeeds(create_vm(context, ADMIN, shared))
         made = await bench.succeeds(create_vm(context, ADMIN, new_vm("later", app="shop")))
         await bench.next_copy()
-        assert [each.vm for each in bench.ledger.series.values()] == [made.target]
+        assert [each.vm for each in bench.replay.series.values()] == [made.target]
 
     run(story)
 
@@ -166,8 +166,8 @@ def test_standby_is_made_elsewhere_and_keeps_its_old_copies_until_then(what: str
         if what == "lost":
             old.boot()
         await bench.settled()
-        assert len(bench.ledger.series) == 1
-        promised = {n.name: n.standby_gib for n in bench.ledger.nodes.values() if n.standby_gib}
+        assert len(bench.replay.series) == 1
+        promised = {n.name: n.standby_gib for n in bench.replay.nodes.values() if n.standby_gib}
         assert promised == {bench.keeper.name: {"default": 1}}
 
     run(story)
@@ -225,7 +225,7 @@ def test_copies_follow_a_disk_that_grows() -> None:
         grown = GrowOrder(size_gib=3)
         await bench.succeeds(grow_disk(bench.cluster.context(), ADMIN, "web-1", "root", grown))
         assert [disk.size_gib for disk in (await bench.next_copy()).disks] == [3]
-        assert {"default": 3} in [node.standby_gib for node in bench.ledger.nodes.values()]
+        assert {"default": 3} in [node.standby_gib for node in bench.replay.nodes.values()]
 
     run(story)
 
@@ -257,8 +257,8 @@ def test_deletion_removes_the_copies_also_from_a_node_that_was_away(deleted: str
             await delete_item(context, ADMIN, STANDBYS, "shops")
         await asyncio.sleep(60)
         keeper.boot()
-        await bench.until(lambda: not bench.ledger.series)
+        await bench.until(lambda: not bench.replay.series)
         assert not bench.files_of_standbys()
-        assert not any(node.standby_gib for node in bench.ledger.nodes.values())
+        assert not any(node.standby_gib for node in bench.replay.nodes.values())
 
     run(story)

@@ -123,7 +123,7 @@ def test_salvaged_volume_can_be_deleted_when_its_node_has_returned_without_its_f
         old.boot()
         await asyncio.sleep(60)
         await delete_salvaged(bench)
-        assert not bench.ledger.volumes
+        assert not bench.replay.volumes
 
     run(story)
 

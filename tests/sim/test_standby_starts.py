@@ -32,8 +32,8 @@ from shared.standbys import INTERVALS_MAX
 from shared.states import VmAction
 from shared.vm_properties import PLACED, condition
 from tests.sim.bench import ADMIN
-from tests.sim.ledger import DeleteAsked
 from tests.sim.node import SHARED_POOL
+from tests.sim.replay import DeleteAsked
 from tests.sim.standby_bench import EVERY_S, LOCAL, StandbyBench, run
 from tests.sim.test_fencing import BACK_LIMIT_S, cut_off, give_devices
 from tests.sim.test_node_loss import RESTART_LIMIT_S, confirm, until_silent
@@ -85,7 +85,7 @@ def test_vm_restarts_from_its_copy_and_its_old_node_keeps_the_missing_minutes(
         old.boot()
         await bench.settled()
         assert bench.salvaged_data() == newest
-        assert all(each.protected for each in bench.ledger.volumes.values())
+        assert all(each.protected for each in bench.replay.volumes.values())
         await bench.next_copy()
 
     run(story)
@@ -261,7 +261,7 @@ def test_two_nodes_take_turns_and_keep_the_disks_of_each_loss() -> None:
         bench.cluster.observe(DeleteAsked(bench.vm_id))
         await bench.succeeds(delete_vm(bench.cluster.context(), ADMIN, "web-1"))
         await bench.settled()
-        assert len(bench.ledger.volumes) == 3
+        assert len(bench.replay.volumes) == 3
 
     run(story, nodes=2)
 
@@ -278,9 +278,9 @@ def test_volume_goes_on_from_the_copy_unless_it_was_attached_after_that() -> Non
         old = await bench.lose_node()
         await bench.start_from()
         assert bench.data() == copied
-        volumes = {each.name: each for each in bench.ledger.volumes.values()}
+        volumes = {each.name: each for each in bench.replay.volumes.values()}
         assert (volumes["early"].vm, volumes["early"].node) == (bench.vm_id, bench.vm.status.node)
-        assert (volumes["late"].vm, bench.ledger.names[volumes["late"].node]) == (None, old.name)
+        assert (volumes["late"].vm, bench.replay.names[volumes["late"].node]) == (None, old.name)
 
     run(story)
 

@@ -81,7 +81,7 @@ async def under_way(bench: Bench) -> tuple[SimNode, SimNode, OperationView]:
 async def stays(bench: Bench, moving: OperationView, home: SimNode, code: str) -> None:
     """Assert that a migration ends with this problem, and that the VM is where it was."""
     await end_of(bench, moving)
-    error = bench.judge.ledger.finished[moving.id].error
+    error = bench.judge.replay.finished[moving.id].error
     assert error is not None
     assert (error.code, node(bench)) == (code, home), error
 
@@ -129,7 +129,7 @@ def test_vm_that_never_ran_moves_with_its_volume_and_gets_its_own_disk_there() -
         await bench.cluster.until_ready()
         repairs = [replace_call(each, "start", refuse) for each in bench.cluster.nodes.values()]
         await bench.begin_making(disks=DISKS[:1])
-        await bench.until(lambda: any(x.status.crashes for x in bench.judge.ledger.vms.values()))
+        await bench.until(lambda: any(x.status.crashes for x in bench.judge.replay.vms.values()))
         await act(bench, VmAction.STOP)
         for repair in repairs:
             repair()

@@ -8,8 +8,8 @@ from controlplane.services.vm.vms import delete_vm
 from shared.model import OperationState
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.images import CONTENT, add_image, from_image
-from tests.sim.ledger import DeleteAsked
 from tests.sim.node import SHARED_POOL, SimNode
+from tests.sim.replay import DeleteAsked
 
 
 async def begin(bench: Bench) -> str:
@@ -37,7 +37,7 @@ def test_a_disk_goes_on_to_lie_over_its_image_where_its_vm_moves_to() -> None:
         assert away is not home
         assert away.state.storage.copies == {image: CONTENT}
         assert list(away.state.storage.over.values()) == [image]
-        (origin,) = bench.judge.ledger.vms[vm_id].origins
+        (origin,) = bench.judge.replay.vms[vm_id].origins
         assert not origin.copied
         back = await bench.ended(await bench.migrate())
         assert back.state is OperationState.SUCCEEDED, back.error

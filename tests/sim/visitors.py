@@ -26,8 +26,8 @@ from controlplane.services.sign_on.ways_in import open_session
 from shared.errors import SignOnPending, Unavailable
 from tests.sim.client import Client, has_missed_something, write
 from tests.sim.cluster import ADMIN, SimCluster
-from tests.sim.ledger import Ledger
 from tests.sim.provider import SimProvider
+from tests.sim.replay import Replay
 from tests.sim.replica import SimReplica
 from tests.sim.teams import KEY_LIMIT_S
 
@@ -46,9 +46,9 @@ class Visitor(Client):
     """
 
     def __init__(
-        self, cluster: SimCluster, ledger: Ledger, rng: random.Random, provider: SimProvider
+        self, cluster: SimCluster, replay: Replay, rng: random.Random, provider: SimProvider
     ) -> None:
-        super().__init__(cluster, ledger, rng, "sign-on-")
+        super().__init__(cluster, replay, rng, "sign-on-")
         self._provider = provider
         self.only: SimReplica | None = None
 

@@ -28,8 +28,8 @@ from shared.vm_properties import is_deleted
 from tests.sim.client import Client
 from tests.sim.cluster import SimCluster
 from tests.sim.images import from_image
-from tests.sim.ledger import Ledger
 from tests.sim.node import SHARED_POOL
+from tests.sim.replay import Replay
 
 CLIENTS = 4
 # More VMs than this would not fit on the nodes, and creates would wait for ever.
@@ -66,7 +66,7 @@ class Workload:
     def __init__(
         self,
         cluster: SimCluster,
-        ledger: Ledger,
+        replay: Replay,
         rng: random.Random,
         *,
         operations: int,
@@ -77,14 +77,14 @@ class Workload:
         self._moves = moves
         self._crowded = crowded
         self._cluster = cluster
-        self._ledger = ledger
+        self._replay = replay
         self._rng = rng
         self._operations = operations
         self._duration_s = duration_s
         self._made = 0
         self.is_new = False
         self.vms_max = VMS_MAX
-        self.client = Client(cluster, ledger, random.Random(rng.getrandbits(64)))
+        self.client = Client(cluster, replay, random.Random(rng.getrandbits(64)))
 
     async def run(self) -> None:
         looking = asyncio.ensure_future(self._look())
@@ -106,10 +106,10 @@ class Workload:
                 await self.client.delete(vm.id)
 
     def _own_vms(self) -> list[Vm]:
-        return [vm for vm in self._ledger.vms.values() if vm.tenant == DEFAULT_TENANT]
+        return [vm for vm in self._replay.vms.values() if vm.tenant == DEFAULT_TENANT]
 
     def _waits_for_its_node(self, vm: Vm) -> bool:
-        node = self._ledger.nodes.get(vm.status.node or "")
+        node = self._replay.nodes.get(vm.status.node or "")
         is_off = node is not None and ended_boot(node.boot_id) is not None
         return node is not None and is_off and bool(loss_blocker(vm, node))
 
@@ -145,7 +145,7 @@ class Workload:
         elif draw < 0.90:
             await self._cancel()
         elif draw < 0.95 and self.is_new:
-            await self._use_snapshots(self._ledger.vms[self._rng.choice(vms)])
+            await self._use_snapshots(self._replay.vms[self._rng.choice(vms)])
         else:
             await self.client.act(self._rng.choice(vms), self._rng.choice(_ACTIONS))
 
@@ -177,7 +177,7 @@ class Workload:
         await self.client.uncordon(node.name)
 
     async def _cancel(self) -> None:
-        sagas = [op.id for op in self._ledger.operations.values() if op.saga is not None]
+        sagas = [op.id for op in self._replay.operations.values() if op.saga is not None]
         if sagas:
             await self.client.cancel(self._rng.choice(sorted(sagas)))
 

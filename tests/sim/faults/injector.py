@@ -16,7 +16,7 @@ from tests.sim.aim import Aim
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.kinds import ALL_PAIRS
 from tests.sim.faults.scene import Fault, Scene
-from tests.sim.ledger import Ledger
+from tests.sim.replay import Replay
 
 # (kind of fault, kind of operation and its phase)
 Pair = tuple[str, str]
@@ -35,16 +35,16 @@ class Faults:
     def __init__(
         self,
         cluster: SimCluster,
-        ledger: Ledger,
+        replay: Replay,
         rng: random.Random,
         aim: Aim,
         seed: int,
         kinds: tuple[Fault, ...],
     ) -> None:
         self._kinds = kinds
-        self._scene = Scene(cluster, ledger, rng)
+        self._scene = Scene(cluster, replay, rng)
         self.happened = self._scene.happened
-        self._ledger = ledger
+        self._replay = replay
         self._rng = rng
         self._aim = aim
         self._seed = seed
@@ -95,12 +95,12 @@ class Faults:
         """Mostly strike in the middle of an operation, when one comes soon."""
         if self._rng.random() < AT_REST_SHARE:
             return
-        if await self._scene.until(lambda: bool(self._ledger.operations), MOMENT_LIMIT_S):
+        if await self._scene.until(lambda: bool(self._replay.operations), MOMENT_LIMIT_S):
             await self._scene.last(0.0, MOMENT_LENGTH_S)
 
     def note(self, kind: str) -> None:
         """Count which operations a fault meets."""
         self._scene.note(f"fault {kind}")
-        phases = {f"{each.kind}:{each.phase}" for each in self._ledger.operations.values()}
+        phases = {f"{each.kind}:{each.phase}" for each in self._replay.operations.values()}
         for phase in sorted(phases) or ["at rest"]:
             self.coverage[kind, phase] += 1

@@ -13,9 +13,9 @@ from typing import Any
 from shared.vm_properties import nodes_of
 from tests.sim.cluster import SimCluster
 from tests.sim.etcd import Member
-from tests.sim.ledger import Ledger
 from tests.sim.network import Link
 from tests.sim.node import SimNode
+from tests.sim.replay import Replay
 from tests.sim.replica import SimReplica
 
 # How many of the faults of one node come to one that has something to do.
@@ -25,9 +25,9 @@ LEADER_SHARE = 0.6
 
 
 class Scene:
-    def __init__(self, cluster: SimCluster, ledger: Ledger, rng: random.Random) -> None:
+    def __init__(self, cluster: SimCluster, replay: Replay, rng: random.Random) -> None:
         self.cluster = cluster
-        self.ledger = ledger
+        self.replay = replay
         self.rng = rng
         self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
 
@@ -67,16 +67,16 @@ class Scene:
     def replica(self) -> SimReplica:
         """Return a replica, oftener the one that leads."""
         replicas = list(self.cluster.replicas.values())
-        leader = self.ledger.leader
+        leader = self.replay.leader
         if leader is not None and self.rng.random() < LEADER_SHARE:
             replicas = [each for each in replicas if each.name == leader.replica]
         return self.rng.choice(replicas)
 
     def node(self) -> SimNode:
         """Return a node, oftener one on which an operation is under way."""
-        vms = [self.ledger.vms.get(each.target) for each in self.ledger.operations.values()]
+        vms = [self.replay.vms.get(each.target) for each in self.replay.operations.values()]
         busy = {node_id for vm in vms if vm is not None for node_id in nodes_of(vm)}
-        names = [self.ledger.nodes[each].name for each in sorted(busy)]
+        names = [self.replay.nodes[each].name for each in sorted(busy)]
         if not names or self.rng.random() >= BUSY_SHARE:
             names = list(self.cluster.nodes)
         return self.cluster.nodes[self.rng.choice(names)]

@@ -1,6 +1,6 @@
 """Invariants of the simulation, one function each: for every step, and for the healed cluster.
 
-An invariant is a function ``(before, event) -> iterator of complaints`` over the ledger as it was
+An invariant is a function ``(before, event) -> iterator of complaints`` over the replay as it was
 before the event. It knows nothing of how the product works. The same functions are meant for other
 recorded histories than the simulation's. Which promises they stand for:
 
@@ -68,11 +68,11 @@ from tests.sim.invariants import (
     teams,
 )
 from tests.sim.invariants.settled import Found, everything_settles, replicas_agree
-from tests.sim.ledger import Committed, Ledger, SimEvent
+from tests.sim.replay import Committed, Replay, SimEvent
 
 __all__ = ["INVARIANTS", "Found", "Judge", "Violation", "everything_settles", "replicas_agree"]
 
-Invariant = Callable[[Ledger, SimEvent], Iterator[str]]
+Invariant = Callable[[Replay, SimEvent], Iterator[str]]
 # One of these, or one of those that are looked at when all has come to rest.
 Check = Callable[..., Iterator[str]]
 
@@ -89,7 +89,7 @@ class Judge:
     """Judges each event as it comes, and remembers what it has seen."""
 
     def __init__(self, invariants: Iterable[Invariant] | None = None) -> None:
-        self.ledger = Ledger()
+        self.replay = Replay()
         self._invariants = tuple(INVARIANTS if invariants is None else invariants)
 
     def take(self, event: SimEvent) -> None:
@@ -97,11 +97,11 @@ class Judge:
 
         What a restore writes is judged once it is whole.
         """
-        restores = self.ledger.restoring and isinstance(event, Committed)
+        restores = self.replay.restoring and isinstance(event, Committed)
         for invariant in () if restores else self._invariants:
-            for complaint in invariant(self.ledger, event):
+            for complaint in invariant(self.replay, event):
                 raise Violation(invariant.__name__, complaint)
-        self.ledger.take(event)
+        self.replay.take(event)
 
 
 INVARIANTS: tuple[Invariant, ...] = (

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shared.model import Vm
-from tests.sim.ledger import Committed, Ledger, SimEvent, WrongBackup
+from tests.sim.replay import Committed, Replay, SimEvent, WrongBackup
 
 
-def backup_is_the_disk(before: Ledger, event: SimEvent) -> Iterator[str]:
+def backup_is_the_disk(before: Replay, event: SimEvent) -> Iterator[str]:
     """I25: What a backup holds is what was on the disks at its moment, however little was read."""
     if isinstance(event, WrongBackup):
         yield event.complaint
 
 
-def backup_has_the_disks_alone(before: Ledger, event: SimEvent) -> Iterator[str]:
+def backup_has_the_disks_alone(before: Replay, event: SimEvent) -> Iterator[str]:
     """I25: While a backup has a VM, it does not migrate, and its disks do not change."""
     if not isinstance(event, Committed):
         return

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.sim.ledger import Ledger, SimEvent, WrongClone
+from tests.sim.replay import Replay, SimEvent, WrongClone
 
 
-def clone_is_its_original(before: Ledger, event: SimEvent) -> Iterator[str]:
+def clone_is_its_original(before: Replay, event: SimEvent) -> Iterator[str]:
     """I26: A clone that may start has all that was on its original's disks at one moment."""
     if isinstance(event, WrongClone):
         yield event.complaint

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.sim.ledger import Ledger, LostWrites, SimEvent
+from tests.sim.replay import LostWrites, Replay, SimEvent
 
 
-def moved_disk_keeps_its_data(before: Ledger, event: SimEvent) -> Iterator[str]:
+def moved_disk_keeps_its_data(before: Replay, event: SimEvent) -> Iterator[str]:
     """I27: During a move and after it, a guest has whole files with all that it has written."""
     if isinstance(event, LostWrites):
         yield event.complaint

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 from agent.hypervisor.standbys import CAPTURE_PREFIX
 from shared.model import Vm
 from shared.vm_properties import all_files, may_have_disks, names_volume, switches_pool
-from tests.sim.ledger import (
+from tests.sim.replay import (
     Committed,
     Ended,
     Erased,
-    Ledger,
     Left,
     Pausing,
+    Replay,
     Restarting,
     Resumed,
     SimEvent,
@@ -29,7 +29,7 @@ HELD_WITHIN_S = 10.0
 _OF_STANDBYS = ("standby-series-", CAPTURE_PREFIX)
 
 
-def single_runner(before: Ledger, event: SimEvent) -> Iterator[str]:
+def single_runner(before: Replay, event: SimEvent) -> Iterator[str]:
     """I1: At any instant a VM's guest runs at most once, on at most one node.
 
     A lie about a node's power breaks this; ``losses.false_proof_is_reported`` judges what follows.
@@ -43,7 +43,7 @@ def single_runner(before: Ledger, event: SimEvent) -> Iterator[str]:
                 yield f"{vm_id} starts on {event.node}, and {generation} of it runs on {node}"
 
 
-def generation_used_once(before: Ledger, event: SimEvent) -> Iterator[str]:
+def generation_used_once(before: Replay, event: SimEvent) -> Iterator[str]:
     """I2: A generation is started at most once, on any node, through any crash."""
     if isinstance(event, Started):
         where = before.started.get((event.vm_id, event.generation))
@@ -51,7 +51,7 @@ def generation_used_once(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"generation {event.generation} of {event.vm_id} was started on {where} before"
 
 
-def start_was_permitted(before: Ledger, event: SimEvent) -> Iterator[str]:
+def start_was_permitted(before: Replay, event: SimEvent) -> Iterator[str]:
     """I2: Nothing starts without a committed permit for that generation, node and boot."""
     if not isinstance(event, Started):
         return
@@ -66,7 +66,7 @@ def start_was_permitted(before: Ledger, event: SimEvent) -> Iterator[str]:
         yield f"{event.vm_id} starts in boot {event.boot_id}, its permit is for {boot_id}"
 
 
-def returned_guest_is_held(before: Ledger, event: SimEvent) -> Iterator[str]:
+def returned_guest_is_held(before: Replay, event: SimEvent) -> Iterator[str]:
     """I1: A guest that libvirt let go on beside another is held soon, by an agent that can."""
     if not isinstance(event, StillRuns) or event.attended_s < HELD_WITHIN_S:
         return
@@ -75,7 +75,7 @@ def returned_guest_is_held(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{vm_id} runs on {node}, and for {event.attended_s} s again on {event.node}"
 
 
-def end_was_wanted(before: Ledger, event: SimEvent) -> Iterator[str]:
+def end_was_wanted(before: Replay, event: SimEvent) -> Iterator[str]:
     """I15: An agent ends a guest only after a record said that this attempt shall not run.
 
     Of a deleted VM, that is each attempt: also one on a node that was wrongly taken to be off.
@@ -87,7 +87,7 @@ def end_was_wanted(before: Ledger, event: SimEvent) -> Iterator[str]:
         yield f"nobody wanted generation {event.generation} of {event.vm_id} to end"
 
 
-def erased_was_deleted(before: Ledger, event: SimEvent) -> Iterator[str]:
+def erased_was_deleted(before: Replay, event: SimEvent) -> Iterator[str]:
     """I17: A VM's domain and volumes go only once its deletion was committed."""
     if not isinstance(event, Erased):
         return
@@ -105,7 +105,7 @@ def erased_was_deleted(before: Ledger, event: SimEvent) -> Iterator[str]:
         yield f"a part of {event.vm_id} was removed from {event.node} without a deletion"
 
 
-def generations_only_rise(before: Ledger, event: SimEvent) -> Iterator[str]:
+def generations_only_rise(before: Replay, event: SimEvent) -> Iterator[str]:
     """I2: A VM's generations are given out in order; a record never goes back to an earlier one."""
     if not isinstance(event, Committed):
         return
@@ -118,7 +118,7 @@ def generations_only_rise(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{vm_id} goes back from generation {known} to {written}"
 
 
-def deleted_is_gone(before: Ledger, event: SimEvent) -> Iterator[str]:
+def deleted_is_gone(before: Replay, event: SimEvent) -> Iterator[str]:
     """I17: A VM whose record is gone never runs again, and its id is never used again."""
     if isinstance(event, Started | Resumed) and event.vm_id in before.deleted:
         yield f"{event.vm_id} runs on {event.node}, and was deleted"
@@ -128,7 +128,7 @@ def deleted_is_gone(before: Ledger, event: SimEvent) -> Iterator[str]:
                 yield f"{vm_id} is there again, and was deleted"
 
 
-def last_copy_is_kept(before: Ledger, event: SimEvent) -> Iterator[str]:
+def last_copy_is_kept(before: Replay, event: SimEvent) -> Iterator[str]:
     """I22: What a VM has written is not removed from the only node where it is whole."""
     if not isinstance(event, Erased) or not event.volume:
         return
@@ -144,7 +144,7 @@ def last_copy_is_kept(before: Ledger, event: SimEvent) -> Iterator[str]:
         yield f"{event.volume} was removed from {event.node}, and is nowhere else"
 
 
-def pause_was_wanted(before: Ledger, event: SimEvent) -> Iterator[str]:
+def pause_was_wanted(before: Replay, event: SimEvent) -> Iterator[str]:
     """I15: A guest stands still only when a user has paused it, or while it is on the move."""
     if not isinstance(event, Left | Pausing):
         return
@@ -157,7 +157,7 @@ def pause_was_wanted(before: Ledger, event: SimEvent) -> Iterator[str]:
         yield f"nobody wanted generation {event.generation} of {event.vm_id} to stand still"
 
 
-def restarted_once(before: Ledger, event: SimEvent) -> Iterator[str]:
+def restarted_once(before: Replay, event: SimEvent) -> Iterator[str]:
     """I6: A guest is rebooted or reset once for each time that a user has asked for it."""
     if isinstance(event, Restarting):
         attempt = (event.vm_id, event.generation)
@@ -166,19 +166,19 @@ def restarted_once(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{event.vm_id} is restarted more often than the {asked} times it was asked for"
 
 
-def _with_owner(ledger: Ledger, erased: Erased) -> Erased:
+def _with_owner(replay: Replay, erased: Erased) -> Erased:
     """Return the event with the VM that has started from the erased copy, if one has."""
-    for vm in ledger.vms.values() if erased.volume.startswith(_OF_STANDBYS) else ():
+    for vm in replay.vms.values() if erased.volume.startswith(_OF_STANDBYS) else ():
         if any(file.name == erased.volume for file in all_files(vm.id, vm.spec, vm.disks)):
             return replace(erased, vm_id=vm.id)
     return erased
 
 
-def _is_needed(ledger: Ledger, vm: Vm, erased: Erased) -> bool:
+def _is_needed(replay: Replay, vm: Vm, erased: Erased) -> bool:
     """Return whether the guest or a snapshot needs the volume that was erased."""
     if vm.status.backup is not None and vm.status.backup.restores and not may_have_disks(vm):
         return False  # It is still being fetched from a backup.
-    if (erased.node, vm.id) not in ledger.running and _is_followed_into(vm, erased.volume):
+    if (erased.node, vm.id) not in replay.running and _is_followed_into(vm, erased.volume):
         return False  # Its guest has ended meanwhile: the node copies the disk again, at rest.
     files = {file.name for file in all_files(vm.id, vm.spec, vm.disks)}
     return erased.volume in files and not erased.merged

@@ -12,7 +12,7 @@ from datetime import timedelta
 from shared.fencing import FenceJournal
 from shared.model import Event, Node, NodeState, Operation, Vm
 from shared.node_power import NodeLossSettings, ended_boot
-from tests.sim.ledger import Committed, Ledger, SimEvent
+from tests.sim.replay import Committed, Replay, SimEvent
 
 WAS_NOT_OFF = "node.was_not_off"
 SETTINGS = NodeLossSettings()
@@ -20,7 +20,7 @@ SETTINGS = NodeLossSettings()
 JUST_FALLEN = timedelta(seconds=20)
 
 
-def off_is_proven(before: Ledger, event: SimEvent) -> Iterator[str]:
+def off_is_proven(before: Replay, event: SimEvent) -> Iterator[str]:
     """I21: A node is recorded as off only when something has proven the end of that boot."""
     for node, known in _nodes(before, event):
         boot_id = ended_boot(node.boot_id)
@@ -30,14 +30,14 @@ def off_is_proven(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{node.name} is recorded as off since {boot_id}, which nothing has proven"
 
 
-def off_node_has_no_agent(before: Ledger, event: SimEvent) -> Iterator[str]:
+def off_node_has_no_agent(before: Replay, event: SimEvent) -> Iterator[str]:
     """I21: No node is recorded as off while its agent is connected."""
     for node, _ in _nodes(before, event):
         if node.state is NodeState.READY and ended_boot(node.boot_id) is not None:
             yield f"{node.name} is ready, and recorded as off"
 
 
-def running_vm_keeps_its_node(before: Ledger, event: SimEvent) -> Iterator[str]:
+def running_vm_keeps_its_node(before: Replay, event: SimEvent) -> Iterator[str]:
     """I21: Without a migration, a VM does not leave the node on which its guest runs."""
     if not isinstance(event, Committed):
         return
@@ -54,7 +54,7 @@ def running_vm_keeps_its_node(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{vm_id} is taken from {node.name}, where generation {generation} of it runs"
 
 
-def false_proof_is_reported(before: Ledger, event: SimEvent) -> Iterator[str]:
+def false_proof_is_reported(before: Replay, event: SimEvent) -> Iterator[str]:
     """I21: A node that turns out to be in the boot that was proven over raises an alarm."""
     for node, known in _nodes(before, event):
         if known is None or ended_boot(known.boot_id) != node.boot_id:
@@ -65,7 +65,7 @@ def false_proof_is_reported(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{node.name} was recorded as off by mistake, and no alarm says so"
 
 
-def brake_is_respected(before: Ledger, event: SimEvent) -> Iterator[str]:
+def brake_is_respected(before: Replay, event: SimEvent) -> Iterator[str]:
     """I21: No node is switched off while many are silent, unless a person has asked for it."""
     for _, _, record in event.records if isinstance(event, Committed) else ():
         if not isinstance(record, Operation) or not _begins_off(before, record):
@@ -82,7 +82,7 @@ def brake_is_respected(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{record.target} is switched off while {', '.join(silent)} are silent"
 
 
-def _begins_off(before: Ledger, operation: Operation) -> bool:
+def _begins_off(before: Replay, operation: Operation) -> bool:
     """Return whether this write comes right before a node's devices are asked to switch it off."""
     journal, known = operation.saga, before.operations.get(operation.id)
     if not isinstance(journal, FenceJournal) or journal.asked or journal.off_until is None:
@@ -91,7 +91,7 @@ def _begins_off(before: Ledger, operation: Operation) -> bool:
     return not isinstance(earlier, FenceJournal) or earlier.off_until != journal.off_until
 
 
-def _nodes(before: Ledger, event: SimEvent) -> Iterator[tuple[Node, Node | None]]:
+def _nodes(before: Replay, event: SimEvent) -> Iterator[tuple[Node, Node | None]]:
     """Yield each node that a commit writes, and its record before."""
     for _, node_id, record in event.records if isinstance(event, Committed) else ():
         if isinstance(record, Node):

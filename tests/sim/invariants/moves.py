@@ -7,16 +7,16 @@ from collections.abc import Iterator
 from shared.migration import MigrationClaim, MigrationStage
 from shared.model import AttemptState, Vm
 from shared.node_power import ended_boot
-from tests.sim.ledger import Committed, Ended, Ledger, SetOut, SimEvent, WrongArrival
+from tests.sim.replay import Committed, Ended, Replay, SetOut, SimEvent, WrongArrival
 
 
-def moves_are_begun_once(before: Ledger, event: SimEvent) -> Iterator[str]:
+def moves_are_begun_once(before: Replay, event: SimEvent) -> Iterator[str]:
     """I6: A guest starts to migrate at most once under each claim, through any crash."""
     if isinstance(event, SetOut) and (event.vm_id, event.generation) in before.set_out:
         yield f"{event.vm_id} sets out once more to become generation {event.generation}"
 
 
-def owner_has_the_guest(before: Ledger, event: SimEvent) -> Iterator[str]:
+def owner_has_the_guest(before: Replay, event: SimEvent) -> Iterator[str]:
     """I22: A VM changes its owner only when its guest has come to the new one.
 
     Where the new one is proven off, only it knew.
@@ -35,13 +35,13 @@ def owner_has_the_guest(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{vm.id} is given to {attempt.node} as {attempt.generation}, it is not there"
 
 
-def owner_has_the_files(before: Ledger, event: SimEvent) -> Iterator[str]:
+def owner_has_the_files(before: Replay, event: SimEvent) -> Iterator[str]:
     """I22: A stopped VM changes its owner only when the new one has all its data, flushed."""
     if isinstance(event, WrongArrival):
         yield event.complaint
 
 
-def claim_outlives_the_guest(before: Ledger, event: SimEvent) -> Iterator[str]:
+def claim_outlives_the_guest(before: Replay, event: SimEvent) -> Iterator[str]:
     """I22: A claim is not given up while the destination has the guest that it was made for.
 
     Unless somebody said that the destination is off.
@@ -58,7 +58,7 @@ def claim_outlives_the_guest(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{vm.id} runs on {node.name}, where nobody looks for it any more"
 
 
-def arrived_guest_is_not_cleaned(before: Ledger, event: SimEvent) -> Iterator[str]:
+def arrived_guest_is_not_cleaned(before: Replay, event: SimEvent) -> Iterator[str]:
     """I22: A guest that has run on its destination is never ended as a failed move's remains."""
     if not isinstance(event, Ended) or not event.by_agent:
         return
@@ -71,7 +71,7 @@ def arrived_guest_is_not_cleaned(before: Ledger, event: SimEvent) -> Iterator[st
         yield f"{event.vm_id} has run on {event.node}, and is cleaned up there"
 
 
-def start_has_no_rival(before: Ledger, event: SimEvent) -> Iterator[str]:
+def start_has_no_rival(before: Replay, event: SimEvent) -> Iterator[str]:
     """I21: No start is permitted while another node may still have the guest."""
     if not isinstance(event, Committed):
         return
@@ -88,7 +88,7 @@ def start_has_no_rival(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{vm_id} may start anew, and may run elsewhere"
 
 
-def _claims_before(before: Ledger, event: SimEvent) -> Iterator[tuple[Vm, MigrationClaim]]:
+def _claims_before(before: Replay, event: SimEvent) -> Iterator[tuple[Vm, MigrationClaim]]:
     """Yield the VMs that a commit writes and that were claimed with a generation before it."""
     if not isinstance(event, Committed):
         return

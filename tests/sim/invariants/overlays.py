@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.sim.ledger import Ledger, SimEvent
 from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
+from tests.sim.replay import Replay, SimEvent
 
 
-def packets_stay_in_their_network(before: Ledger, event: SimEvent) -> Iterator[str]:
+def packets_stay_in_their_network(before: Replay, event: SimEvent) -> Iterator[str]:
     """I30: No packet crosses tenants or networks, however old the flows of a node are."""
     if isinstance(event, StrayPacket):
         yield event.complaint
 
 
-def nic_is_in_one_place(before: Ledger, event: SimEvent) -> Iterator[str]:
+def nic_is_in_one_place(before: Replay, event: SimEvent) -> Iterator[str]:
     """I30: Outside an open migration, OVN lets only a VM's own node have its NICs."""
     if isinstance(event, StrayPort):
         yield event.complaint
 
 
-def destination_can_connect(before: Ledger, event: SimEvent) -> Iterator[str]:
+def destination_can_connect(before: Replay, event: SimEvent) -> Iterator[str]:
     """I30: A transfer begins only after its destination has taken in that the NICs may come."""
     if isinstance(event, EarlyTransfer):
         yield event.complaint

@@ -16,7 +16,7 @@ from shared.rebalancing import REBALANCE, TOO_BUSY, RebalanceJournal
 from shared.virtualization import KVM
 from shared.vm_properties import condition, keeps_reservation
 from tests.sim.invariants.records import overrun
-from tests.sim.ledger import Committed, Ledger, SimEvent, attempt_is_open
+from tests.sim.replay import Committed, Replay, SimEvent, attempt_is_open
 
 AFTER_A_LOSS = timedelta(minutes=15)
 REST = timedelta(days=1)
@@ -33,14 +33,14 @@ class _Move(Struct, frozen=True):
     destination: str
 
 
-def moving_vm_fits_on_both(before: Ledger, event: SimEvent) -> Iterator[str]:
+def moving_vm_fits_on_both(before: Replay, event: SimEvent) -> Iterator[str]:
     """I32: No commit takes a node past its limits, with each moving VM on both of its nodes."""
     for vm, node_id, there in _arrivals(before, event):
         comes = "is placed" if vm.status.migration is None else "migrates"
         yield from (f"{vm.name} {comes}: {each}" for each in overrun(before.nodes[node_id], there))
 
 
-def reserved_room_is_kept(before: Ledger, event: SimEvent) -> Iterator[str]:
+def reserved_room_is_kept(before: Replay, event: SimEvent) -> Iterator[str]:
     """I32: While a run makes room for a VM on a node, another one gets only what that leaves.
 
     Unless its own node is lost: it must not stay down for the other one.
@@ -61,7 +61,7 @@ def reserved_room_is_kept(before: Ledger, event: SimEvent) -> Iterator[str]:
                     yield f"{vm.name} gets the room for {large.name}: {fault}"
 
 
-def balancer_leaves_alone(before: Ledger, event: SimEvent) -> Iterator[str]:
+def balancer_leaves_alone(before: Replay, event: SimEvent) -> Iterator[str]:
     """I32: The balancer moves no VM that has opted out, is at work, or is not for this run."""
     for move in _moves(before, event):
         vm, order, attempt = move.vm, move.run.order, move.vm.status.attempt
@@ -82,7 +82,7 @@ def balancer_leaves_alone(before: Ledger, event: SimEvent) -> Iterator[str]:
         yield from (f"{vm.name} is moved, and {why}" for why, holds in reasons.items() if holds)
 
 
-def no_move_begins_in_trouble(before: Ledger, event: SimEvent) -> Iterator[str]:
+def no_move_begins_in_trouble(before: Replay, event: SimEvent) -> Iterator[str]:
     """I32: No move begins on a silent or cordoned node, soon after a loss, or after a cancel.
 
     A leader whose date is wrong cannot know how long ago the loss was.
@@ -102,14 +102,14 @@ def no_move_begins_in_trouble(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{begins} although its run has ended or was cancelled"
 
 
-def waiting_vm_is_not_locked(before: Ledger, event: SimEvent) -> Iterator[str]:
+def waiting_vm_is_not_locked(before: Replay, event: SimEvent) -> Iterator[str]:
     """I32: The balancer claims a VM only when both of its nodes and the cluster have a slot."""
     for move in _moves(before, event):
         if not _has_slot(before, move.source, move.destination):
             yield f"{move.vm.name} is claimed, and has to wait for other migrations"
 
 
-def move_is_made_once(before: Ledger, event: SimEvent) -> Iterator[str]:
+def move_is_made_once(before: Replay, event: SimEvent) -> Iterator[str]:
     """I32: A run asks for each planned move at most once, whoever leads, and for no other."""
     for move in _moves(before, event):
         planned = [each.destination for each in move.run.moves if each.vm == move.vm.id]
@@ -120,7 +120,7 @@ def move_is_made_once(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{move.vm.name} is moved once more by {move.operation.parent}"
 
 
-def one_run_at_a_time(before: Ledger, event: SimEvent) -> Iterator[str]:
+def one_run_at_a_time(before: Replay, event: SimEvent) -> Iterator[str]:
     """I32: A run begins only when the one before has ended."""
     for operation in _opened(before, event, REBALANCE):
         for other in before.operations.values():
@@ -128,7 +128,7 @@ def one_run_at_a_time(before: Ledger, event: SimEvent) -> Iterator[str]:
                 yield f"{operation.id} begins while {other.id} is open"
 
 
-def queue_keeps_its_order(before: Ledger, event: SimEvent) -> Iterator[str]:
+def queue_keeps_its_order(before: Replay, event: SimEvent) -> Iterator[str]:
     """I32: No migration takes the slots for which one before it in the queue waits.
 
     That is certain only where both leave the same node, and the one before has named the other.
@@ -151,7 +151,7 @@ def queue_keeps_its_order(before: Ledger, event: SimEvent) -> Iterator[str]:
                 yield f"{admitted.id} of {vm.name} overtakes {waiting.id}"
 
 
-def rebalancing_awaits_the_upgrade(before: Ledger, event: SimEvent) -> Iterator[str]:
+def rebalancing_awaits_the_upgrade(before: Replay, event: SimEvent) -> Iterator[str]:
     """I23: No record has anything of rebalancing while the previous release may lead."""
     if not isinstance(event, Committed) or before.teams.schema_level >= STORAGE_LEVEL:
         return
@@ -169,21 +169,21 @@ def _is_new(record: Record) -> bool:
     return isinstance(record, Operation) and record.kind == REBALANCE
 
 
-def _written(before: Ledger, event: SimEvent) -> Iterator[tuple[Vm, Vm | None]]:
+def _written(before: Replay, event: SimEvent) -> Iterator[tuple[Vm, Vm | None]]:
     """Yield each VM that a commit writes, and its record before."""
     for _, vm_id, record in event.records if isinstance(event, Committed) else ():
         if isinstance(record, Vm):
             yield record, before.vms.get(vm_id)
 
 
-def _opened(before: Ledger, event: SimEvent, kind: str) -> Iterator[Operation]:
+def _opened(before: Replay, event: SimEvent, kind: str) -> Iterator[Operation]:
     for _, record_id, record in event.records if isinstance(event, Committed) else ():
         is_new = record_id not in before.operations
         if isinstance(record, Operation) and record.kind == kind and is_new:
             yield record
 
 
-def _moves(before: Ledger, event: SimEvent) -> Iterator[_Move]:
+def _moves(before: Replay, event: SimEvent) -> Iterator[_Move]:
     for operation in _opened(before, event, MIGRATE):
         run, journal = before.rebalances.runs.get(operation.parent or ""), operation.saga
         if run is not None and isinstance(journal, MigrationJournal):
@@ -204,7 +204,7 @@ def _takes_room_on(vm: Vm) -> set[str]:
     return nodes
 
 
-def _arrivals(before: Ledger, event: SimEvent) -> Iterator[tuple[Vm, str, list[Vm]]]:
+def _arrivals(before: Replay, event: SimEvent) -> Iterator[tuple[Vm, str, list[Vm]]]:
     """Yield each VM that a commit gives room on a node, the node, and all VMs there afterwards."""
     for vm, known in _written(before, event):
         had = set() if known is None else _takes_room_on(known)
@@ -218,20 +218,20 @@ def _arrivals(before: Ledger, event: SimEvent) -> Iterator[tuple[Vm, str, list[V
             yield vm, node_id, [each for each in vms if node_id in _takes_room_on(each)]
 
 
-def _claims(ledger: Ledger) -> list[MigrationClaim]:
-    return [vm.status.migration for vm in ledger.vms.values() if vm.status.migration is not None]
+def _claims(replay: Replay) -> list[MigrationClaim]:
+    return [vm.status.migration for vm in replay.vms.values() if vm.status.migration is not None]
 
 
-def _has_slot(ledger: Ledger, source: str, destination: str) -> bool:
-    cluster, limits = ledger.rebalances.cluster, MigrationLimits()
+def _has_slot(replay: Replay, source: str, destination: str) -> bool:
+    cluster, limits = replay.rebalances.cluster, MigrationLimits()
     assert cluster is not None, "a cluster with migrations has its record"
     busy = [
         claim
-        for claim in _claims(ledger)
+        for claim in _claims(replay)
         if claim.destination is not None
         and claim.stage not in _COPIES_NOTHING
-        and ledger.nodes[claim.source].unheard_since is None
-        and ledger.nodes[claim.destination].unheard_since is None
+        and replay.nodes[claim.source].unheard_since is None
+        and replay.nodes[claim.destination].unheard_since is None
     ]
     slots = cluster.migrations
     return (
@@ -241,22 +241,22 @@ def _has_slot(ledger: Ledger, source: str, destination: str) -> bool:
     )
 
 
-def _waiting(ledger: Ledger) -> list[Operation]:
+def _waiting(replay: Replay) -> list[Operation]:
     """Return the migrations that have no slot yet, and still want one."""
-    operations = (ledger.operations[c.operation] for c in _claims(ledger) if not c.destination)
+    operations = (replay.operations[c.operation] for c in _claims(replay) if not c.destination)
     return [o for o in operations if not o.undoing and o.state is not OperationState.CANCELLING]
 
 
-def _is_ahead(ledger: Ledger, one: Operation, other: Operation) -> bool:
+def _is_ahead(replay: Replay, one: Operation, other: Operation) -> bool:
     """Return whether a migration has a better rank, or is older: in truth, and by its date."""
-    ranks, known = (_rank(ledger, one), _rank(ledger, other)), list(ledger.operations)
+    ranks, known = (_rank(replay, one), _rank(replay, other)), list(replay.operations)
     is_older = known.index(one.id) < known.index(other.id) and one.created_at <= other.created_at
     return is_older if ranks[0] == ranks[1] else ranks[0] < ranks[1]
 
 
-def _rank(ledger: Ledger, operation: Operation) -> int:
+def _rank(replay: Replay, operation: Operation) -> int:
     """Return 0 for a person's migration, 1 for a drain's, and 2 for the balancer's."""
-    parent = ledger.operations.get(operation.parent or "")
-    if operation.parent in ledger.rebalances.runs:
+    parent = replay.operations.get(operation.parent or "")
+    if operation.parent in replay.rebalances.runs:
         return 2
     return int(parent is not None and isinstance(parent.saga, DrainJournal))

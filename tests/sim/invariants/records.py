@@ -15,12 +15,12 @@ from shared.backups import BackupSeries
 from shared.idempotency import IdempotencyRecord
 from shared.identity import Session
 from shared.model import AuditRecord, FinishedOperation, Node, Operation, Vm
-from tests.sim.ledger import (
+from tests.sim.replay import (
     Acknowledged,
     Committed,
     Died,
-    Ledger,
     Measured,
+    Replay,
     SimEvent,
     ToldGone,
     Viewed,
@@ -31,7 +31,7 @@ from tests.sim.ledger import (
 OWN_KINDS = frozenset({CREATE, DELETE, MIGRATE, DRAIN, "vm.shutdown", "vm.reboot", "vm.reset"})
 
 
-def within_capacity(before: Ledger, event: SimEvent) -> Iterator[str]:
+def within_capacity(before: Replay, event: SimEvent) -> Iterator[str]:
     """I9: The attempts that a node may be running never ask for more than it has."""
     if not isinstance(event, Committed):
         return
@@ -58,7 +58,7 @@ def within_capacity(before: Ledger, event: SimEvent) -> Iterator[str]:
         yield from overrun(node, load)
 
 
-def written_by_the_leader(before: Ledger, event: SimEvent) -> Iterator[str]:
+def written_by_the_leader(before: Replay, event: SimEvent) -> Iterator[str]:
     """I13: Cluster state is changed only by the process that holds the leader key just then."""
     if isinstance(event, Committed) and event.changes_state:
         holder = None if before.leader is None else before.leader.incarnation
@@ -66,7 +66,7 @@ def written_by_the_leader(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"revision {event.revision} was written by {event.writer}, {holder} leads"
 
 
-def history_is_dense(before: Ledger, event: SimEvent) -> Iterator[str]:
+def history_is_dense(before: Replay, event: SimEvent) -> Iterator[str]:
     """I11: History's numbers come in order, without gap or repeat."""
     if isinstance(event, Committed):
         for position, entry in enumerate(event.history, start=1):
@@ -74,7 +74,7 @@ def history_is_dense(before: Ledger, event: SimEvent) -> Iterator[str]:
                 yield f"entry {entry.seq} follows {before.last_seq + position - 1}"
 
 
-def audit_records_are_linked(before: Ledger, event: SimEvent) -> Iterator[str]:
+def audit_records_are_linked(before: Replay, event: SimEvent) -> Iterator[str]:
     """I11: Each audit record is linked to the one before, whoever led; a restore begins again."""
     if not isinstance(event, Committed):
         return
@@ -91,7 +91,7 @@ def audit_records_are_linked(before: Ledger, event: SimEvent) -> Iterator[str]:
         last = entry
 
 
-def operation_ends_once(before: Ledger, event: SimEvent) -> Iterator[str]:
+def operation_ends_once(before: Replay, event: SimEvent) -> Iterator[str]:
     """I5: An operation reaches one end, in the revision that closes it, and never changes again."""
     if not isinstance(event, Committed):
         return
@@ -107,7 +107,7 @@ def operation_ends_once(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{operation_id} vanished without an end"
 
 
-def nothing_acknowledged_is_lost(before: Ledger, event: SimEvent) -> Iterator[str]:
+def nothing_acknowledged_is_lost(before: Replay, event: SimEvent) -> Iterator[str]:
     """I3: Every acknowledged change is in etcd, and a VM goes only after a request to delete it."""
     if isinstance(event, Acknowledged):
         known = event.operation_id in before.operations or event.operation_id in before.finished
@@ -120,13 +120,13 @@ def nothing_acknowledged_is_lost(before: Ledger, event: SimEvent) -> Iterator[st
                 yield f"{vm_id} is gone, and nobody asked for that"
 
 
-def no_process_dies_by_itself(before: Ledger, event: SimEvent) -> Iterator[str]:
+def no_process_dies_by_itself(before: Replay, event: SimEvent) -> Iterator[str]:
     """I24: Only faults end processes; none ends by an error that it did not foresee."""
     if isinstance(event, Died):
         yield f"{event.incarnation}: {event.error}"
 
 
-def key_is_used_once(before: Ledger, event: SimEvent) -> Iterator[str]:
+def key_is_used_once(before: Replay, event: SimEvent) -> Iterator[str]:
     """I7: A request that is sent again under its key is answered with what the first one became."""
     if isinstance(event, Committed):
         for kind, key_id, record in event.records:
@@ -138,7 +138,7 @@ def key_is_used_once(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{event.key} was answered with {answer}, and now with {event.operation_id}"
 
 
-def changes_are_audited(before: Ledger, event: SimEvent) -> Iterator[str]:
+def changes_are_audited(before: Replay, event: SimEvent) -> Iterator[str]:
     """I11: What a client asked for and its one audit record are in the same revision."""
     if not isinstance(event, Committed):
         return
@@ -168,7 +168,7 @@ def changes_are_audited(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{action} of {subject} is audited, and nothing of it has changed"
 
 
-def _new_operations(before: Ledger, commit: Committed) -> Iterator[Operation]:
+def _new_operations(before: Replay, commit: Committed) -> Iterator[Operation]:
     known = before.operations.keys() | before.finished.keys()
     opened = {r.id: r for _, _, r in commit.records if isinstance(r, Operation)}
     ended = {
@@ -179,7 +179,7 @@ def _new_operations(before: Ledger, commit: Committed) -> Iterator[Operation]:
             yield operation
 
 
-def views_are_monotone(before: Ledger, event: SimEvent) -> Iterator[str]:
+def views_are_monotone(before: Replay, event: SimEvent) -> Iterator[str]:
     """I19: Who has seen a revision is never shown an older one; a list is of one moment."""
     if not isinstance(event, Viewed):
         return
@@ -194,7 +194,7 @@ def views_are_monotone(before: Ledger, event: SimEvent) -> Iterator[str]:
             )
 
 
-def what_is_there_is_found(before: Ledger, event: SimEvent) -> Iterator[str]:
+def what_is_there_is_found(before: Replay, event: SimEvent) -> Iterator[str]:
     """I4: A write is refused for what is gone, never for what a replica has not seen yet."""
     if not isinstance(event, ToldGone) or event.vm_id in before.delete_asked:
         return
@@ -203,7 +203,7 @@ def what_is_there_is_found(before: Ledger, event: SimEvent) -> Iterator[str]:
         yield f"somebody was told that there is no {event.vm_id}"
 
 
-def nothing_grows_without_bound(before: Ledger, event: SimEvent) -> Iterator[str]:
+def nothing_grows_without_bound(before: Replay, event: SimEvent) -> Iterator[str]:
     """I20: Queues, sessions, windows and logs stay within their limits."""
     if isinstance(event, Measured) and event.count > event.limit:
         yield f"{event.incarnation} has {event.count} {event.what}, {event.limit} at most"

@@ -27,7 +27,7 @@ from shared.vm_properties import (
     own_files,
     switches_pool,
 )
-from tests.sim.ledger import Ledger, attempt_is_open
+from tests.sim.replay import Replay, attempt_is_open
 
 
 class Found(Struct, frozen=True, kw_only=True):
@@ -47,60 +47,60 @@ class Found(Struct, frozen=True, kw_only=True):
     is_gone: bool = False
 
 
-def everything_settles(ledger: Ledger, nodes: Iterable[Found]) -> Iterator[str]:
+def everything_settles(replay: Replay, nodes: Iterable[Found]) -> Iterator[str]:
     """I5, I24: No operation is open, every node is ready, and what is there is as recorded."""
     found = {node.node: node for node in nodes}
     gone = {name for name, node in found.items() if node.is_gone}
-    waiting = {vm.id for vm in ledger.vms.values() if _waits_for_newest_data(vm, ledger, gone)}
-    switching = {vm.id for vm in ledger.vms.values() if _switches_on_lost_node(vm, ledger, gone)}
+    waiting = {vm.id for vm in replay.vms.values() if _waits_for_newest_data(vm, replay, gone)}
+    switching = {vm.id for vm in replay.vms.values() if _switches_on_lost_node(vm, replay, gone)}
     waiting |= switching
-    for operation in ledger.operations.values():
-        if operation.target in waiting or _waits_for_lost_node(operation, ledger, gone):
+    for operation in replay.operations.values():
+        if operation.target in waiting or _waits_for_lost_node(operation, replay, gone):
             continue
         left = operation.saga.left if isinstance(operation.saga, DrainJournal) else ()
         if left and waiting >= {each.vm for each in left}:
             continue  # It ends once the last VM has left the node.
         yield f"{operation.id} ({operation.kind} of {operation.target}) is still open"
-    for node in ledger.nodes.values():
+    for node in replay.nodes.values():
         if found[node.name].is_gone:
             if ended_boot(node.boot_id) is None:
                 yield f"{node.name} has no power, and is not recorded as off"
         elif node.state is not NodeState.READY:
             yield f"{node.name} is {node.state.value}"
-    for vm in ledger.vms.values():
+    for vm in replay.vms.values():
         if vm.status.backup is not None and vm.id not in switching:
             yield f"{vm.id} is still claimed by {vm.status.backup.operation}"
-        if vm.id not in waiting and _keeps_temporary_snapshot(vm, ledger, gone):
+        if vm.id not in waiting and _keeps_temporary_snapshot(vm, replay, gone):
             yield f"{vm.id} still has the temporary snapshot of a clone"
         if vm.id not in waiting:
-            yield from _settled_vm(vm, ledger, found)
-    yield from standbys_have_settled(ledger, found)
+            yield from _settled_vm(vm, replay, found)
+    yield from standbys_have_settled(replay, found)
     for each in found.values():
         if not each.is_gone:
-            yield from nothing_is_left_over(ledger, each)
-        yield from snapshots_are_kept(ledger, each)
+            yield from nothing_is_left_over(replay, each)
+        yield from snapshots_are_kept(replay, each)
 
 
-def _waits_for_lost_node(operation: Operation, ledger: Ledger, gone: set[str]) -> bool:
+def _waits_for_lost_node(operation: Operation, replay: Replay, gone: set[str]) -> bool:
     """Return whether an operation waits until its deadline for a node that never returns."""
-    vm = ledger.vms.get(operation.target)
-    node = ledger.nodes.get(operation.target if vm is None else vm.status.node or "")
+    vm = replay.vms.get(operation.target)
+    node = replay.nodes.get(operation.target if vm is None else vm.status.node or "")
     is_known = operation.kind == FENCE or operation.saga is None
     return node is not None and node.name in gone and is_known and not (vm and vm.deleting)
 
 
-def _keeps_temporary_snapshot(vm: Vm, ledger: Ledger, gone: set[str]) -> bool:
+def _keeps_temporary_snapshot(vm: Vm, replay: Replay, gone: set[str]) -> bool:
     """Return whether a VM has one, and does not wait for a lost node to change its disks."""
-    waits = any(ledger.names.get(node_id) in gone for node_id in nodes_of(vm))
+    waits = any(replay.names.get(node_id) in gone for node_id in nodes_of(vm))
     return not waits and any(each.temporary for each in vm.disks.snapshots)
 
 
-def _switches_on_lost_node(vm: Vm, ledger: Ledger, gone: set[str]) -> bool:
+def _switches_on_lost_node(vm: Vm, replay: Replay, gone: set[str]) -> bool:
     """Return whether only a node that never returns knows in which pool a VM's disk is."""
-    return switches_pool(vm) and ledger.names.get(vm.status.node or "") in gone
+    return switches_pool(vm) and replay.names.get(vm.status.node or "") in gone
 
 
-def _waits_for_newest_data(vm: Vm, ledger: Ledger, gone: set[str]) -> bool:
+def _waits_for_newest_data(vm: Vm, replay: Replay, gone: set[str]) -> bool:
     """Return whether a VM says that it waits for a lost destination, to which disks were copied.
 
     Only a person can give up what may be there.
@@ -108,61 +108,61 @@ def _waits_for_newest_data(vm: Vm, ledger: Ledger, gone: set[str]) -> bool:
     claim, located = vm.status.migration, condition(vm, LOCATED)
     if claim is None or not claim.copied or located is None or located.status:
         return False
-    return claim.destination is not None and ledger.nodes[claim.destination].name in gone
+    return claim.destination is not None and replay.nodes[claim.destination].name in gone
 
 
-def nothing_is_left_over(ledger: Ledger, found: Found) -> Iterator[str]:
+def nothing_is_left_over(replay: Replay, found: Found) -> Iterator[str]:
     """I8: No domain and no volume is on a node whose VM is not bound there."""
     here = {
         vm.id
-        for vm in ledger.vms.values()
-        if vm.status.node is not None and ledger.nodes[vm.status.node].name == found.node
+        for vm in replay.vms.values()
+        if vm.status.node is not None and replay.nodes[vm.status.node].name == found.node
     }
     for vm_id in found.defined:
         if vm_id not in here:
             yield f"{found.node} has a stray domain of {vm_id}"
-    vms = [ledger.vms[vm_id] for vm_id in here]
+    vms = [replay.vms[vm_id] for vm_id in here]
     wanted = {file.name for vm in vms for file in own_files(vm.id, vm.spec, vm.disks)}
     # An attached volume may lie over the files of a copy.
     wanted |= {file.name for vm in vms for file in all_files(vm.id, vm.spec, vm.disks)}
-    wanted |= _salvaged_files(ledger, found) | _files_of_copies(ledger, found)
+    wanted |= _salvaged_files(replay, found) | _files_of_copies(replay, found)
     for volume in found.volumes:
         if volume not in wanted and not names_volume(volume):
             yield f"{found.node} has a stray volume {volume}"
-    needed = _salvaged_files(ledger, None)
-    needed |= {f.name for vm in ledger.vms.values() for f in own_files(vm.id, vm.spec, vm.disks)}
+    needed = _salvaged_files(replay, None)
+    needed |= {f.name for vm in replay.vms.values() for f in own_files(vm.id, vm.spec, vm.disks)}
     for volume in found.shared_volumes:
         if names_volume(volume) or volume in needed:
             continue
-        if volume.rpartition("-")[0] not in ledger.vms:
+        if volume.rpartition("-")[0] not in replay.vms:
             yield f"the shared pool has a stray volume {volume}"
-        elif _is_stray_copy(ledger, volume):
+        elif _is_stray_copy(replay, volume):
             yield f"the shared pool has {volume}, which is no file of its VM's disks"
 
 
-def _is_stray_copy(ledger: Ledger, volume: str) -> bool:
+def _is_stray_copy(replay: Replay, volume: str) -> bool:
     """Return whether a move has left a file in the shared pool, although its node is there."""
-    vm = ledger.vms[volume.rpartition("-")[0]]
-    is_away = any(ledger.nodes[node_id].is_off for node_id in nodes_of(vm))
+    vm = replay.vms[volume.rpartition("-")[0]]
+    is_away = any(replay.nodes[node_id].is_off for node_id in nodes_of(vm))
     return not is_away and all(each.name != volume for each in own_files(vm.id, vm.spec, vm.disks))
 
 
-def _salvaged_files(ledger: Ledger, found: Found | None) -> set[str]:
+def _salvaged_files(replay: Replay, found: Found | None) -> set[str]:
     """Return the files of the disks that VMs have left on a node, or on any."""
     return {
         name
-        for volume in ledger.volumes.values()
+        for volume in replay.volumes.values()
         if volume.salvage is not None
-        and (found is None or ledger.names.get(volume.node or "") == found.node)
+        and (found is None or replay.names.get(volume.node or "") == found.node)
         for name in (*volume.files, *volume.salvage.other_files)
     }
 
 
-def _files_of_copies(ledger: Ledger, found: Found) -> set[str]:
+def _files_of_copies(replay: Replay, found: Found) -> set[str]:
     """Return the files that the recorded copies on a node read."""
     needed = set()
-    for series in ledger.series.values():
-        copies = series.copies if ledger.names.get(series.node) == found.node else ()
+    for series in replay.series.values():
+        copies = series.copies if replay.names.get(series.node) == found.node else ()
         for name in (copy_file(series.id, d.name, copy.id) for copy in copies for d in copy.disks):
             needed |= {name, *_files_below(name, found)}
     return needed
@@ -173,29 +173,29 @@ def _files_below(name: str, found: Found) -> Iterator[str]:
         yield name
 
 
-def standbys_have_settled(ledger: Ledger, found: dict[str, Found]) -> Iterator[str]:
+def standbys_have_settled(replay: Replay, found: dict[str, Found]) -> Iterator[str]:
     """I28: Nodes that live have all recorded copies and salvaged disks, and no deleted series."""
-    for series in ledger.series.values():
-        node = found.get(ledger.names.get(series.node, ""))
+    for series in replay.series.values():
+        node = found.get(replay.names.get(series.node, ""))
         if node is None or node.is_gone:
             continue
         if series.deleting:
             yield f"{node.node} has not deleted {series.id}"
-        for name in sorted(_files_of_copies(ledger, node) - {*node.volumes}):
+        for name in sorted(_files_of_copies(replay, node) - {*node.volumes}):
             yield f"{node.node} lacks {name}, which a recorded copy reads"
-    for volume in ledger.volumes.values():
-        node = found.get(ledger.names.get(volume.node or "", ""))
+    for volume in replay.volumes.values():
+        node = found.get(replay.names.get(volume.node or "", ""))
         if volume.salvage is None or node is None or node.is_gone:
             continue
         if volume.salvage.tops or not {*node.volumes, *node.shared_volumes} >= {*volume.files}:
             yield f"{node.node} does not have the salvaged volume {volume.name}"
 
 
-def snapshots_are_kept(ledger: Ledger, found: Found) -> Iterator[str]:
+def snapshots_are_kept(replay: Replay, found: Found) -> Iterator[str]:
     """I3, I22: Where a VM is, there is every file of its snapshots, over what it was taken over."""
     there = {*found.volumes, *found.shared_volumes}
-    for vm in ledger.vms.values():
-        if vm.status.node is None or ledger.nodes[vm.status.node].name != found.node:
+    for vm in replay.vms.values():
+        if vm.status.node is None or replay.nodes[vm.status.node].name != found.node:
             continue
         for snapshot in vm.disks.snapshots:
             for each in snapshot.files:
@@ -205,13 +205,13 @@ def snapshots_are_kept(ledger: Ledger, found: Found) -> Iterator[str]:
                     yield f"{found.node} has other files below {snapshot.name} of {vm.name}"
 
 
-def replicas_agree(ledger: Ledger, states: dict[str, ClusterState]) -> Iterator[str]:
+def replicas_agree(replay: Replay, states: dict[str, ClusterState]) -> Iterator[str]:
     """I16: Every replica's memory is what etcd holds: nothing was dropped on the way."""
     for name, state in states.items():
         tables: tuple[tuple[str, dict[str, Any], dict[str, Any]], ...] = (
-            ("VMs", ledger.vms, state.vms),
-            ("nodes", ledger.nodes, state.nodes),
-            ("operations", ledger.operations, state.operations),
+            ("VMs", replay.vms, state.vms),
+            ("nodes", replay.nodes, state.nodes),
+            ("operations", replay.operations, state.operations),
         )
         for what, stored, remembered in tables:
             if stored != {record_id: kept.record for record_id, kept in remembered.items()}:
@@ -219,30 +219,30 @@ def replicas_agree(ledger: Ledger, states: dict[str, ClusterState]) -> Iterator[
 
 
 def acknowledged_is_kept(
-    ledger: Ledger, replica: str, found: dict[str, Operation | None]
+    replay: Replay, replica: str, found: dict[str, Operation | None]
 ) -> Iterator[str]:
     """I3: Every acknowledged operation can be read at every replica, with its result."""
-    for operation_id in ledger.acknowledged:
-        kept, ended = found.get(operation_id), ledger.finished.get(operation_id)
+    for operation_id in replay.acknowledged:
+        kept, ended = found.get(operation_id), replay.finished.get(operation_id)
         if kept is None:
             yield f"{replica} does not know {operation_id}, which was acknowledged"
         elif ended is not None and kept.state is not ended.state:
             yield f"{replica} has {operation_id} as {kept.state.value}, not {ended.state.value}"
 
 
-def _settled_vm(vm: Vm, ledger: Ledger, found: dict[str, Found]) -> Iterator[str]:
+def _settled_vm(vm: Vm, replay: Replay, found: dict[str, Found]) -> Iterator[str]:
     if is_deleted(vm):
         for left in vm.status.leftovers:
-            if not found[ledger.names[left.node]].is_gone:
+            if not found[replay.names[left.node]].is_gone:
                 yield f"{left.node} may still have files of {vm.id}, which was deleted"
         return
     node_id = vm.status.node
-    node = None if node_id is None else found.get(ledger.nodes[node_id].name)
+    node = None if node_id is None else found.get(replay.nodes[node_id].name)
     running = None if node is None else node.running.get(vm.id)
     if vm.status.migration is not None:
         yield f"{vm.name} is still claimed by {vm.status.migration.operation}"
     for left in vm.status.leftovers:
-        if left.empty and found[ledger.names[left.node]].is_gone:
+        if left.empty and found[replay.names[left.node]].is_gone:
             continue  # The files there are deleted when the node returns.
         yield f"{left.node} may still hold generation {left.generation} of {vm.name}"
     if vm.deleting:
@@ -253,7 +253,7 @@ def _settled_vm(vm: Vm, ledger: Ledger, found: dict[str, Found]) -> Iterator[str
         if attempt_is_open(vm):
             yield f"{vm.name} is wanted stopped, its attempt is open"
     elif node is not None and node.is_gone:
-        yield from _waits_for_its_node(vm, ledger.nodes[node_id or ""])
+        yield from _waits_for_its_node(vm, replay.nodes[node_id or ""])
     elif running is None:
         yield f"{vm.name} is wanted {vm.spec.power.value} and does not run"
     elif running != attempt_generation(vm):

@@ -11,11 +11,11 @@ from shared.model import Cluster, Record
 from shared.sign_on import Guesses, IdentityProvider, LogOut
 from tests.sign_on.own_provider import LOCKED_AFTER
 from tests.sim.invariants.teams import REFUSED_AFTER_S
-from tests.sim.ledger import Committed, Ledger, SimEvent
-from tests.sim.sign_on_ledger import Acted, Entered, Guessed, TurnedAway
+from tests.sim.replay import Committed, Replay, SimEvent
+from tests.sim.sign_on_replay import Acted, Entered, Guessed, TurnedAway
 
 
-def ended_sign_ons_are_refused(before: Ledger, event: SimEvent) -> Iterator[str]:
+def ended_sign_ons_are_refused(before: Replay, event: SimEvent) -> Iterator[str]:
     """I31: Every replica refuses a session or a key within seconds after its right has ended."""
     if isinstance(event, Acted):
         late_s, fact = before.teams.sign_ons.lateness(event)
@@ -23,13 +23,13 @@ def ended_sign_ons_are_refused(before: Ledger, event: SimEvent) -> Iterator[str]
             yield f"{event.what}, {late_s:.1f} s after the end of {fact}"
 
 
-def lies_are_refused(before: Ledger, event: SimEvent) -> Iterator[str]:
+def lies_are_refused(before: Replay, event: SimEvent) -> Iterator[str]:
     """I31: A false or used proof opens no session."""
     if isinstance(event, Entered) and event.lie:
         yield f"{event.person} gets in with {event.lie}"
 
 
-def one_account_for_a_subject(before: Ledger, event: SimEvent) -> Iterator[str]:
+def one_account_for_a_subject(before: Replay, event: SimEvent) -> Iterator[str]:
     """I31: A provider's person always gets the same account, and never that of another person."""
     if not isinstance(event, Entered):
         return
@@ -42,19 +42,19 @@ def one_account_for_a_subject(before: Ledger, event: SimEvent) -> Iterator[str]:
         yield f"{event.person} gets {event.account} of {owner}"
 
 
-def directory_locks_nobody(before: Ledger, event: SimEvent) -> Iterator[str]:
+def directory_locks_nobody(before: Replay, event: SimEvent) -> Iterator[str]:
     """I31: A directory never gets as many wrong passwords in a row as lock an account."""
     if isinstance(event, Guessed) and event.wrong >= LOCKED_AFTER:
         yield f"{event.person} is locked after {event.wrong} wrong passwords"
 
 
-def logins_need_no_provider(before: Ledger, event: SimEvent) -> Iterator[str]:
+def logins_need_no_provider(before: Replay, event: SimEvent) -> Iterator[str]:
     """I31: Passwords, keys and open sessions work whatever becomes of a provider's servers."""
     if isinstance(event, TurnedAway):
         yield f"{event.what} is refused: {event.error}"
 
 
-def sign_on_awaits_the_upgrade(before: Ledger, event: SimEvent) -> Iterator[str]:
+def sign_on_awaits_the_upgrade(before: Replay, event: SimEvent) -> Iterator[str]:
     """I23: No record has anything of identity providers while the previous release may lead."""
     if not isinstance(event, Committed) or before.teams.schema_level >= STORAGE_LEVEL:
         return

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shared.model import Vm
-from tests.sim.ledger import Committed, Erased, Ledger, SimEvent, WrongCopy
+from tests.sim.replay import Committed, Erased, Replay, SimEvent, WrongCopy
 
 
-def copy_is_the_disk(before: Ledger, event: SimEvent) -> Iterator[str]:
+def copy_is_the_disk(before: Replay, event: SimEvent) -> Iterator[str]:
     """I28: A recorded copy is whole and flushed, and has a VM's disks of one moment."""
     if isinstance(event, WrongCopy):
         yield event.complaint
 
 
-def standby_start_is_proven(before: Ledger, event: SimEvent) -> Iterator[str]:
+def standby_start_is_proven(before: Replay, event: SimEvent) -> Iterator[str]:
     """I21: A VM is bound to a copy only while its own node is recorded as off."""
     for _, vm_id, record in event.records if isinstance(event, Committed) else ():
         vm = before.vms.get(vm_id)
@@ -25,7 +25,7 @@ def standby_start_is_proven(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{vm_id} starts from its standby, and its node may live"
 
 
-def missing_minutes_are_kept(before: Ledger, event: SimEvent) -> Iterator[str]:
+def missing_minutes_are_kept(before: Replay, event: SimEvent) -> Iterator[str]:
     """I22: No agent deletes the disks that a VM has left when it started from its standby."""
     if not isinstance(event, Erased) or not event.volume:
         return

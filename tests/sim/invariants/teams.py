@@ -6,14 +6,14 @@ from collections.abc import Iterator
 
 from controlplane.store.freshness import LIMIT_S
 from tests.sim.clocks import RATES
-from tests.sim.ledger import Admitted, Committed, Counted, Ledger, Shown, SimEvent, Viewed
-from tests.sim.team_ledger import Right
+from tests.sim.replay import Admitted, Committed, Counted, Replay, Shown, SimEvent, Viewed
+from tests.sim.team_replay import Right
 
 # A replica measures the limit by its own clock, which may be slow.
 REFUSED_AFTER_S = LIMIT_S / min(RATES)
 
 
-def quota_is_kept(before: Ledger, event: SimEvent) -> Iterator[str]:
+def quota_is_kept(before: Replay, event: SimEvent) -> Iterator[str]:
     """I10: No tenant comes to use more than its quota; one that has more already gets no more."""
     if not isinstance(event, Committed) or not before.teams.tenants:
         return
@@ -29,13 +29,13 @@ def quota_is_kept(before: Ledger, event: SimEvent) -> Iterator[str]:
                 yield f"{tenant} comes to use {now} {measure}, its quota is {max(limits)}"
 
 
-def usage_is_a_recount(before: Ledger, event: SimEvent) -> Iterator[str]:
+def usage_is_a_recount(before: Replay, event: SimEvent) -> Iterator[str]:
     """I10: What a replica says of a tenant's use is what its records add up to."""
     if isinstance(event, Counted) and event.said != event.counted:
         yield f"{event.incarnation} says that {event.tenant} uses {event.said}: {event.counted}"
 
 
-def tenants_are_apart(before: Ledger, event: SimEvent) -> Iterator[str]:
+def tenants_are_apart(before: Replay, event: SimEvent) -> Iterator[str]:
     """I12: No answer to a tenant has another's VM."""
     if isinstance(event, Viewed):
         shown = [vm_id for vm_id, _ in event.vms]
@@ -49,7 +49,7 @@ def tenants_are_apart(before: Ledger, event: SimEvent) -> Iterator[str]:
             yield f"{event.tenant} is shown {vm_id} of {owner}"
 
 
-def ended_rights_are_refused(before: Ledger, event: SimEvent) -> Iterator[str]:
+def ended_rights_are_refused(before: Replay, event: SimEvent) -> Iterator[str]:
     """I12: What a user may not do any more is refused at every replica within seconds."""
     if not isinstance(event, Admitted):
         return

@@ -15,7 +15,7 @@ from shared.quotas import Quota
 from shared.standbys import StandbySeries
 from shared.vm_properties import is_deleted
 from shared.volumes import Volume
-from tests.sim.sign_on_ledger import SignOnLedger
+from tests.sim.sign_on_replay import SignOnReplay
 
 COUNTED = (Vm, Volume, ApiKey, StandbySeries, Network)
 # The roles with which an account changes its tenant's objects; all others only show them.
@@ -34,14 +34,14 @@ class Right(Struct, frozen=True):
     changes: bool
 
 
-class TeamLedger:
+class TeamReplay:
     """The replayed tenants; ``owners`` has the tenant of every VM that there ever was."""
 
     def __init__(self) -> None:
         self.tenants: dict[str, Tenant] = {}
         self.owners: dict[str, str] = {}
         self.used: dict[str, Amounts] = {}
-        self.sign_ons = SignOnLedger()
+        self.sign_ons = SignOnReplay()
         self.schema_level = 0
         self._counted: dict[str, Record] = {}
         # Until when each right held; infinity while it does.

@@ -32,9 +32,9 @@ from shared.vm_properties import attempt_generation, files_of, is_deleted
 from shared.volumes import Volume
 from tests.sim.import_events import ImportEvent
 from tests.sim.overlay_events import OverlayEvent
-from tests.sim.rebalance_ledger import RebalanceLedger
-from tests.sim.sign_on_ledger import SignOnEvent
-from tests.sim.team_ledger import TeamLedger
+from tests.sim.rebalance_replay import RebalanceReplay
+from tests.sim.sign_on_replay import SignOnEvent
+from tests.sim.team_replay import TeamReplay
 
 
 class Committed(Struct, frozen=True):
@@ -298,7 +298,7 @@ Attempts = tuple[str, int]
 Right = tuple[str, str, int | str]
 
 
-class Ledger:
+class Replay:
     """The replayed cluster. ``nodes`` and ``vms`` are as etcd has them, by id."""
 
     def __init__(self) -> None:
@@ -307,8 +307,8 @@ class Ledger:
         self.vms: dict[str, Vm] = {}
         self.series: dict[str, StandbySeries] = {}
         self.volumes: dict[str, Volume] = {}
-        self.teams = TeamLedger()
-        self.rebalances = RebalanceLedger()
+        self.teams = TeamReplay()
+        self.rebalances = RebalanceReplay()
         self.nodes: dict[str, Node] = {}
         # The name of every node there ever was, by id: it outlives a loss of its record.
         self.names: dict[str, str] = {}
@@ -410,7 +410,7 @@ class Ledger:
             facts.clear()
         self.series.clear()
         self.volumes.clear()
-        self.rebalances = RebalanceLedger()
+        self.rebalances = RebalanceReplay()
         self.leader = None
         self.restoring = True
 

@@ -9,10 +9,10 @@ from controlplane.commands.upgrade import STORAGE_LEVEL
 from shared.migration import MigrationJournal
 from shared.model import Cluster, Node, Operation
 from shared.rebalancing import RebalanceJournal
-from tests.sim.team_ledger import Change
+from tests.sim.team_replay import Change
 
 
-class RebalanceLedger:
+class RebalanceReplay:
     """``runs`` has the last journal of every run, and ``migrations`` the VMs of its migrations.
 
     A migration counts from its slot on: before, a run may take it back and ask again. ``losses``

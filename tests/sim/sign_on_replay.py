@@ -65,7 +65,7 @@ class TurnedAway(Struct, frozen=True):
 SignOnEvent = Given | Taken | Acted | Entered | Guessed | TurnedAway
 
 
-class SignOnLedger:
+class SignOnReplay:
     """``accounts`` are by provider and person, ``persons`` by account."""
 
     def __init__(self) -> None:
