@@ -27,6 +27,7 @@ from shared.ledger_head import LedgerHead
 from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
+from shared.price_lists import PriceList
 from shared.sign_on import Guesses, IdentityProvider, LogOut
 from shared.standbys import Standby, StandbySeries
 from shared.templates import Template
@@ -88,6 +89,7 @@ REGISTERED: dict[type[Record], Registration] = {
     Standby: Registration("standby", _VIEWERS, _OPERATORS),
     ImportSource: Registration("import-source", _CELL_VIEWERS, _CELL_ADMINS),
     Import: Registration("import", _CELL_VIEWERS, _CELL_OPERATORS),
+    PriceList: Registration("price-list", _VIEWERS, _CELL_ADMINS),
 }
 RESOURCES: dict[type[Record], str] = {kind: known.word for kind, known in REGISTERED.items()}
 OTHERS: tuple[type[Record], ...] = (

@@ -32,7 +32,8 @@ RANKS = (Role.VIEWER, Role.OPERATOR, Role.TENANT_ADMIN, Role.CLUSTER_ADMIN)
 class Tenant(Record, frozen=True, kw_only=True):
     """A team with VMs of its own. The id of the first one is ``default``, as its name.
 
-    ``placement_policy`` counts for its VMs without one of their own.
+    ``placement_policy`` counts for its VMs without one of their own. ``budget`` is a decimal
+    number: what a month should cost at most, in the currency of its price list.
     """
 
     name: str
@@ -41,6 +42,7 @@ class Tenant(Record, frozen=True, kw_only=True):
     updated_at: datetime
     quota: Quota = Quota()
     placement_policy: PlacementPolicy | None = None
+    budget: str | None = None
 
 
 def default_tenant(now: datetime) -> Tenant:

@@ -34,7 +34,7 @@ ROUTES: tuple[Route, ...] = (
     patch(
         "/tenants/{tenant}",
         tenants.change_tenant,
-        "Change a tenant's description, quota or placement policy",
+        "Change a tenant's description, quota, placement policy or budget",
     ),
     get(
         "/tenants/{tenant}/members",

@@ -73,6 +73,11 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
         "placement_rule",
         "Set conditions on which nodes can take which VMs.",
     ),
+    "price-list": (
+        "costs.price_list",
+        "price_list",
+        "Set the prices of VMs and volumes, from a month on.",
+    ),
     "backup": ("backup.commands", "backup", "Back VMs up, and bring them back."),
     "import": ("imports.commands", "imports", "Move VMs in from Proxmox VE, libvirt or files."),
     "standby": ("resources.standby", "standby", "Keep recent copies of VMs on other nodes."),

@@ -9,6 +9,7 @@ from controlplane.services.alert.silences import SILENCES
 from controlplane.services.backup.backup_plans import BACKUP_PLANS
 from controlplane.services.backup.backup_targets import BACKUP_TARGETS
 from controlplane.services.backup.vaults import VAULTS
+from controlplane.services.costs.price_lists import PRICE_LISTS
 from controlplane.services.identity.accounts import SERVICE_ACCOUNTS, USERS
 from controlplane.services.identity.tenants import TENANTS
 from controlplane.services.imports.imports import IMPORTS
@@ -47,4 +48,5 @@ RESOURCE_KINDS: tuple[ResourceKind[Any, Any, Any], ...] = (
     # Before imports, since their ids begin alike.
     IMPORT_SOURCES,
     IMPORTS,
+    PRICE_LISTS,
 )

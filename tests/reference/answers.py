@@ -51,7 +51,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "audit": ("AuditVerification", "AuditView"),
     "resource": (
         *("FlavorView", "ImageView", "NetworkView", "SshKeyView", "TemplateView", "VolumeView"),
-        *("PlacementRuleAnswers", "PlacementRuleView"),
+        *("PlacementRuleAnswers", "PlacementRuleView", "PriceListView"),
     ),
 }
 # Shown field by field, also those of a newer release.

@@ -122,4 +122,5 @@ class TenantView(Struct, frozen=True):
     updated_at: datetime | None = None
     quota: dict[str, Any] = {}
     placement_policy: str | None = None
+    budget: str | None = None
     usage: dict[str, int] = {}

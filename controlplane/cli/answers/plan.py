@@ -56,6 +56,15 @@ class PlannedDiskMove(Struct, frozen=True):
     outlives_node: bool = False
 
 
+class MonthPriceView(Struct, frozen=True):
+    month: str = ""
+    price_list: str = ""
+    currency: str = ""
+    running: str = ""
+    stopped: str = ""
+    unpriced: tuple[str, ...] = ()
+
+
 class PlannedVm(Struct, frozen=True):
     vm: str | None = None
     vm_name: str = ""
@@ -70,6 +79,7 @@ class PlannedVm(Struct, frozen=True):
     missing_s: float | None = None
     notes: tuple[str, ...] = ()
     disk_move: PlannedDiskMove | None = None
+    price: MonthPriceView | None = None
 
 
 class LossView(Struct, frozen=True):

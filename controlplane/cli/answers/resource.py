@@ -128,3 +128,22 @@ class PlacementRuleView(Struct, frozen=True):
     created_at: datetime | None = None
     expression: str = ""
     message: str = ""
+
+
+class PriceListView(Struct, frozen=True):
+    id: str = ""
+    name: str = ""
+    created_at: datetime | None = None
+    description: str = ""
+    first_month: str = ""
+    currency: str = ""
+    decimals: int = 0
+    vcpu_hour: str | None = None
+    memory_gib_hour: str | None = None
+    flavor_hour: dict[str, str] = {}
+    device_hour: dict[str, str] = {}
+    disk_gib_month: dict[str, str] = {}
+    snapshot_gib_month: dict[str, str] = {}
+    address_month: str | None = None
+    label_hour: dict[str, str] = {}
+    label_month: dict[str, str] = {}

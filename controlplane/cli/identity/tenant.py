@@ -16,11 +16,13 @@ from controlplane.cli.core.invocation import Invocation, output_option, pass_inv
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
+from controlplane.cli.identity.faults import naming_options
 from controlplane.cli.identity.quotas import describe_usage, limits_option, usage_table
 from shared.placement_policies import POLICY_NAMES
 
 # The cluster's policy counts again.
 NO_POLICY = "none"
+NO_BUDGET = "none"
 SHARED = ("network", "pool", "node", "image", "flavor", "template")
 OWNED = ("image", "template")
 
@@ -70,6 +72,11 @@ def create_tenant(
     type=click.Choice((*POLICY_NAMES, NO_POLICY)),
     help="Choice among the nodes that can run a VM without a policy; none: the cluster's.",
 )
+@click.option(
+    "--budget",
+    metavar="AMOUNT",
+    help="Warn when a month's costs approach this amount, such as 500; none removes it.",
+)
 @output_option
 @pass_invocation
 def set_tenant(
@@ -77,16 +84,20 @@ def set_tenant(
     name: str,
     description: str | None,
     placement_policy: str | None,
+    budget: str | None,
     form: str | None,
 ) -> None:
-    """Change a tenant's description or placement policy. Its VMs stay where they are."""
+    """Change a tenant's description, placement policy or budget. Its VMs stay as they are."""
     output = invocation.output(form)
     changes: dict[str, str | None] = {} if description is None else {"description": description}
     if placement_policy is not None:
         changes["placement_policy"] = None if placement_policy == NO_POLICY else placement_policy
+    if budget is not None:
+        changes["budget"] = None if budget == NO_BUDGET else budget
     if not changes:
         raise click.UsageError("nothing to change: add an option, such as --placement-policy")
-    answer = invocation.client.patch(path_of("tenants", name), changes)
+    with naming_options({"/budget": "--budget"}):
+        answer = invocation.client.patch(path_of("tenants", name), changes)
     if output.form is Format.JSON:
         output.json(answer.body)
     elif output.form is Format.NAME:
@@ -215,6 +226,7 @@ def _fields(seen: TenantView) -> list[tuple[str, str]]:
         ("Description", seen.description or out.NOTHING),
         ("Uses", describe_usage(seen)),
         ("Placement policy", seen.placement_policy or "the cluster's"),
+        ("Budget", "none" if seen.budget is None else f"{seen.budget} a month"),
         ("Created", out.stamp(seen.created_at)),
     ]
 

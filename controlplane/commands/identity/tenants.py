@@ -43,18 +43,20 @@ class ChangeTenant(Struct, frozen=True, kw_only=True, tag="change_tenant"):
     """Returns the tenant's id; None keeps a value. Raises NotFound, UpgradeUnfinished.
 
     A quota below the present usage is allowed: it only refuses more. For ``placement_policy``, None
-    removes it, so that the cluster's counts.
+    removes it, so that the cluster's counts; it also removes the ``budget``.
     """
 
     tenant_id: str
     description: str | None = None
     quota: Quota | None = None
     placement_policy: PlacementPolicy | UnsetType | None = UNSET
+    budget: str | UnsetType | None = UNSET
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, _WHAT)
         check_quota_level(transaction, self.quota)
+        check_budget_level(transaction, self.budget)
         tenant = transaction.resource(Tenant, self.tenant_id)
         policy = self.placement_policy
         transaction.put(
@@ -63,6 +65,7 @@ class ChangeTenant(Struct, frozen=True, kw_only=True, tag="change_tenant"):
                 description=tenant.description if self.description is None else self.description,
                 quota=tenant.quota if self.quota is None else self.quota,
                 placement_policy=tenant.placement_policy if policy is UNSET else policy,
+                budget=tenant.budget if self.budget is UNSET else self.budget,
                 updated_at=transaction.now,
             )
         )
@@ -98,6 +101,12 @@ def check_quota_level(records: KnowsCluster, quota: Quota | None) -> None:
     """Raise UpgradeUnfinished for a limit that the previous release would drop."""
     if quota is not None and quota.networks is not None:
         require_level(records, STORAGE_LEVEL, "a quota of networks")
+
+
+def check_budget_level(records: KnowsCluster, budget: str | UnsetType | None) -> None:
+    """Raise UpgradeUnfinished for a budget, which the previous release would drop."""
+    if isinstance(budget, str):
+        require_level(records, STORAGE_LEVEL, "a budget")
 
 
 def _owned(transaction: Transaction, tenant_id: str) -> Iterator[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
+from fractions import Fraction
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import asdict
@@ -12,6 +13,7 @@ from controlplane.commands.identity.tenants import (
     ChangeTenant,
     CreateTenant,
     DeleteTenant,
+    check_budget_level,
     check_quota_level,
 )
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
@@ -26,10 +28,12 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import Versioned
+from shared.errors import FieldError, ValidationFailed
 from shared.identity import Session, Tenant
 from shared.model import ApiKey
 from shared.names import Name, OneLine
 from shared.placement_policies import PlacementPolicy
+from shared.price_lists import Money
 from shared.quotas import MEASURES, Quota
 
 
@@ -48,12 +52,14 @@ class NewTenant(Struct, frozen=True, kw_only=True):
 class TenantPatch(Struct, frozen=True, kw_only=True):
     """``quota`` replaces all limits: one that is left out, or null, no longer exists.
 
-    ``placement_policy``: null removes it, so that the cluster's counts.
+    ``placement_policy``: null removes it, so that the cluster's counts. ``budget`` is what a month
+    should cost at most, in the currency of its price list; it only warns, and null removes it.
     """
 
     description: OneLine | None = None
     quota: Quota | None = None
     placement_policy: PlacementPolicy | UnsetType | None = UNSET
+    budget: Money | UnsetType | None = UNSET
 
 
 class TenantView(Struct, frozen=True, kw_only=True):
@@ -66,6 +72,7 @@ class TenantView(Struct, frozen=True, kw_only=True):
     updated_at: datetime
     quota: Quota
     placement_policy: PlacementPolicy | None
+    budget: str | None
     usage: dict[str, int]
 
 
@@ -94,17 +101,22 @@ async def create_tenant(context: Context, principal: Principal, new: NewTenant) 
 async def change_tenant(
     context: Context, principal: Principal, reference: str, patch: TenantPatch
 ) -> TenantView:
-    """Change a tenant's description, quota or placement policy and return it.
+    """Change a tenant's description, quota, placement policy or budget and return it.
 
-    Raises Forbidden, NotFound, UpgradeUnfinished, and what committing raises.
+    Raises Forbidden, NotFound, ValidationFailed, UpgradeUnfinished, and what committing raises.
     """
     tenant = find_item(context, principal, TENANTS, reference).record
     check_quota_level(context.state, patch.quota)
+    check_budget_level(context.state, patch.budget)
+    if isinstance(patch.budget, str) and not Fraction(patch.budget):
+        message = "must be more than 0; for no warnings, remove the budget"
+        raise ValidationFailed((FieldError("/budget", "too_small", message),))
     command = ChangeTenant(
         tenant_id=tenant.id,
         description=patch.description,
         quota=patch.quota,
         placement_policy=patch.placement_policy,
+        budget=patch.budget,
         by=principal.author,
     )
     return item_after(context, TENANTS, await context.execute(command))

@@ -14,6 +14,7 @@ from msgspec import Struct
 from controlplane.commands.object_names import object_kind
 from controlplane.services.revisions import event_id, object_revision
 from controlplane.services.schemas.node_loss import node_loss
+from controlplane.services.schemas.price_views import MonthPriceView
 from controlplane.state import Versioned
 from controlplane.store.port import Room
 from controlplane.telemetry.progress import Progress as Progress
@@ -259,7 +260,8 @@ class PlannedVm(Struct, frozen=True, kw_only=True):
 
     ``node`` is the VM's present node, ``target`` the planned one. ``vm`` is null for a VM that does
     not exist yet, and ``made_as`` for all others. ``notes`` say what else the write changes.
-    ``missing_s`` is how much of the guest's work a start from a copy would lose.
+    ``missing_s`` is how much of the guest's work a start from a copy would lose. ``price`` is
+    that of a new VM, and null while no price list counts.
     """
 
     vm: str | None
@@ -275,6 +277,7 @@ class PlannedVm(Struct, frozen=True, kw_only=True):
     missing_s: float | None = None
     notes: tuple[str, ...] = ()
     disk_move: PlannedDiskMove | None = None
+    price: MonthPriceView | None = None
 
 
 class LossView(Struct, frozen=True, kw_only=True):

@@ -146,6 +146,10 @@ export interface Answers {
   "POST /imports": OperationView | ImportPlanView;
   "GET /imports/{}": ImportView;
   "DELETE /imports/{}": ImportView;
+  "GET /price-lists": PriceListList;
+  "POST /price-lists": PriceListView;
+  "GET /price-lists/{}": PriceListView;
+  "DELETE /price-lists/{}": PriceListView;
   "POST /placement-rules/actions/check": PlacementRuleAnswers;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
   "GET /metrics": UsageList;
@@ -281,6 +285,7 @@ export interface Bodies {
   "POST /import-sources": NewImportSourceInput;
   "PATCH /import-sources/{}": ImportSourcePatchInput;
   "POST /imports": NewImportInput;
+  "POST /price-lists": NewPriceListInput;
   "POST /placement-rules/actions/check": ExpressionCheckInput;
   "PATCH /cluster/settings": SettingsPatchInput;
   "POST /backup-targets/actions/adopt": AdoptedBackupTargetInput;
@@ -2162,6 +2167,19 @@ export interface MigrationView {
   updated_at: string;
 }
 
+/**
+ * What a VM costs in the whole of this `month`, if it is always `running` or `stopped`.
+ * `unpriced` names what it has that the list has no price for. Volumes have costs of their own.
+ */
+export interface MonthPriceView {
+  month: string;
+  price_list: string;
+  currency: string;
+  running: string;
+  stopped: string;
+  unpriced: string[];
+}
+
 export type MovePurpose = "even" | "relief" | "repair" | "room" | "unknown";
 
 export type MoveState = "done" | "dropped" | "failed" | "moving" | "unknown" | "waiting";
@@ -2467,6 +2485,28 @@ export interface NewPowerDeviceInput {
   password?: string | null;
   has_password?: boolean;
   says_on?: boolean | null;
+}
+
+/**
+ * The prices from `first_month` on, which is this month (UTC) at the earliest. Prices by the
+ * hour count while a VM runs, those by the month always. A flavor's price replaces those of
+ * vCPUs and memory. The tables are by the name of a flavor, device or pool; those of surcharges
+ * by a label with its value, as `os=windows`.
+ */
+export interface NewPriceListInput {
+  name: string;
+  first_month: string;
+  currency: string;
+  description?: string;
+  vcpu_hour?: string | null;
+  memory_gib_hour?: string | null;
+  flavor_hour?: Record<string, string>;
+  device_hour?: Record<string, string>;
+  disk_gib_month?: Record<string, string>;
+  snapshot_gib_month?: Record<string, string>;
+  address_month?: string | null;
+  label_hour?: Record<string, string>;
+  label_month?: Record<string, string>;
 }
 
 /**
@@ -2885,7 +2925,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "flavor" | "identity-provider" | "image" | "import" | "import-source" | "network" | "node" | "operation" | "placement-rule" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "flavor" | "identity-provider" | "image" | "import" | "import-source" | "network" | "node" | "operation" | "placement-rule" | "price-list" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -3168,7 +3208,8 @@ export interface PlannedSpec {
  * The effect of a planned write on one VM; `reasons` lists what prevents it. `node` is the VM's
  * present node, `target` the planned one. `vm` is null for a VM that does not exist yet, and
  * `made_as` for all others. `notes` say what else the write changes. `missing_s` is how much of
- * the guest's work a start from a copy would lose.
+ * the guest's work a start from a copy would lose. `price` is that of a new VM, and null while
+ * no price list counts.
  */
 export interface PlannedVm {
   vm: string | null;
@@ -3184,6 +3225,7 @@ export interface PlannedVm {
   missing_s: number | null;
   notes: string[];
   disk_move: PlannedDiskMove | null;
+  price: MonthPriceView | null;
 }
 
 /** `shared`: the other nodes' pools of this name hold the same files. */
@@ -3252,6 +3294,35 @@ export interface PowerView {
   on_again: boolean;
   proven_at: string | null;
   faults: PowerFault[];
+}
+
+export interface PriceListList {
+  items: PriceListView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/**
+ * It counts from `first_month` until the next list begins. Prices are decimal numbers in
+ * strings, and null where the list has none. Totals have `decimals` digits after the point.
+ */
+export interface PriceListView {
+  id: string;
+  name: string;
+  created_at: string;
+  description: string;
+  first_month: string;
+  currency: string;
+  decimals: number;
+  vcpu_hour: string | null;
+  memory_gib_hour: string | null;
+  flavor_hour: Record<string, string>;
+  device_hour: Record<string, string>;
+  disk_gib_month: Record<string, string>;
+  snapshot_gib_month: Record<string, string>;
+  address_month: string | null;
+  label_hour: Record<string, string>;
+  label_month: Record<string, string>;
 }
 
 /** An error in the format of RFC 9457 (`application/problem+json`); also stored in records. */
@@ -4282,12 +4353,14 @@ export interface TenantMemberView {
 
 /**
  * `quota` replaces all limits: one that is left out, or null, no longer exists.
- * `placement_policy`: null removes it, so that the cluster's counts.
+ * `placement_policy`: null removes it, so that the cluster's counts. `budget` is what a month
+ * should cost at most, in the currency of its price list; it only warns, and null removes it.
  */
 export interface TenantPatchInput {
   description?: string | null;
   quota?: QuotaInput | null;
   placement_policy?: PlacementPolicyInput | null;
+  budget?: string | null;
 }
 
 export interface TenantRole {
@@ -4305,6 +4378,7 @@ export interface TenantView {
   updated_at: string;
   quota: Quota;
   placement_policy: PlacementPolicy | null;
+  budget: string | null;
   usage: Record<string, number>;
 }
 

@@ -1,0 +1,173 @@
+"""Implements `novacron price-list`: what VMs and volumes cost, from a month on."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+import click
+
+from controlplane.cli.answers.resource import PriceListView
+from controlplane.cli.core import output as out
+from controlplane.cli.core.client import path_of
+from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
+from controlplane.cli.core.listing import show_created
+from controlplane.cli.core.named_resources import add_resource_commands
+from controlplane.cli.core.output import Table
+from controlplane.cli.identity.faults import naming_options
+
+# The prices of a list, by their fields: what names one of several, the subject, and the unit.
+_PRICES = {
+    "vcpu_hour": ("", "vCPU", "an hour"),
+    "memory_gib_hour": ("", "Memory", "a GiB and hour"),
+    "flavor_hour": ("FLAVOR", "Flavor", "an hour"),
+    "device_hour": ("DEVICE", "Device", "an hour"),
+    "disk_gib_month": ("POOL", "Disks in", "a GiB and month"),
+    "snapshot_gib_month": ("POOL", "Snapshots in", "a GiB and month"),
+    "address_month": ("", "Address", "a month"),
+    "label_hour": ("KEY=VALUE", "Label", "an hour"),
+    "label_month": ("KEY=VALUE", "Label", "a month"),
+}
+_HELP = {
+    "vcpu_hour": "Price of a vCPU for an hour, such as 0.01.",
+    "memory_gib_hour": "Price of a GiB of memory for an hour.",
+    "flavor_hour": "Price of a flavor for an hour, instead of its vCPUs and memory; repeatable.",
+    "device_hour": "Price of a device for an hour; repeatable.",
+    "disk_gib_month": "Price of a GiB of disks and volumes for a month; repeatable.",
+    "snapshot_gib_month": "Price of a GiB of snapshots for a month; repeatable.",
+    "address_month": "Price of an address for a month.",
+    "label_hour": "Surcharge for each hour that a VM with this label runs; repeatable.",
+    "label_month": "Surcharge for a month of a VM with this label, also while off; repeatable.",
+}
+_OPTION_OF_POINTER = {f"/{field}": f"--{field.replace('_', '-')}" for field in _PRICES} | {
+    "/first_month": "--from",
+    "/currency": "--currency",
+    "/description": "--description",
+}
+
+
+@click.group("price-list")
+def price_list() -> None:
+    """Set the prices of VMs and volumes, from a month on."""
+
+
+def _price_options(command: Callable[..., None]) -> Callable[..., None]:
+    for field, (key, _, _) in reversed(_PRICES.items()):
+        command = click.option(
+            _OPTION_OF_POINTER[f"/{field}"],
+            metavar=f"{key}=PRICE" if key else "PRICE",
+            multiple=bool(key),
+            help=_HELP[field],
+        )(command)
+    return command
+
+
+@price_list.command("create")
+@click.argument("name", metavar="PRICE-LIST")
+@click.option(
+    "--from",
+    "first_month",
+    metavar="MONTH",
+    required=True,
+    help="First month (UTC), such as 2027-01; this one at the earliest.",
+)
+@click.option("--currency", metavar="CODE", required=True, help="Currency, such as EUR.")
+@_price_options
+@click.option("--description", default="", help="Text for users, such as what has changed.")
+@output_option
+@pass_invocation
+def create_price_list(
+    invocation: Invocation,
+    name: str,
+    first_month: str,
+    currency: str,
+    description: str,
+    form: str | None,
+    **prices: Any,
+) -> None:
+    """Create a price list, which counts until the next one begins.
+
+    Prices by the hour count while a VM runs, those by the month always. A list cannot be changed,
+    and can be deleted until its first month is over.
+    """
+    output = invocation.output(form)
+    body = {"name": name, "first_month": first_month, "currency": currency.upper()}
+    with naming_options(_OPTION_OF_POINTER):
+        answer = invocation.client.post(
+            path_of("price-lists"), body | {"description": description} | _given(prices)
+        )
+    show_created(
+        output, answer, PriceListView, lambda seen: f"in {seen.currency}, from {seen.first_month}"
+    )
+
+
+def _given(prices: dict[str, Any]) -> dict[str, Any]:
+    """Return the prices of the options as the API takes them. Raises UsageError with all faults."""
+    body: dict[str, Any] = {}
+    faults: list[str] = []
+    for field, (key, _, _) in _PRICES.items():
+        option, given = _OPTION_OF_POINTER[f"/{field}"], prices[field]
+        if key and given:
+            signs = key.count("=") + 1
+            faults += [
+                f"{option} {each}: write {key}=PRICE" for each in given if each.count("=") != signs
+            ]
+            pairs = [each.rsplit("=", 1) for each in given if each.count("=") == signs]
+            counts = Counter(name for name, _ in pairs)
+            faults += [f"{option}: give {name} one price" for name, n in counts.items() if n > 1]
+            body[field] = dict(pairs)
+        elif not key and given is not None:
+            body[field] = given
+    if faults:
+        raise click.UsageError("; ".join(faults))
+    return body
+
+
+def _table(lists: Sequence[PriceListView], now: datetime) -> Table:
+    month = f"{now.astimezone(UTC):%Y-%m}"
+    current = max((each.first_month for each in lists if each.first_month <= month), default="")
+
+    def state(first: str) -> str:
+        return "current" if first == current else "future" if first > month else "past"
+
+    rows = tuple(
+        (
+            each.name,
+            each.first_month,
+            state(each.first_month),
+            each.currency,
+            each.vcpu_hour or out.NOTHING,
+            each.memory_gib_hour or out.NOTHING,
+            each.description or out.NOTHING,
+        )
+        for each in lists
+    )
+    return Table(
+        ("NAME", "FROM", "STATE", "CURRENCY", "VCPU-HOUR", "GIB-HOUR", "DESCRIPTION"), rows
+    )
+
+
+def _fields(seen: PriceListView) -> list[tuple[str, str]]:
+    fields = [("Name", seen.name), ("Id", seen.id), ("From", seen.first_month)]
+    for field, (key, subject, unit) in _PRICES.items():
+        given = getattr(seen, field)
+        for name, price in sorted(given.items()) if key else [("", given)]:
+            text = "no price" if price is None else f"{price} {seen.currency} {unit}"
+            fields.append((f"{subject} {name}".rstrip(), text))
+    return [
+        *fields,
+        ("Description", seen.description or out.NOTHING),
+        ("Created", out.stamp(seen.created_at)),
+    ]
+
+
+add_resource_commands(
+    price_list,
+    "price list",
+    PriceListView,
+    _table,
+    _fields,
+    delete_help="Delete price lists whose first month is not over. The list before counts again.",
+)

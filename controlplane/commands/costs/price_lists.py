@@ -1,0 +1,99 @@
+"""Creates and deletes price lists, so that the prices of a month that is over never change."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from controlplane.commands.resources.library import delete_named, make_named
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from shared.errors import FieldError, StateConflict, ValidationFailed
+from shared.flavors import Flavor
+from shared.ledger import ONE_DAY
+from shared.ledger_head import LEDGER, LedgerHead
+from shared.price_lists import PriceList, month_of
+from shared.problems import NAMED_MAX
+
+
+class CreatePriceList(Struct, frozen=True, kw_only=True, tag="create_price_list"):
+    """Returns the list's id. Raises ValidationFailed, NameTaken, UpgradeUnfinished.
+
+    ``price_list`` is complete except for its id and its time. ``faults`` are those that the request
+    has by itself, so that one answer names all.
+    """
+
+    price_list: PriceList
+    faults: tuple[FieldError, ...] = ()
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, STORAGE_LEVEL, "price lists")
+        new = self.price_list
+        faults = (*self.faults, *_month_faults(transaction, new), *_name_faults(transaction, new))
+        if not faults:
+            return make_named(transaction, new, self.by)
+        if transaction.by_name(PriceList, new.name) is not None:
+            faults = (FieldError("/name", "duplicate", "is taken by another price list"), *faults)
+        raise ValidationFailed(faults)
+
+
+class DeletePriceList(Struct, frozen=True, kw_only=True, tag="delete_price_list"):
+    """Returns the list's id. Raises NotFound; StateConflict once its first month is over."""
+
+    price_list_id: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        price_list = transaction.resource(PriceList, self.price_list_id)
+        month = _open_month(transaction)
+        if price_list.first_month < month:
+            raise StateConflict(
+                f"price list {price_list.name!r} cannot be deleted, since the costs of "
+                f"{price_list.first_month} are made from it: for other prices, create a list that "
+                f"begins with {month} or later"
+            )
+        return delete_named(transaction, price_list, self.by)
+
+
+def _open_month(transaction: Transaction) -> str:
+    """Return the first month that is not over.
+
+    A month whose last day the ledger has closed is over, even if this leader's clock is behind.
+    """
+    today = transaction.now.date()
+    head = transaction.find(LedgerHead, LEDGER)
+    return month_of(today if head is None or head.day is None else max(today, head.day + ONE_DAY))
+
+
+def _month_faults(transaction: Transaction, new: PriceList) -> Iterator[FieldError]:
+    month = _open_month(transaction)
+    if new.first_month < month:
+        message = f"must be {month} or later, since the costs of past months never change"
+        yield FieldError("/first_month", "not_allowed", message)
+        return
+    for other in transaction.all_of(PriceList):
+        if other.first_month == new.first_month:
+            message = (
+                f"price list {other.name!r} begins with {new.first_month} already: delete it, or "
+                "choose another month"
+            )
+            yield FieldError("/first_month", "duplicate", message)
+
+
+def _name_faults(transaction: Transaction, new: PriceList) -> Iterator[FieldError]:
+    """Yield a fault for each flavor, device and pool that the cluster lacks."""
+    inventories = [node.inventory for node in transaction.nodes() if node.inventory is not None]
+    pools = {pool.name for each in inventories for pool in each.pools}
+    devices = {device.name for each in inventories for device in each.devices}
+    for field, word, known in (
+        ("flavor_hour", "flavor", {flavor.name for flavor in transaction.all_of(Flavor)}),
+        ("device_hour", "device", devices),
+        ("disk_gib_month", "pool", pools),
+        ("snapshot_gib_month", "pool", pools),
+    ):
+        listed = ", ".join(sorted(known)[:NAMED_MAX]) + (", …" if len(known) > NAMED_MAX else "")
+        for name in sorted(getattr(new, field).keys() - known):
+            message = f"there is no {word} {name!r}; the cluster has {listed or 'none'}"
+            yield FieldError(f"/{field}/{name}", "not_found", message)

@@ -1,0 +1,140 @@
+"""Serves price lists. Members read them without the flavors and pools that are closed to them."""
+
+from __future__ import annotations
+
+from datetime import date, datetime
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from controlplane.commands.costs.price_lists import CreatePriceList, DeletePriceList
+from controlplane.commands.shared_objects import may_use_pool, usable
+from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.costs.prices import Tariff, list_in, prices_in
+from controlplane.services.context import Context, Principal, write_permission
+from controlplane.services.resources.named_resources import ResourceKind, item_after
+from controlplane.services.schemas.record_views import view_from
+from controlplane.services.scope import needs
+from controlplane.services.spec.validation import name_faults
+from controlplane.state import ClusterState
+from shared.errors import FieldError
+from shared.flavors import Flavor
+from shared.names import Name, OneLine
+from shared.price_lists import (
+    Currency,
+    Money,
+    Month,
+    PriceList,
+    PricesByLabel,
+    PricesByName,
+    decimals_of,
+)
+
+
+class NewPriceList(Struct, frozen=True, kw_only=True):
+    """The prices from ``first_month`` on, which is this month (UTC) at the earliest.
+
+    Prices by the hour count while a VM runs, those by the month always. A flavor's price replaces
+    those of vCPUs and memory. The tables are by the name of a flavor, device or pool; those of
+    surcharges by a label with its value, as ``os=windows``.
+    """
+
+    name: Name
+    first_month: Month
+    currency: Currency
+    description: OneLine = ""
+    vcpu_hour: Money | None = None
+    memory_gib_hour: Money | None = None
+    flavor_hour: PricesByName = {}
+    device_hour: PricesByName = {}
+    disk_gib_month: PricesByName = {}
+    snapshot_gib_month: PricesByName = {}
+    address_month: Money | None = None
+    label_hour: PricesByLabel = {}
+    label_month: PricesByLabel = {}
+
+
+class PriceListView(Struct, frozen=True, kw_only=True):
+    """It counts from ``first_month`` until the next list begins. Prices are decimal numbers in
+    strings, and null where the list has none. Totals have ``decimals`` digits after the point.
+    """
+
+    id: str
+    name: str
+    created_at: datetime
+    description: str
+    first_month: str
+    currency: str
+    decimals: int
+    vcpu_hour: str | None
+    memory_gib_hour: str | None
+    flavor_hour: dict[str, str]
+    device_hour: dict[str, str]
+    disk_gib_month: dict[str, str]
+    snapshot_gib_month: dict[str, str]
+    address_month: str | None
+    label_hour: dict[str, str]
+    label_month: dict[str, str]
+
+
+class PriceListList(Struct, frozen=True, kw_only=True):
+    items: tuple[PriceListView, ...]
+    next_cursor: str | None
+    revision: str
+
+
+@needs(write_permission(PriceList))
+async def create_price_list(
+    context: Context, principal: Principal, new: NewPriceList
+) -> PriceListView:
+    """Create a price list and return it.
+
+    Raises Forbidden, ValidationFailed, NameTaken, UpgradeUnfinished, and what committing raises.
+    """
+    require_level(context.state, STORAGE_LEVEL, "price lists")
+    price_list = PriceList(
+        id="", created_at=context.clock.now(), decimals=decimals_of(new.currency), **asdict(new)
+    )
+    faults = list(name_faults(new.name))
+    if not any(prices_in(price_list)):
+        faults.append(FieldError("/vcpu_hour", "missing", "a list needs this or another price"))
+    command = CreatePriceList(price_list=price_list, faults=tuple(faults), by=principal.author)
+    return item_after(context, PRICE_LISTS, await context.execute(command))
+
+
+def tariff_in(state: ClusterState, day: date) -> Tariff:
+    """Return the prices that count in the month of a day."""
+    return Tariff(list_in((each.record for each in state.all_of(PriceList)), day), day)
+
+
+def _narrowed(context: Context, principal: Principal, view: PriceListView) -> PriceListView:
+    if principal.sees_cell:
+        return view
+    state, tenant = context.state, principal.scope.tenant
+
+    def of_open_pools(prices: dict[str, str]) -> dict[str, str]:
+        return {pool: price for pool, price in prices.items() if may_use_pool(state, pool, tenant)}
+
+    return replace(
+        view,
+        flavor_hour={
+            name: price
+            for name, price in view.flavor_hour.items()
+            if usable(state, Flavor, name, tenant) is not None
+        },
+        disk_gib_month=of_open_pools(view.disk_gib_month),
+        snapshot_gib_month=of_open_pools(view.snapshot_gib_month),
+    )
+
+
+PRICE_LISTS = ResourceKind(
+    record=PriceList,
+    item=PriceListView,
+    listing=PriceListList,
+    view=lambda _, stored: view_from(PriceListView, stored.record),
+    delete=lambda list_id, by: DeletePriceList(price_list_id=list_id, by=by),
+    deletes="Delete a price list whose first month is not over",
+    create=create_price_list,
+    creates="Create a price list: what VMs and volumes cost from a month on",
+    narrowed=_narrowed,
+)
