@@ -41,6 +41,17 @@ class ItemKind(StrEnum):
 
 # Holdings count these in smaller units than prices do.
 _PARTS = {ItemKind.MEMORY: _MIB_IN_GIB, ItemKind.DEVICE: _PARTS_OF_DEVICE}
+_NAMES = {
+    ItemKind.VCPU: "vCPUs",
+    ItemKind.MEMORY: "memory",
+    ItemKind.FLAVOR: "flavor {}",
+    ItemKind.DEVICE: "device {}",
+    ItemKind.DISK: "disks in {}",
+    ItemKind.SNAPSHOT: "snapshots in {}",
+    ItemKind.ADDRESS: "addresses",
+    ItemKind.LABEL_HOUR: "label {}",
+    ItemKind.LABEL_MONTH: "label {}",
+}
 
 
 class Item(NamedTuple):
@@ -80,6 +91,11 @@ def prices_in(price_list: PriceList) -> Iterator[tuple[Item, str]]:
             yield from ((Item(kind, name), price) for name, price in sorted(prices.items()))
         elif prices is not None:
             yield Item(kind), prices
+
+
+def item_name(item: Item) -> str:
+    """Return an item in words, such as ``disks in fast``."""
+    return _NAMES[item.kind].format(item.name)
 
 
 def decimal_text(number: int, decimals: int) -> str:

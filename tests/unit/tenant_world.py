@@ -15,6 +15,7 @@ from controlplane.commands.alert.alerts import FireAlerts
 from controlplane.commands.alert.silences import AddSilence
 from controlplane.commands.backup.backup_plans import CreateBackupPlan
 from controlplane.commands.backup.backup_targets import CreateBackupTarget
+from controlplane.commands.costs.price_lists import CreatePriceList
 from controlplane.commands.identity.accounts import CreateAccount, SetRole
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.node.admission import MakeJoinToken
@@ -59,6 +60,7 @@ from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower, VmSpec
 from shared.networks import Network
 from shared.ovn import OvnFacts
 from shared.placement_rules import PlacementRule
+from shared.price_lists import PriceList
 from shared.rebalancing import RebalanceOrder
 from shared.sign_on import GroupRole, IdentityProvider
 from shared.spec_patch import SpecParts
@@ -261,6 +263,7 @@ class Cluster:
         world = self.world
         network = Network(id="", name="lan", created_at=BORN, updated_at=BORN, bridge="br0")
         flavor = Flavor(id="", name="small", created_at=BORN, vcpus=1, memory_mib=64)
+        prices = PriceList(id="", name="2999", created_at=BORN, first_month="2999-01", currency="X")
         rule = PlacementRule(id="", name="all", created_at=BORN, expression="true", message="no")
         silence = Silence(id="", name="all", created_at=BORN, until=BORN, match={})
         route = AlertRoute(id="", name="all", created_at=BORN)
@@ -297,6 +300,7 @@ class Cluster:
             "node": self.nodes[0],
             "network": world.apply(CreateNetwork(network=network, by=SYSTEM)),
             "flavor": world.apply(CreateFlavor(flavor=flavor, by=SYSTEM)),
+            "price_list": world.apply(CreatePriceList(price_list=prices, by=SYSTEM)),
             "placement_rule": world.apply(AddPlacementRule(rule=rule, by=SYSTEM)),
             "silence": world.apply(AddSilence(silence=silence, by=SYSTEM)),
             "alert": ALERT.id,

@@ -120,6 +120,10 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             ("flavors", {"name": "large", "vcpus": 2, "memory_mib": 64}),
             ("templates", {"name": "web", "flavor": "large", "spec": {"display": False}}),
             ("placement-rules", {"name": "dmz", "expression": "true", "message": "no"}),
+            (
+                "price-lists",
+                {"name": "2999", "first_month": "2999-01", "currency": "EUR", "vcpu_hour": "1"},
+            ),
             ("silences", {"name": "n1", "match": {"node": "n1"}, "lifetime_s": 60}),
             ("alert-routes", {"name": "ops", "mail": ["ada@example.com"]}),
             ("backup-targets", {"name": "nightly", "vault": "cellar", "url": "/backup"}),
@@ -147,6 +151,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             "volume": "data",
             "flavor": "large",
             "placement_rule": "dmz",
+            "price_list": "2999",
             "silence": "n1",
             "alert_route": "ops",
             "vault": "cellar",

@@ -8,17 +8,20 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from controlplane.commands.costs.price_lists import CreatePriceList, DeletePriceList
+from controlplane.commands.holdings import holding_of
 from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
-from controlplane.costs.prices import Tariff, list_in, prices_in
+from controlplane.costs.prices import Tariff, item_name, list_in, prices_in
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.resources.named_resources import ResourceKind, item_after
+from controlplane.services.schemas.price_views import MonthPriceView
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState
 from shared.errors import FieldError
 from shared.flavors import Flavor
+from shared.model import Vm
 from shared.names import Name, OneLine
 from shared.price_lists import (
     Currency,
@@ -28,6 +31,7 @@ from shared.price_lists import (
     PricesByLabel,
     PricesByName,
     decimals_of,
+    month_of,
 )
 
 
@@ -105,6 +109,24 @@ async def create_price_list(
 def tariff_in(state: ClusterState, day: date) -> Tariff:
     """Return the prices that count in the month of a day."""
     return Tariff(list_in((each.record for each in state.all_of(PriceList)), day), day)
+
+
+def month_price(state: ClusterState, vm: Vm, today: date) -> MonthPriceView | None:
+    """Return what a VM costs in the whole of this month; None if no price list counts."""
+    tariff = tariff_in(state, today)
+    if tariff.price_list is None:
+        return None
+    holding, month_s = holding_of(vm), tariff.month_s
+    held, run = tariff.rates(holding)
+    charges = tariff.charges(holding, month_s, month_s)
+    return MonthPriceView(
+        month=month_of(today),
+        price_list=tariff.price_list.name,
+        currency=tariff.price_list.currency,
+        running=tariff.text(tariff.cents((held + run) * month_s)),
+        stopped=tariff.text(tariff.cents(held * month_s)),
+        unpriced=tuple(item_name(each.item) for each in charges if each.ticks is None),
+    )
 
 
 def _narrowed(context: Context, principal: Principal, view: PriceListView) -> PriceListView:

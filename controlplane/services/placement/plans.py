@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch, at_next_start, is_resized, patched
 from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
 from controlplane.scheduler.moves import copied_disks
 from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.costs.price_lists import month_price
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_room
 from controlplane.services.placement.placement import hypothetical_vm, planned
@@ -25,6 +27,7 @@ from controlplane.services.schemas.views import (
 )
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import check_new_vm
+from controlplane.services.spec.vm_changes import check_change
 from shared.free_vms import is_at_rest
 from shared.model import Node, Power, Vm
 from shared.qemu_faults import MENDED_RELEASES, loses_writes
@@ -58,7 +61,10 @@ async def plan_create(context: Context, principal: Principal, new: NewVm) -> Pla
     # A VM that is created stopped is placed when it is started.
     placement = None if new.spec.power is Power.STOPPED else await planned(context, principal, vm)
     made_as = PlannedSpec(labels=vm.labels, flavor=vm.flavor, spec=vm.spec)
-    planned_one = replace(planned_vm(context, vm, "create", placement), made_as=made_as)
+    price = month_price(context.state, vm, context.clock.now().date())
+    planned_one = replace(
+        planned_vm(context, vm, "create", placement), made_as=made_as, price=price
+    )
     return plan_view("vm.create", (planned_one,), revision)
 
 
@@ -75,8 +81,48 @@ async def plan_action(
     revision = cluster_revision(context.state)
     command = ActOnVm(vm_id=vm.id, action=action, by=principal.author, deadline_s=deadline_s)
     await dry_run(context, command)
-    placement = await planned(context, principal, vm) if action is VmAction.START else None
-    return plan_view(f"vm.{action}", (planned_vm(context, vm, action, placement),), revision)
+    if action is VmAction.START:
+        return plan_view("vm.start", (await _planned_start(context, principal, vm),), revision)
+    return plan_view(f"vm.{action}", (planned_vm(context, vm, action, None),), revision)
+
+
+@needs(Permission.VMS_WRITE)
+async def plan_change(
+    context: Context, principal: Principal, reference: str, patch: VmPatch
+) -> PlanView:
+    """Return the plan for changing a VM. Raises what ``change_vm`` raises."""
+    vm = find_vm(context, principal, reference).record
+    revision = cluster_revision(context.state)
+    check_change(context, principal, vm, patch)
+    await dry_run(context, ChangeVm(vm_id=vm.id, patch=patch, by=principal.author))
+    changed, _ = patched(context.state, vm, patch)
+    notes = []
+    if is_resized(vm, changed):
+        notes.append(f"it gets {_size_of(changed)}")
+    if changed.next_size is not None:
+        notes.append(f"it gets {_size_of(at_next_start(changed))} at its next start")
+    elif vm.next_size is not None:
+        notes.append(f"it no longer gets {_size_of(at_next_start(vm))} at its next start")
+    planned_one = replace(planned_vm(context, vm, "change", None), notes=tuple(notes))
+    return plan_view("vm.change", (planned_one,), revision)
+
+
+async def _planned_start(context: Context, principal: Principal, vm: Vm) -> PlannedVm:
+    """Return the plan of a start: with the VM's next size if its node has room, as a permit is."""
+    notes: tuple[str, ...] = ()
+    if vm.next_size is not None and vm.spec.power is Power.STOPPED and is_at_rest(vm):
+        resized = at_next_start(vm)
+        placement = await planned(context, principal, resized)
+        if placement.node is not None and placement.node == vm.status.node:
+            notes = (f"it starts with its next size, {_size_of(resized)}",)
+            return replace(planned_vm(context, vm, VmAction.START, placement), notes=notes)
+        notes = (f"where it is now, there is no room for its next size, {_size_of(resized)}",)
+    placement = await planned(context, principal, vm)
+    return replace(planned_vm(context, vm, VmAction.START, placement), notes=notes)
+
+
+def _size_of(vm: Vm) -> str:
+    return f"{vm.spec.vcpus} vCPUs and {vm.spec.memory_mib} MiB of memory"
 
 
 @needs(Permission.VMS_WRITE)
