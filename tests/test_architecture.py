@@ -63,6 +63,12 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.vaults.coverage",
         "shared",
     ),
+    # Pure: recommendations follow from records, the ledger's days and figures.
+    "controlplane/recommendations": (
+        "controlplane.commands.holdings",
+        "controlplane.telemetry.vm_days",
+        "shared",
+    ),
     "controlplane/ovn": ("controlplane.state", "shared"),
     "controlplane/record_history.py": (),
     "controlplane/record_kinds.py": ("shared",),
@@ -154,6 +160,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # The port and the adapter that signs what a use case has let in.
         "controlplane.issuer",
         "controlplane.ledger.port",
+        "controlplane.recommendations",
         "controlplane.rules",
         "controlplane.sagas",
         "controlplane.scheduler",
