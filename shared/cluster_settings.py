@@ -220,6 +220,23 @@ class LedgerSettings(Struct, frozen=True, kw_only=True, gc=False):
     keep_days: LedgerKeptDays = 3653
 
 
+LeadDays = Annotated[
+    int,
+    Meta(
+        ge=0,
+        le=365,
+        description="days from an order of hardware until it takes VMs: order so long before the "
+        "cluster may be full",
+    ),
+]
+
+
+class ForecastSettings(Struct, frozen=True, kw_only=True, gc=False):
+    """``lead_days``: the time of delivery, by which "order by" lies before the earliest date."""
+
+    lead_days: LeadDays = 42
+
+
 class MigrationSlots(Struct, frozen=True, kw_only=True, gc=False):
     """Limits on concurrent migrations; None: the replicas' ``[migrations]`` section counts."""
 
@@ -237,6 +254,14 @@ class NodeLossPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 class AuditPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     keep_days: AuditKeptDays | UnsetType | None = UNSET
+
+
+class LedgerPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    keep_days: LedgerKeptDays | UnsetType | None = UNSET
+
+
+class ForecastPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    lead_days: LeadDays | UnsetType | None = UNSET
 
 
 class BackupSlotsPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -24,6 +24,7 @@ from shared.balancer_status import BalancerStatus
 from shared.cluster_settings import (
     AuditSettings,
     BackupSlots,
+    ForecastSettings,
     LedgerSettings,
     MigrationSlots,
     PlacementLimits,
@@ -42,6 +43,7 @@ from shared.ledger import LedgerEntry
 from shared.mac_addresses import MacText, plain_mac
 from shared.migration import Leftover, MigrationClaim
 from shared.names import Labels, Name, OneLine
+from shared.next_size import EarlierSize, NextSize
 from shared.nic_places import NicPlaces
 from shared.node_faults import NodeFault, NodeFaultKind
 from shared.node_power import NodeLossSettings, NodeOff, NodePower, ended_boot
@@ -340,6 +342,7 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     standby_on: str = ""
     standby_start: StandbyStart | None = None
     salvaged: tuple[SalvagedOn, ...] = ()
+    earlier_sizes: tuple[EarlierSize, ...] = ()
 
 
 class Vm(Record, frozen=True, kw_only=True):
@@ -365,6 +368,7 @@ class Vm(Record, frozen=True, kw_only=True):
     origins: tuple[DiskOrigin, ...] = ()
     seed: str | None = None
     flavor: str | None = None
+    next_size: NextSize | None = None
     disks: DiskState = DiskState()
     disks_before: DisksBefore | None = None
     protected: bool = False
@@ -590,3 +594,4 @@ class Cluster(Record, frozen=True, kw_only=True):
     balancer: BalancerStatus = BalancerStatus()
     node_lost_at: datetime | None = None
     ledger: LedgerSettings = LedgerSettings()
+    forecast: ForecastSettings = ForecastSettings()

@@ -21,6 +21,7 @@ Vcpus = Annotated[int, Meta(ge=1, le=VCPUS_MAX)]
 MEMORY_MIB_MIN = 32
 MemoryMib = Annotated[int, Meta(ge=MEMORY_MIB_MIN, le=16 * 1024 * 1024)]
 DiskGib = Annotated[int, Meta(ge=1, le=65536)]
+DEFAULT_POOL = "default"
 # The most disks and NICs that a VM can have.
 HotPlugPorts = Annotated[int, Meta(ge=0, le=24)]
 HOT_PLUG_PORTS = 8
@@ -90,7 +91,7 @@ class NewDisk(Struct, frozen=True, kw_only=True, gc=False):
 
     name: Name
     size_gib: DiskGib | None = None
-    pool: Name = "default"
+    pool: Name = DEFAULT_POOL
     source: DiskSource | None = None
     volume: Reference | None = None
     limits: IoLimits = IoLimits()

@@ -52,6 +52,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.vm_properties",
         "shared.vm_sizes",
     ),
+    # Pure: what will be full follows from the ledger's days alone.
+    "controlplane/forecast": ("shared.ledger",),
     # Health figures are made of the records.
     "controlplane/telemetry": (
         # Pure: which API keys end soon.
@@ -159,6 +161,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.images.sources",
         # The port and the adapter that signs what a use case has let in.
         "controlplane.issuer",
+        "controlplane.forecast",
         "controlplane.ledger.port",
         "controlplane.recommendations",
         "controlplane.rules",

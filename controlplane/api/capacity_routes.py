@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from controlplane.api.route import Route, get, post
 from controlplane.services.cluster import capacity
+from controlplane.services.forecast import forecasts
 from controlplane.services.placement import fit
 
 ROUTES: tuple[Route, ...] = (
@@ -16,5 +17,10 @@ ROUTES: tuple[Route, ...] = (
         "/capacity/fit",
         fit.fit_vms,
         "Count how many more VMs of one kind fit, now and after the loss of nodes",
+    ),
+    get(
+        "/forecasts",
+        forecasts.get_forecasts,
+        "Get when memory, vCPUs and pools will be full, and by when to order more",
     ),
 )

@@ -20,6 +20,8 @@ from controlplane.ledger.port import LedgerReader, NoLedger
 from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
 from controlplane.services.console_tickets import ConsoleTickets
+from controlplane.services.costs.turns import ReportTurns
+from controlplane.services.forecast.kept import KeptForecasts
 from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.passwords import Passwords
@@ -61,6 +63,7 @@ class Permission(enum.StrEnum):
     CLUSTER_WRITE = "cluster:write"
     CLUSTER_BACKUP = "cluster:backup"
     METRICS_READ = "metrics:read"
+    COSTS_READ = "costs:read"
     AUDIT_READ = "audit:read"
     # The caller's own account, sessions and API keys.
     ME_READ = "me:read"
@@ -335,6 +338,8 @@ class Context(Struct, frozen=True):
     vaults: VaultCalls = no_vaults
     cpu_use: CpuUse = NoCpuUse()
     ledger: LedgerReader = NoLedger()
+    forecasts: KeptForecasts = field(default_factory=KeptForecasts)
+    report_turns: ReportTurns = field(default_factory=ReportTurns)
     untrusted_proxies: UntrustedProxies = field(default_factory=UntrustedProxies)
 
     @property

@@ -32,7 +32,9 @@ MODULES: dict[str, tuple[str, ...]] = {
     "node": ("NodeView", "NodeRow", "AdmissionView", "NewJoinTokenView"),
     "cluster": ("ClusterView", "FindingList", "SettingsView"),
     "capacity": ("CapacityView", "FitView", "SummaryView"),
+    "forecast": ("ForecastsView",),
     "rebalance": ("RebalancePlanView", "RebalanceView"),
+    "cost": ("CostsView",),
     "usage": ("SeriesView", "UsageView"),
     "alert": ("AlertRouteView", "AlertView", "SilenceView"),
     "backup": ("BackupPlanView", "BackupTargetView", "BackupView", "VaultView"),
@@ -60,6 +62,7 @@ NAMES: dict[type[inspect.Type], str] = {
     inspect.AnyType: "Any",
     inspect.BoolType: "bool",
     inspect.DateTimeType: "datetime",
+    inspect.DateType: "date",
     inspect.FloatType: "float",
     inspect.IntType: "int",
     inspect.NoneType: "None",
@@ -157,7 +160,7 @@ def _struct(kind: type[Struct]) -> str:
 
 def _annotation(kind: inspect.Type) -> str:
     """Return the type of a field. A number that is not finite is sent as null."""
-    if isinstance(kind, inspect.FloatType | inspect.DateTimeType):
+    if isinstance(kind, inspect.FloatType | inspect.DateTimeType | inspect.DateType):
         return f"{_inner(kind)} | None"
     return _inner(kind)
 
@@ -195,11 +198,11 @@ def _default(field: inspect.Field) -> str:
 
 
 def _imports(module: str, kinds: list[type[Struct]], body: str) -> Iterator[str]:
-    if "datetime" in body:
-        yield "from datetime import datetime\n"
+    if times := [name for name in ("date", "datetime") if re.search(rf"[ \[]{name}\b(?!:)", body)]:
+        yield f"from datetime import {', '.join(times)}\n"
     if "Any" in body:
         yield "from typing import Any\n"
-    if "datetime" in body or "Any" in body:
+    if times or "Any" in body:
         yield "\n"
     yield f"from msgspec import Struct{', field' if '= field(' in body else ''}\n"
     found: dict[str, set[str]] = {}

@@ -119,8 +119,11 @@ RULES: dict[str, Needs] = {
     "GET /rebalances": SEE_CELL,
     "POST /rebalances": CHANGE_CELL,
     "GET /rebalances/{rebalance}": SEE_CELL,
+    "GET /costs": READ,
+    "GET /costs/export": READ,
     "GET /capacity": SEE_CELL,
     "POST /capacity/fit": SEE_CELL,
+    "GET /forecasts": SEE_CELL,
     "GET /networks": READ,
     # About overlay networks; ``test_ovn_networks.py`` has the rules for those of the cell.
     "POST /networks": CHANGE,

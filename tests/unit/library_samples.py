@@ -27,6 +27,8 @@ from shared.balancer_status import BalancerStatus, RebalanceAdvice
 from shared.cluster_settings import (
     AuditSettings,
     BackupSlots,
+    ForecastSettings,
+    LedgerSettings,
     LimitGroup,
     MigrationSlots,
     PlacementLimits,
@@ -398,6 +400,8 @@ CLUSTER = Cluster(
     proxy=ProxySettings(public_url="https://cloud.example.com", trusted_proxies=("10.0.0.5/32",)),
     requests=RequestLimits(per_second=50, at_once=500),
     sign_on=SignOnSettings(hours=8, key_days=10, wrong_passwords=2, pause_minutes=15),
+    ledger=LedgerSettings(keep_days=400),
+    forecast=ForecastSettings(lead_days=60),
     rebalance=RebalanceSettings(
         mode=RebalanceMode.AUTO,
         relief=Relief.OFF,

@@ -15,6 +15,8 @@ from controlplane.commands.vm.migrations import MigrationLimits
 from shared.cluster_settings import (
     AuditPatch,
     BackupSlotsPatch,
+    ForecastPatch,
+    LedgerPatch,
     LimitGroup,
     MigrationSlotsPatch,
     NodeLossPatch,
@@ -33,7 +35,7 @@ from shared.spec_patch import merged
 # Settings have no id; this stands for them in an idempotency record.
 SETTINGS = "settings"
 # The parts of the cluster's record that the previous release would drop.
-_NEW = ("requests", "sign_on", "proxy", "rebalance")
+_NEW = ("requests", "sign_on", "proxy", "rebalance", "ledger", "forecast")
 # The parts of the cluster's record that a patch of the same name changes.
 _LIMITS = ("node_loss", "scheduler", "migrations", "audit", "backups", *_NEW)
 
@@ -57,6 +59,8 @@ class SettingsPatch(Struct, frozen=True, kw_only=True):
     sign_on: SignOnPatch | UnsetType | None = UNSET
     proxy: ProxyPatch | UnsetType | None = UNSET
     rebalance: RebalancePatch | UnsetType | None = UNSET
+    ledger: LedgerPatch | UnsetType | None = UNSET
+    forecast: ForecastPatch | UnsetType | None = UNSET
 
 
 class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
@@ -115,6 +119,8 @@ class _LimitsPatch(Struct, frozen=True, kw_only=True):
     sign_on: SignOnPatch | UnsetType | None = UNSET
     proxy: ProxyPatch | UnsetType | None = UNSET
     rebalance: RebalancePatch | UnsetType | None = UNSET
+    ledger: LedgerPatch | UnsetType | None = UNSET
+    forecast: ForecastPatch | UnsetType | None = UNSET
 
 
 def _limits_of(patch: SettingsPatch) -> _LimitsPatch:

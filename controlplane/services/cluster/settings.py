@@ -18,6 +18,8 @@ from controlplane.state import ClusterState
 from shared.cluster_settings import (
     AuditSettings,
     BackupSlots,
+    ForecastSettings,
+    LedgerSettings,
     LimitGroup,
     RequestLimits,
     SignOnSettings,
@@ -143,6 +145,8 @@ def _limits(context: Context, cluster: Cluster) -> tuple[LimitView, ...]:
         "requests": asdict(RequestLimits()),
         "sign_on": asdict(SignOnSettings()),
         "rebalance": asdict(RebalanceSettings()),
+        "ledger": asdict(LedgerSettings()),
+        "forecast": asdict(ForecastSettings()),
     }
     found = []
     for part, of_part in defaults.items():

@@ -183,6 +183,8 @@ export interface Answers {
   "POST /imports/{}/actions/confirm-off": ImportView;
   "GET /capacity": CapacityView;
   "POST /capacity/fit": FitView;
+  "GET /forecasts": ForecastsView;
+  "GET /costs": CostsView;
   "GET /rebalances": RebalanceList;
   "POST /rebalances": OperationView | RebalancePlanView;
   "GET /rebalances/{}": RebalanceView;
@@ -328,6 +330,19 @@ export interface Bodies {
 export interface AccountPatchInput {
   description?: string | null;
   disabled?: boolean | null;
+}
+
+/**
+ * How far off `count` forecasts of the last year were, so many days ahead. `off_percent` is of
+ * their middle, `unchanged_off_percent` of "it stays as it is". `in_range_percent` of them had
+ * the truth in their range, which is meant for 80.
+ */
+export interface Accuracy {
+  days_ahead: number;
+  count: number;
+  off_percent: number;
+  unchanged_off_percent: number;
+  in_range_percent: number;
 }
 
 export interface AdmissionList {
@@ -771,6 +786,12 @@ export interface BrokenRuleView {
   node_name: string;
 }
 
+/** The quarter hour from `at` on, and the busy part of the nodes' CPUs as its mean. */
+export interface BusyQuarter {
+  at: string;
+  percent: number;
+}
+
 export interface CandidateView {
   node: string;
   node_name: string;
@@ -946,6 +967,72 @@ export interface CordonOrderInput {
   hands_off?: boolean;
 }
 
+/**
+ * A time that the report lacks. `reason` is `not_begun` (before the ledger's first moment),
+ * `unknown` (as after a restore of the control plane) or `missing` (no replica has the files of
+ * these days).
+ */
+export interface CostGapView {
+  start: string;
+  end: string;
+  reason: string;
+}
+
+/**
+ * One thing that is charged, such as 720 of the `unit` "GiB months" of "disks in fast". `cost`
+ * is null if it has no price.
+ */
+export interface CostItemView {
+  name: string;
+  quantity: number;
+  unit: string;
+  cost: string | null;
+}
+
+/**
+ * A tenant, a VM or volume, a flavor, a day or the value of a label. `key` is its id, or else
+ * the same as `name`; both are empty for what lacks a flavor or the label. Lines of tenants, VMs
+ * and volumes have a `tenant`, whose `tenant_name` is the id once it is deleted. `is_deleted`:
+ * the tenant is gone by now, the VM or volume by the report's end. `cost` is null without a
+ * price list. `share` is its part of the bill of `split`.
+ */
+export interface CostLineView {
+  key: string;
+  name: string;
+  tenant: string;
+  tenant_name: string;
+  is_deleted: boolean;
+  held: HeldView;
+  cost: string | null;
+  share: string | null;
+}
+
+/**
+ * A month from `start` to `end`, which is now while it lasts. `is_final`: all its days are
+ * closed, so it never changes. Without a `price_list` there is no `currency` and no `total`.
+ * `lines` are the dearest of `line_count`, or days in their order, and `rest` is the sum of the
+ * others. Lines and rest add up to `total` exactly, as do the `charges`; their shares add up to
+ * `split`. `unused` is set for all tenants at once.
+ */
+export interface CostsView {
+  month: string;
+  by: string;
+  start: string;
+  end: string;
+  is_final: boolean;
+  price_list: string | null;
+  currency: string | null;
+  total: string | null;
+  split: string | null;
+  held: HeldView;
+  lines: CostLineView[];
+  line_count: number;
+  rest: CostLineView | null;
+  charges: CostItemView[];
+  gaps: CostGapView[];
+  unused: UnusedRoomView | null;
+}
+
 /** `models` are the named CPU models that guests may use here according to libvirt. */
 export interface CpuFacts {
   model: string;
@@ -967,6 +1054,19 @@ export interface CpuGroup {
 export interface CpuGroupInput {
   node_labels: Record<string, string>;
   model: string;
+}
+
+/**
+ * The CPU use of the last four weeks; `busiest` are on different days, the highest first. It is
+ * that of `nodes_read` of the `nodes`, in the `hours` that have figures.
+ */
+export interface CpuUseOfNodes {
+  group: string;
+  nodes: number;
+  nodes_read: number;
+  hours: number;
+  mean_percent: number | null;
+  busiest: BusyQuarter[];
 }
 
 /**
@@ -1298,6 +1398,61 @@ export interface FlavorView {
   root_gib: number | null;
 }
 
+export interface ForecastPatchInput {
+  lead_days?: number | null;
+}
+
+/** Memory counts in MiB, and a pool in GiB. */
+export type ForecastResource = "memory" | "pool" | "vcpus";
+
+/**
+ * When memory (in MiB), vCPUs or a pool (in GiB) will be full. `group` names the nodes, such as
+ * `rack=a`; empty: all. `promised`, a pool's `used` and `limit` are of this moment; the limit
+ * lacks the `spare` room for a lost node. `added` is what the planned VMs take. It is full by
+ * `probably_full_on` in half of the futures, and by `earliest_full_on` in one of ten; null: not
+ * within `horizon_days`, which is 0 while there are too few `known_days`. `outlook` says this in
+ * words. `alerts`: the alert comes a week before `order_by`. `past` has a value for each day
+ * from `past_from` on, null without figures, and `ahead` one range a week. They, the dates and
+ * `accuracy` are of what is used if a pool `fills_by_use`.
+ */
+export interface ForecastView {
+  group: string;
+  resource: ForecastResource;
+  pool: string;
+  shared: boolean;
+  promised: number;
+  used: number | null;
+  limit: number;
+  spare: number;
+  added: number;
+  is_full: boolean;
+  fills_by_use: boolean;
+  probably_full_on: string | null;
+  earliest_full_on: string | null;
+  order_by: string | null;
+  alerts: boolean;
+  outlook: string;
+  known_days: number;
+  horizon_days: number;
+  accuracy: Accuracy[];
+  past_from: string | null;
+  past: (number | null)[];
+  ahead: RangePoint[];
+}
+
+/**
+ * The forecasts of the day `made_on`, from the ledger's days before it. `order_by` is
+ * `lead_days` before the earliest date. `notes` say how far the forecasts look and what they
+ * count; show them beside the dates. `cpu_use` is of the past, for each group.
+ */
+export interface ForecastsView {
+  made_on: string;
+  lead_days: number;
+  forecasts: ForecastView[];
+  cpu_use: CpuUseOfNodes[];
+  notes: string[];
+}
+
 export interface ForeignDomainList {
   items: ForeignDomainView[];
 }
@@ -1506,6 +1661,21 @@ export interface HeldNode {
   node: string;
   code: string;
   why: string;
+}
+
+/**
+ * What was held, and for how long. A month is the one of the report. `lost_hours`: VMs were on
+ * lost nodes, which costs nothing.
+ */
+export interface HeldView {
+  run_hours: number;
+  lost_hours: number;
+  vcpu_hours: number;
+  memory_gib_hours: number;
+  device_hours: number;
+  disk_gib_months: number;
+  snapshot_gib_months: number;
+  address_months: number;
 }
 
 /**
@@ -1904,6 +2074,10 @@ export interface LeaderView {
   url: string;
   term: string;
   since: string | null;
+}
+
+export interface LedgerPatchInput {
+  keep_days?: number | null;
 }
 
 /** Other limits on nodes that have all of `node_labels`; None: the cluster's count. */
@@ -2655,6 +2829,24 @@ export interface NewVolumeInput {
   protected?: boolean;
 }
 
+/**
+ * The size of a VM from its next start on, and the name of the flavor that it comes from.
+ * `postponed`: the VM has started with its old size since, for this reason.
+ */
+export interface NextSize {
+  vcpus: number;
+  memory_mib: number;
+  flavor: string | null;
+  postponed: Postponed | null;
+}
+
+/** A missing number comes from `flavor`, else from the size that waits, else from the VM. */
+export interface NextSizePatchInput {
+  vcpus?: number;
+  memory_mib?: number;
+  flavor?: string;
+}
+
 export interface NicList {
   items: NicView[];
 }
@@ -3244,6 +3436,9 @@ export interface PoolRoom {
   shared: boolean;
 }
 
+/** Why a VM's last start left its next size waiting; every further start tries it again. */
+export type Postponed = "no_room" | "start_failed" | "unknown";
+
 /** The power state that a user wants for a VM. */
 export type Power = "paused" | "running" | "stopped" | "unknown";
 
@@ -3472,6 +3667,14 @@ export interface QuotaInput {
   addresses?: number | null;
   api_keys?: number | null;
   networks?: number | null;
+}
+
+/** On this day, eight of ten futures lie between `low` and `high`. */
+export interface RangePoint {
+  day: string;
+  low: number;
+  middle: number;
+  high: number;
 }
 
 /** The readiness of this replica, and the checks that decide it. */
@@ -3888,6 +4091,8 @@ export interface SettingsPatchInput {
   sign_on?: SignOnPatchInput | null;
   proxy?: ProxyPatchInput | null;
   rebalance?: RebalancePatchInput | null;
+  ledger?: LedgerPatchInput | null;
+  forecast?: ForecastPatchInput | null;
 }
 
 /**
@@ -4440,6 +4645,16 @@ export interface Unanswered {
   since: string;
 }
 
+/**
+ * What nodes and pools offered and no VM held, by the same prices; it is not in the total. It
+ * leaves out `days_unknown` days, on which nobody has seen the room of the nodes.
+ */
+export interface UnusedRoomView {
+  items: CostItemView[];
+  cost: string | null;
+  days_unknown: number;
+}
+
 export type UsageKindInput = "node" | "vm";
 
 export interface UsageList {
@@ -4619,13 +4834,18 @@ export interface VmOrderInput {
   cloud_init?: CloudInitInput | null;
 }
 
-/** Changes to a VM; a label with the value null is removed. A protected VM cannot be deleted. */
+/**
+ * Changes to a VM; a label with the value null is removed. A protected VM cannot be deleted.
+ * `next_size` holds from the VM's next start on, and may be set while it runs. Null takes it
+ * back, and so does a size in `spec`.
+ */
 export interface VmPatchInput {
   name?: string;
   description?: string | null;
   labels?: Record<string, string | null> | null;
   protected?: boolean | null;
   spec?: SpecPatchInput;
+  next_size?: NextSizePatchInput | null;
 }
 
 /** The phase shown to users; `shared.states.vm_phase` derives it from the record. */
@@ -4734,7 +4954,10 @@ export interface VmStatusView {
   salvaged: SalvagedOn[];
 }
 
-/** A VM. `flavor` is the name of its flavor, `domain_name` that of its libvirt domain. */
+/**
+ * A VM. `flavor` is the name of its flavor, `domain_name` that of its libvirt domain.
+ * `next_size` is the size that it gets at its next start, if that is another one.
+ */
 export interface VmView {
   id: string;
   name: string;
@@ -4748,6 +4971,7 @@ export interface VmView {
   adoption: Adoption | null;
   domain_name: string;
   flavor: string | null;
+  next_size: NextSize | null;
   spec: VmSpec;
   status: VmStatusView;
 }

@@ -1,0 +1,1 @@
+"""Forecasts when memory, vCPUs and pools will be full. Pure: no I/O, no clock, no logging."""

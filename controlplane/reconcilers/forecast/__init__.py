@@ -1,0 +1,1 @@
+"""Keeps the dates by which hardware has to be ordered, for their alert."""

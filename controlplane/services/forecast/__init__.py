@@ -1,0 +1,1 @@
+"""Serves forecasts of the cluster's room."""
