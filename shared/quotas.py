@@ -10,7 +10,7 @@ from shared.attachments import DiskState
 from shared.model import ApiKey, DiskSpec, Record, Vm
 from shared.networks import Network
 from shared.standbys import StandbySeries
-from shared.vm_properties import is_deleted
+from shared.vm_properties import fallback_size, is_deleted
 from shared.volumes import Volume
 
 Limit = Annotated[int, Meta(ge=0, le=2**53 - 1)]
@@ -66,7 +66,11 @@ def amounts_of(record: Record | None) -> Amounts:
             earlier_gib, earlier_snapshots = _disk_amounts(before.disks, before.state)
             disk_gib, snapshots = max(disk_gib, earlier_gib), max(snapshots, earlier_snapshots)
         addresses = sum(port.address is not None and port.ovn is None for port in record.ports)
-        return 1, spec.vcpus, spec.memory_mib, disk_gib, 0, snapshots, addresses, 0, 0
+        vcpus, memory_mib = spec.vcpus, spec.memory_mib
+        for size in (record.next_size, fallback_size(record)):
+            if size is not None:
+                vcpus, memory_mib = max(vcpus, size.vcpus), max(memory_mib, size.memory_mib)
+        return 1, vcpus, memory_mib, disk_gib, 0, snapshots, addresses, 0, 0
     if isinstance(record, Volume):
         return (0, 0, 0, record.size_gib, 1, 0, 0, 0, 0)
     if isinstance(record, ApiKey) and record.tenant:

@@ -10,7 +10,8 @@ from shared.attachments import DiskFiles, DiskState, PoolFile, Port, bare_addres
 from shared.errors import DiskElsewhere
 from shared.ids import looks_like_id, mac_address
 from shared.migration import Leftover, MigrationStage
-from shared.model import Condition, DiskSpec, Power, Vm, VmSpec
+from shared.model import AttemptState, Condition, DiskSpec, Power, Vm, VmSpec
+from shared.next_size import NextSize
 
 # This condition says whether a VM has room on a node. HELD_UP: it has, but something else there
 # keeps it from starting.
@@ -63,6 +64,18 @@ def keeps_reservation(vm: Vm) -> bool:
     if placed is None or vm.status.node is None or vm.spec.power is Power.STOPPED:
         return False
     return placed.status or placed.reason == HELD_UP
+
+
+def fallback_size(vm: Vm) -> NextSize | None:
+    """Return the size that a VM gets back if its first start with a new one, now open, fails.
+
+    Its node and its tenant's quota keep room for that until then.
+    """
+    earlier, attempt = vm.status.earlier_sizes, vm.status.attempt
+    if not earlier or attempt is None or attempt.state is not AttemptState.PERMITTED:
+        return None
+    last = earlier[-1]
+    return last.size if last.has_room and attempt.generation == last.generation + 1 else None
 
 
 def is_moving(vm: Vm) -> bool:

@@ -73,7 +73,11 @@ ROUTES: tuple[Route, ...] = (
     ),
     get(_VM, vms.get_vm, "Get a VM by id or name"),
     patch(
-        _VM, vms.change_vm, "Change fields of a VM in place (merge patch)", immutable=VM_IMMUTABLE
+        _VM,
+        vms.change_vm,
+        "Change fields of a VM in place (merge patch)",
+        plan=plans.plan_change,
+        immutable=VM_IMMUTABLE,
     ),
     delete(_VM, vms.delete_vm, "Delete a VM and its disks", plan=plans.plan_delete),
     get(f"{_VM}/nics", nics.list_nics, "List a VM's NICs in the guest's order"),

@@ -60,7 +60,7 @@ from shared.ovn import OvnFacts
 from shared.placement_policies import PlacementPolicy
 from shared.spec_parts import DEVICE
 from shared.taints import Taint
-from shared.vm_properties import devices_by_name, is_watched, keeps_reservation
+from shared.vm_properties import devices_by_name, fallback_size, is_watched, keeps_reservation
 
 Key = TypeVar("Key", str, GroupKey)
 Countable = TypeVar("Countable", str, int)
@@ -405,15 +405,20 @@ def _has_others(node: Node) -> bool:
 
 def _running_load(vm: Vm, disks_gib: dict[str, int]) -> Load:
     spec = vm.spec
+    uefi, pages_mib = is_uefi(spec), spec.hugepages_mib
+    vcpus, guest_mib = spec.vcpus, spec.memory_mib
+    needed_mib = memory_needed_mib(guest_mib, vcpus, uefi=uefi, hugepages_mib=pages_mib)
+    if vm.status.earlier_sizes and (old := fallback_size(vm)) is not None:
+        old_mib = memory_needed_mib(old.memory_mib, old.vcpus, uefi=uefi, hugepages_mib=pages_mib)
+        vcpus, guest_mib = max(vcpus, old.vcpus), max(guest_mib, old.memory_mib)
+        needed_mib = max(needed_mib, old_mib)
     return Load(
-        vcpus=spec.vcpus,
-        memory_mib=memory_needed_mib(
-            spec.memory_mib, spec.vcpus, uefi=is_uefi(spec), hugepages_mib=spec.hugepages_mib
-        ),
+        vcpus=vcpus,
+        memory_mib=needed_mib,
         disks_gib=disks_gib,
         groups=memberships_of(vm),
         devices=devices_by_name(spec),
-        hugepages=hugepages_by_size(spec.memory_mib, spec.hugepages_mib),
+        hugepages=hugepages_by_size(guest_mib, pages_mib),
     )
 
 

@@ -25,7 +25,7 @@ from shared.identity import Share, Tenant
 from shared.model import AttemptState, Cluster, Node, NodeState, Operation, Record, Vm
 from shared.placement_rules import PlacementRule
 from shared.rebalancing import REBALANCE
-from shared.vm_properties import keeps_reservation, nodes_of
+from shared.vm_properties import fallback_size, keeps_reservation, nodes_of
 
 # With ten VMs each, this many nodes are read in 7 ms.
 READ_AT_ONCE = 50
@@ -290,7 +290,8 @@ def _room_of(vm: Vm) -> Any:
     may_run = status.attempt is not None and status.attempt.state is not AttemptState.ENDED
     runs_on = status.attempt.node if status.attempt is not None and may_run else None
     claims = (status.node, status.migration, status.leftovers, status.unproven, status.kept_gib)
-    return claims, runs_on, keeps_reservation(vm), vm.deleting, vm.spec, vm.tenant, vm.disks.move
+    sizes = vm.spec, fallback_size(vm)
+    return claims, runs_on, keeps_reservation(vm), vm.deleting, sizes, vm.tenant, vm.disks.move
 
 
 class Snapshots:

@@ -43,6 +43,7 @@ from shared import (
 from shared.codec import pack
 from shared.errors import FieldError
 from shared.idempotency import IdempotencyRecord
+from shared.next_size import EarlierSize, NextSize, Postponed
 from shared.samples import Sample
 from shared.version import VERSION
 from tests.source_tree import ROOT
@@ -155,6 +156,7 @@ TARGET = protocol.MigrationTarget(
     fetched_bytes=4096,
 )
 OFFER = protocol.FilesOffer(relay="10.0.0.11:8445", tokens={"vm-1.8.0": "00" * 32})
+NEXT_SIZE = NextSize(vcpus=4, memory_mib=8192, flavor="huge", postponed=Postponed.NO_ROOM)
 VM = model.Vm(
     id=VM_ID,
     name="web-1",
@@ -171,6 +173,7 @@ VM = model.Vm(
     origins=(ORIGIN,),
     seed="seed-1",
     flavor="large",
+    next_size=NEXT_SIZE,
     disks=DISKS,
     disks_before=model.DisksBefore(
         disks=SPEC.disks,
@@ -200,6 +203,7 @@ VM = model.Vm(
             ran=True,
             ended_at=AT,
         ),
+        earlier_sizes=(EarlierSize(generation=6, size=NEXT_SIZE, has_room=True),),
         rests_on="node-k3f9q2000000000000000000bb",
         failed_on=(
             failed_starts.FailedStarts(

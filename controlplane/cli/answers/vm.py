@@ -21,6 +21,13 @@ class Adoption(Struct, frozen=True):
     created: bool = False
 
 
+class NextSize(Struct, frozen=True):
+    vcpus: int = 0
+    memory_mib: int = 0
+    flavor: str | None = None
+    postponed: str | None = None
+
+
 class BootSpec(Struct, frozen=True):
     firmware: str = ""
     kernel: str | None = None
@@ -206,6 +213,7 @@ class VmView(Struct, frozen=True):
     adoption: Adoption | None = None
     domain_name: str = ""
     flavor: str | None = None
+    next_size: NextSize | None = None
     spec: VmSpec = VmSpec()
     status: VmStatusView = VmStatusView()
 

@@ -267,8 +267,8 @@ class Client:
     def delete(self, path: str, query: Query = ()) -> Response:
         return self.write("DELETE", _with_query(path, query), None)
 
-    def patch(self, path: str, body: object) -> Response:
-        return self.write("PATCH", path, msgspec.json.encode(body))
+    def patch(self, path: str, body: object, query: Query = ()) -> Response:
+        return self.write("PATCH", _with_query(path, query), msgspec.json.encode(body))
 
     def put(self, path: str, body: object) -> Response:
         return self.write("PUT", path, msgspec.json.encode(body))

@@ -9,12 +9,14 @@ import click
 
 from controlplane.cli.answers.plan import PlacementView
 from controlplane.cli.answers.vm import VmView
-from controlplane.cli.core.client import path_of
+from controlplane.cli.core.client import Query, Response, path_of
+from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format
 from controlplane.cli.vm.explain import at_odds
 from controlplane.cli.vm.hardware import HardwareOption
+from controlplane.cli.vm.next_size import next_size_patch, size_words
 from controlplane.cli.vm.options import Document, GroupOption, Size, option_hint, rebalance_option
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
 from shared.placement_policies import POLICY_NAMES
@@ -27,6 +29,9 @@ _OPTION_OF_POINTER = {
     "/description": "--description",
     "/spec/vcpus": "--vcpus",
     "/spec/memory_mib": "--memory",
+    "/next_size/vcpus": "--vcpus",
+    "/next_size/memory_mib": "--memory",
+    "/next_size/flavor": "--flavor",
     "/spec/hardware": "--hardware",
     "/spec/placement/node_rules": "--node-rule",
     "/spec/placement/tolerations": "--tolerate",
@@ -40,12 +45,22 @@ _OPTION_OF_POINTER = {
 @click.argument("vm", metavar="VM")
 @click.option("--name", help="New name. The guest keeps its host name.")
 @click.option("--description", help="One line of text for people; an empty one removes it.")
-@click.option("--vcpus", type=int, help="Number of virtual CPUs; the VM must be stopped.")
+@click.option(
+    "--vcpus", type=int, help="Number of virtual CPUs; for a stopped VM, or with --next-start."
+)
 @click.option(
     "--memory",
     type=Size("MiB"),
-    help="Memory in MiB, or with a unit, such as 2GiB; the VM must be stopped.",
+    help="Memory in MiB, or with a unit, such as 2GiB; for a stopped VM, or with --next-start.",
 )
+@click.option("--flavor", help="Take the vCPUs and memory of this flavor; needs --next-start.")
+@click.option(
+    "--next-start",
+    is_flag=True,
+    help="The size holds from the VM's next start on, so the VM may be running. Without room for "
+    "it then, the VM starts as it was.",
+)
+@click.option("--no-next-size", is_flag=True, help="Take back a size that waits for a start.")
 @click.option(
     "--hardware",
     type=HardwareOption(),
@@ -92,6 +107,7 @@ _OPTION_OF_POINTER = {
     "tenant's or cluster's.",
 )
 @rebalance_option
+@dry_run_option
 @output_option
 @pass_invocation
 def set_fields(
@@ -101,6 +117,9 @@ def set_fields(
     description: str | None,
     vcpus: int | None,
     memory: int | None,
+    flavor: str | None,
+    next_start: bool,
+    no_next_size: bool,
     hardware: Document | None,
     node_rules: tuple[tuple[Document, ...], ...],
     no_node_rules: bool,
@@ -112,6 +131,7 @@ def set_fields(
     no_anti_affinity: bool,
     policy: str | None,
     rebalance: bool | None,
+    dry_run: bool,
     form: str | None,
 ) -> None:
     """Change the name, description, size or hardware of a VM, or the nodes that it may use."""
@@ -127,16 +147,17 @@ def set_fields(
     )
     if policy is not None:
         placement["policy"] = None if policy == NO_POLICY else policy
-    spec = _given(vcpus=vcpus, memory_mib=memory, hardware=hardware, placement=placement or None)
+    size = _given(vcpus=vcpus, memory_mib=memory, flavor=flavor)
+    later = next_size_patch(size, next_start=next_start, takes_back=no_next_size)
+    spec = ({} if next_start else size) | _given(hardware=hardware, placement=placement or None)
     spec |= _given(migration=_given(rebalance=rebalance) or None)
-    body = _given(name=name, description=description, spec=spec or None)
+    body = _given(name=name, description=description, spec=spec or None) | later
     if not body:
         raise click.UsageError("nothing to change: add an option, such as --name")
-    try:
-        answer = invocation.client.patch(path_of("vms", vm), body)
-    except ApiProblem as error:
-        error.hint = error.hint or option_hint(error, _OPTION_OF_POINTER)
-        raise
+    if dry_run:
+        show_dry_runs(invocation, form, (vm,), lambda _: _patch(invocation, vm, body, DRY_RUN))
+        return
+    answer = _patch(invocation, vm, body)
     seen = answer.decode(VmView)
     if output.form is Format.JSON:
         output.json(answer.body)
@@ -144,10 +165,20 @@ def set_fields(
         output.names([seen.name])
     elif name is not None and vm != name:
         output.line(f"{vm} is now {seen.name}")
+    elif next_start and seen.next_size is not None:
+        output.line(f"{seen.name} gets {size_words(seen.next_size)} at its next start")
     else:
         output.line(f"{seen.name} changed")
     if placement and seen.status.node is not None:
         _tell_at_odds(invocation, seen)
+
+
+def _patch(invocation: Invocation, vm: str, body: Document, query: Query = ()) -> Response:
+    try:
+        return invocation.client.patch(path_of("vms", vm), body, query)
+    except ApiProblem as error:
+        error.hint = error.hint or option_hint(error, _OPTION_OF_POINTER)
+        raise
 
 
 def _tell_at_odds(invocation: Invocation, vm: VmView) -> None:

@@ -18,6 +18,7 @@ from controlplane.cli.answers.vm import (
 )
 from controlplane.cli.core import output as out
 from controlplane.cli.vm.hardware import hardware_words
+from controlplane.cli.vm.next_size import next_size_fields
 from shared import node_rules
 from shared.node_rules import LabelOperator, selector
 from shared.spec_parts import DEVICE
@@ -30,6 +31,7 @@ def spec_fields(seen: VmView | PlannedSpec) -> list[tuple[str, str]]:
     nics = (seen.status.nics if isinstance(seen, VmView) else ()) or spec.nics
     return [
         ("Size", f"{spec.vcpus} vCPUs, {out.mebibytes(spec.memory_mib)}"),
+        *next_size_fields(seen.next_size if isinstance(seen, VmView) else None),
         ("Flavor", seen.flavor or out.NOTHING),
         ("Boot", _boot(spec.boot)),
         ("Command line", spec.boot.cmdline or out.NOTHING),

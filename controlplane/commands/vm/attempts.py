@@ -30,6 +30,13 @@ from controlplane.commands.vm.adoption import observe_adopted
 from controlplane.commands.vm.conditions import with_condition, without_condition
 from controlplane.commands.vm.cpu import model_to_start, settle_model
 from controlplane.commands.vm.disks import files_merged, with_disk_report
+from controlplane.commands.vm.next_size import (
+    failed_by_size,
+    sized_at_end,
+    sized_for_start,
+    with_size_of_guest,
+    without_untried_size,
+)
 from controlplane.commands.vm.outside_changes import (
     finish_detaching,
     with_differences,
@@ -121,7 +128,8 @@ class BindVm(Struct, frozen=True, kw_only=True):
 class PermitStart(Struct, frozen=True, kw_only=True):
     """Gives out the next generation for a bound VM. Returns it. Raises StateConflict.
 
-    ``check`` verifies again that the node has room: a stopped VM held none.
+    ``check`` verifies again that the node has room: a stopped VM held none. The VM gets its
+    next size here.
     """
 
     vm_id: str
@@ -144,8 +152,8 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         if why := import_hold(vm):
             raise StateConflict(f"{vm.name!r} must not start: {why}")
         check_recovered(transaction, vm)
-        self.check(transaction, vm, vm.status.node)
         node = transaction.node(vm.status.node)
+        vm = sized_for_start(transaction, vm, self.check, self.by)
         settle_model(transaction, self.by)
         generation = vm.status.generation + 1
         status = replace(
@@ -326,6 +334,7 @@ def _is_lost(transaction: Transaction, vm: Vm) -> bool:
 
 def _end_lost(transaction: Transaction, vm: Vm, by: Author) -> Vm:
     """End an attempt that a reboot of its node has ended, and return the VM."""
+    vm = without_untried_size(vm)
     assert vm.status.attempt is not None, "what was lost was attempted"
     ended = _advance(vm.status, AttemptEvent.NODE_REBOOTED)
     node_id = vm.status.attempt.node
@@ -362,7 +371,8 @@ def _observe(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> 
         return replace(vm, status=status)
     status = _with_run(status, report)
     if report.power in RUNNING_POWERS:
-        return _observe_running(transaction, replace(vm, status=status), report, by)
+        vm = with_size_of_guest(transaction, replace(vm, status=status), by)
+        return _observe_running(transaction, vm, report, by)
     # UNKNOWN says nothing: libvirt could not tell, or a newer agent sent a state unknown here.
     if report.power is ObservedPower.UNKNOWN:
         status = replace(status, rests_on="")
@@ -440,6 +450,8 @@ def _extra_addresses(vm: Vm, reported: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> Vm:
+    falls_back = failed_by_size(vm, report)
+    vm = sized_at_end(transaction, vm, report, by)
     before = vm.status
     assert before.attempt is not None, "only an attempt is seen to be over"
     already_over = before.attempt.state is AttemptState.ENDED
@@ -461,7 +473,7 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
         generation=report.generation,
         detail=_over_detail(vm, report),
     )
-    if vm.spec.power is Power.STOPPED or vm.deleting:
+    if vm.spec.power is Power.STOPPED or vm.deleting or falls_back:
         return vm
     if report.power is ObservedPower.SHUT_OFF:
         # The guest shut itself down: that becomes its desired state.

@@ -1,7 +1,7 @@
 """Changes a VM in place: its name, its labels, its size, and settings that later decisions read.
 
 None of these changes may affect a running guest, so the size and the hardware of a VM change only
-while it is stopped.
+while it is stopped. A next size waits for a start (``next_size.py``).
 """
 
 from __future__ import annotations
@@ -12,12 +12,22 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
+from controlplane.commands.shared_objects import Records, usable
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, check_spec, require_level
+from controlplane.commands.upgrade import (
+    HARDWARE_LEVEL,
+    IMAGES_LEVEL,
+    STORAGE_LEVEL,
+    check_spec,
+    has_level,
+    require_level,
+)
+from controlplane.commands.vm.next_size import NextSizePatch, with_next_size, with_size
 from controlplane.commands.vm.placement_faults import placement_faults
 from controlplane.commands.vm.vms import check_name_free
 from shared.cpu_models import CpuModel
 from shared.errors import FieldError, StateConflict, ValidationFailed
+from shared.flavors import Flavor
 from shared.model import Vm, VmPhase, VmSpec
 from shared.names import LABELS_MAX, Labels, Name, OneLine
 from shared.spec_parts import HotPlugPorts, MemoryMib, PlacementSpec, Vcpus
@@ -33,7 +43,7 @@ from shared.states import vm_phase
 from shared.vm_properties import may_run_elsewhere
 
 # Fields of a VM that are no part of its spec.
-_OWN_FIELDS = ("name", "description", "labels", "protected")
+_OWN_FIELDS = ("name", "description", "labels", "protected", "next_size")
 
 
 class SpecPatch(Struct, frozen=True, kw_only=True):
@@ -50,21 +60,26 @@ class SpecPatch(Struct, frozen=True, kw_only=True):
 
 
 class VmPatch(Struct, frozen=True, kw_only=True):
-    """Changes to a VM; a label with the value null is removed. A protected VM cannot be deleted."""
+    """Changes to a VM; a label with the value null is removed. A protected VM cannot be deleted.
+
+    ``next_size`` holds from the VM's next start on, and may be set while it runs. Null takes it
+    back, and so does a size in ``spec``.
+    """
 
     name: Name | UnsetType = UNSET
     description: OneLine | UnsetType | None = UNSET
     labels: LabelChanges | UnsetType | None = UNSET
     protected: bool | UnsetType | None = UNSET
     spec: SpecPatch | UnsetType = UNSET
+    next_size: NextSizePatch | UnsetType | None = UNSET
 
 
 class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
     """Changes a VM in place and returns its id; writes nothing without a difference.
 
     Raises NotFound, NameTaken, UpgradeUnfinished, ValidationFailed; StateConflict while it is being
-    deleted, for a new size or other hardware unless it is stopped, and for migration settings
-    during a migration: both nodes use them, except ``rebalance``.
+    deleted, for a new size or other hardware unless it is stopped, for a next size of an adopted
+    VM, and for migration settings during a migration: both nodes use them, except ``rebalance``.
     """
 
     vm_id: str
@@ -75,19 +90,20 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         vm = transaction.vm(self.vm_id)
         if vm.deleting:
             raise StateConflict(f"{vm.name!r} is being deleted")
-        changed = merged(vm, self.patch)
-        if faults := tuple(merge_faults(changed)):
+        if self.patch.next_size:
+            require_level(transaction, STORAGE_LEVEL, "a size for the next start")
+            _check_not_adopted(vm, "size")
+        changed, faults = patched(transaction, vm, self.patch)
+        if faults:
             raise ValidationFailed(faults)
         if changed == vm:
             return vm.id
         if changed.name != vm.name:
             require_level(transaction, HARDWARE_LEVEL, "another name of a VM")
             check_name_free(transaction, vm.tenant, changed.name)
-        if is_resized(vm, changed):
+        if is_resized(vm, merged(vm, VmPatch(spec=self.patch.spec))):
             require_level(transaction, HARDWARE_LEVEL, "another size of a VM")
-            check_redefinable(transaction, vm, "size")
-            # It no longer has the size that its flavor names.
-            changed = replace(changed, flavor=None)
+            _check_resizable(transaction, vm)
         if changed.spec.hardware != vm.spec.hardware:
             check_redefinable(transaction, vm, "hardware")
         claim = vm.status.migration
@@ -111,8 +127,31 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         return vm.id
 
 
-def merge_faults(changed: Vm) -> Iterator[FieldError]:
-    """Yield the faults that only the whole shows, after a patch of valid parts was merged."""
+def patched(records: Records, vm: Vm, patch: VmPatch) -> tuple[Vm, tuple[FieldError, ...]]:
+    """Return a VM with a patch of valid parts merged into it, and the faults of the whole."""
+    changed, spec, wanted = merged(vm, replace(patch, next_size=UNSET)), patch.spec, patch.next_size
+    if is_resized(vm, changed):
+        changed = replace(changed, flavor=None)  # It no longer has the size that its flavor names.
+    if wanted is None or (spec and (spec.vcpus or spec.memory_mib)):
+        changed = replace(changed, next_size=None)
+    faults = list(_merge_faults(changed))
+    if not wanted:
+        return changed, tuple(faults)
+    flavor = usable(records, Flavor, wanted.flavor, vm.tenant) if wanted.flavor else None
+    if wanted.flavor and flavor is None:
+        message = f"there is no flavor {wanted.flavor!r}: see novacron flavor ls"
+        faults.append(FieldError("/next_size/flavor", "not_found", message))
+    changed = with_next_size(changed, wanted, flavor)
+    faults += partial_hugepages(at_next_start(changed).spec, "/next_size")
+    return changed, tuple(faults)
+
+
+def at_next_start(vm: Vm) -> Vm:
+    """Return a VM as it is once it has its next size."""
+    return vm if vm.next_size is None else with_size(vm, vm.next_size)
+
+
+def _merge_faults(changed: Vm) -> Iterator[FieldError]:
     yield from too_many_labels(changed.labels, changed.spec.placement)
     yield from placement_faults(changed.spec.placement)
     yield from partial_hugepages(changed.spec)
@@ -124,15 +163,30 @@ def is_resized(before: Vm, after: Vm) -> bool:
     return (was.vcpus, was.memory_mib) != (is_now.vcpus, is_now.memory_mib)
 
 
-def check_redefinable(transaction: Transaction, vm: Vm, what: str) -> None:
-    """Raise StateConflict unless the VM is stopped, and its next start defines its domain anew."""
-    refusal = f"the {what} of {vm.name!r} cannot be changed"
+def _check_resizable(transaction: Transaction, vm: Vm) -> None:
+    _check_not_adopted(vm, "size")
+    try:
+        check_redefinable(transaction, vm, "size")
+    except StateConflict as refusal:
+        if not has_level(transaction, STORAGE_LEVEL):
+            raise
+        later = "or give it the size from its next start on (novacron vm set --next-start)"
+        raise StateConflict(f"{refusal}, {later}") from None
+
+
+def _check_not_adopted(vm: Vm, what: str) -> None:
     if vm.adoption is not None:
         raise StateConflict(
-            f"{refusal}, because it was adopted and keeps its domain's definition: release it "
-            f"(novacron vm release {vm.name}), change domain {vm.domain_name!r} with virsh on its "
-            "node, and adopt it again"
+            f"the {what} of {vm.name!r} cannot be changed, because it was adopted and keeps its "
+            f"domain's definition: release it (novacron vm release {vm.name}), change domain "
+            f"{vm.domain_name!r} with virsh on its node, and adopt it again"
         )
+
+
+def check_redefinable(transaction: Transaction, vm: Vm, what: str) -> None:
+    """Raise StateConflict unless the VM is stopped, and its next start defines its domain anew."""
+    _check_not_adopted(vm, what)
+    refusal = f"the {what} of {vm.name!r} cannot be changed"
     if vm.status.unproven is not None:
         raise StateConflict(
             f"{refusal}: it is unknown on which node it runs since the cluster was restored"
@@ -155,11 +209,11 @@ def check_redefinable(transaction: Transaction, vm: Vm, what: str) -> None:
         )
 
 
-def partial_hugepages(spec: VmSpec) -> Iterator[FieldError]:
+def partial_hugepages(spec: VmSpec, pointer: str = "/spec") -> Iterator[FieldError]:
     """Yield a fault for memory that would leave a part of its last huge page unused."""
     if spec.hugepages_mib and spec.memory_mib % spec.hugepages_mib:
         message = f"must be a multiple of {spec.hugepages_mib}, the size of the VM's huge pages"
-        yield FieldError("/spec/memory_mib", "not_allowed", message)
+        yield FieldError(f"{pointer}/memory_mib", "not_allowed", message)
 
 
 def too_many_labels(labels: Labels, placement: PlacementSpec) -> Iterator[FieldError]:
@@ -175,4 +229,6 @@ def _parts(before: Vm, after: Vm) -> list[str]:
     for name in SpecPatch.__struct_fields__:
         if getattr(before.spec, name) != getattr(after.spec, name):
             parts.append(f"spec.{name}")
+    if before.flavor != after.flavor and not is_resized(before, after):
+        parts.append("flavor")
     return parts

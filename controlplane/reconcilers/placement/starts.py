@@ -72,5 +72,6 @@ class PermitStarts:
             return True
         before, relief, at = self._refused[vm.id]
         is_same = before.spec is vm.spec and before.status.node == vm.status.node
+        is_same = is_same and before.next_size == vm.next_size
         is_recent = timedelta() <= now - at < RETRY_AFTER
         return not (is_same and is_recent and relief == self._capacity.relief(vm))

@@ -37,6 +37,7 @@ from shared.model import (
     VmSpec,
 )
 from shared.names import Labels
+from shared.next_size import NextSize
 from shared.ovn import OvnService
 from shared.placement_policies import PlacementPolicy
 from shared.saga_journals import Journal
@@ -88,7 +89,10 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
 
 
 class VmView(Struct, frozen=True, kw_only=True):
-    """A VM. ``flavor`` is the name of its flavor, ``domain_name`` that of its libvirt domain."""
+    """A VM. ``flavor`` is the name of its flavor, ``domain_name`` that of its libvirt domain.
+
+    ``next_size`` is the size that it gets at its next start, if that is another one.
+    """
 
     id: str
     name: str
@@ -102,6 +106,7 @@ class VmView(Struct, frozen=True, kw_only=True):
     adoption: Adoption | None
     domain_name: str
     flavor: str | None
+    next_size: NextSize | None
     spec: VmSpec
     status: VmStatusView
 
@@ -474,6 +479,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
         adoption=vm.adoption,
         domain_name=vm.domain_name,
         flavor=vm.flavor,
+        next_size=vm.next_size,
         spec=vm.spec,
         status=VmStatusView(
             phase=vm_phase(vm),

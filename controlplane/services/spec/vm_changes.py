@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.commands.upgrade import check_spec
-from controlplane.commands.vm.vm_patch import VmPatch, merge_faults
+from controlplane.commands.vm.vm_patch import VmPatch, at_next_start, patched
 from controlplane.scheduler.request import is_uefi, memory_needed_mib
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.context import Context, Principal
@@ -16,7 +16,6 @@ from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.validation import name_faults
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Vm, VmPhase
-from shared.spec_patch import merged
 from shared.states import vm_phase
 
 
@@ -25,9 +24,13 @@ def check_change(context: Context, principal: Principal, vm: Vm, patch: VmPatch)
 
     A leader of an older release would drop fields that it does not know.
     """
-    changed = merged(vm, patch)
+    changed, found = patched(context.state, vm, patch)
     check_spec(context.state, changed.spec)
-    faults = [*merge_faults(changed), *_size_faults(context, principal, vm, changed)]
+    faults = list(found)
+    if vm_phase(vm) is VmPhase.STOPPED:
+        faults += _size_faults(context, principal, vm, changed, "/spec")
+    if patch.next_size and vm.adoption is None:
+        faults += _size_faults(context, principal, changed, at_next_start(changed), "/next_size")
     faults += hardware_faults(changed.spec)
     if changed.name != vm.name:
         faults += name_faults(changed.name)
@@ -36,26 +39,29 @@ def check_change(context: Context, principal: Principal, vm: Vm, patch: VmPatch)
 
 
 def _size_faults(
-    context: Context, principal: Principal, vm: Vm, changed: Vm
+    context: Context, principal: Principal, vm: Vm, changed: Vm, pointer: str
 ) -> Iterator[FieldError]:
-    """Yield the faults of a new size that the node of a stopped VM could not give it if it were
-    empty: the VM could never start there.
+    """Yield the faults of a new size that a VM's node could not give it if it were empty.
 
     Whether there is room now is checked at each start, since a stopped VM holds none. Only those
     who see the cell learn the node's own size.
     """
     node_id, before, after = vm.status.node, vm.spec, changed.spec
     stored = None if node_id is None else context.state.nodes.get(node_id)
-    if stored is None or vm_phase(vm) is not VmPhase.STOPPED:
+    if stored is None:
         return
     node = build_snapshot((stored.record,), (), context.scheduler).nodes[stored.record.id]
     if not node.known:
         return
-    remedy = "start the VM, migrate it to a larger node, and stop it there first"
+    remedy = "migrate it to a larger node first"
+    if vm_phase(vm) is VmPhase.STOPPED:
+        remedy = "start the VM, migrate it to a larger node, and stop it there first"
     hidden = f"is more than the VM's node can ever give it: {remedy}"
     if after.vcpus != before.vcpus and after.vcpus > node.cpus:
         message = f"the VM is on node {node.name}, which has only {node.cpus} CPUs: {remedy}"
-        yield FieldError("/spec/vcpus", "too_large", message if principal.sees_cell else hidden)
+        yield FieldError(
+            f"{pointer}/vcpus", "too_large", message if principal.sees_cell else hidden
+        )
     needed_mib = memory_needed_mib(
         after.memory_mib, after.vcpus, uefi=is_uefi(after), hugepages_mib=after.hugepages_mib
     )
@@ -65,5 +71,5 @@ def _size_faults(
             f"and this takes {needed_mib} with the overhead: {remedy}"
         )
         yield FieldError(
-            "/spec/memory_mib", "too_large", message if principal.sees_cell else hidden
+            f"{pointer}/memory_mib", "too_large", message if principal.sees_cell else hidden
         )

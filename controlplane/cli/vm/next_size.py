@@ -1,0 +1,44 @@
+"""Reads and describes the size that a VM gets at its next start."""
+
+from __future__ import annotations
+
+import click
+
+from controlplane.cli.answers.vm import NextSize
+from controlplane.cli.core import output as out
+from controlplane.cli.vm.options import Document
+from shared.next_size import Postponed
+
+_WHY_POSTPONED: dict[str, str] = {
+    Postponed.NO_ROOM: "there was no room for it",
+    Postponed.START_FAILED: "it failed to start with the new one (see novacron vm events)",
+}
+
+
+def next_size_patch(size: Document, *, next_start: bool, takes_back: bool) -> Document:
+    """Return the part of a patch for the options of `vm set`. Raises UsageError."""
+    if next_start and takes_back:
+        raise click.UsageError("--next-start and --no-next-size exclude each other")
+    if next_start and not size:
+        raise click.UsageError("--next-start needs a size: add --vcpus, --memory or --flavor")
+    if "flavor" in size and not next_start:
+        raise click.UsageError("a flavor holds from the VM's next start on: add --next-start")
+    if next_start:
+        return {"next_size": size}
+    return {"next_size": None} if takes_back else {}
+
+
+def size_words(size: NextSize) -> str:
+    flavor = f" (flavor {size.flavor})" if size.flavor else ""
+    return f"{size.vcpus} vCPUs, {out.mebibytes(size.memory_mib)}{flavor}"
+
+
+def next_size_fields(size: NextSize | None) -> list[tuple[str, str]]:
+    """Return the line of `vm show`, if a size waits."""
+    if size is None:
+        return []
+    lines = [f"{size_words(size)}, from its next start on"]
+    if size.postponed:
+        why = _WHY_POSTPONED.get(size.postponed, size.postponed)
+        lines.append(f"its last start kept the old size: {why}")
+    return [("Next size", "\n".join(lines))]
