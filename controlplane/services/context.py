@@ -12,6 +12,7 @@ from msgspec import Struct, field
 from controlplane.alerts.port import NoReceivers, Receivers
 from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.migrations import MigrationLimits
+from controlplane.costs.budgets import BudgetUse
 from controlplane.encryption import Encryptor
 from controlplane.images.contents import ImageContents
 from controlplane.images.sources import ImageSources
@@ -338,6 +339,7 @@ class Context(Struct, frozen=True):
     vaults: VaultCalls = no_vaults
     cpu_use: CpuUse = NoCpuUse()
     ledger: LedgerReader = NoLedger()
+    budgets: Callable[[], list[BudgetUse] | None] = list
     forecasts: KeptForecasts = field(default_factory=KeptForecasts)
     report_turns: ReportTurns = field(default_factory=ReportTurns)
     untrusted_proxies: UntrustedProxies = field(default_factory=UntrustedProxies)

@@ -25,7 +25,7 @@ def _resources(role: Role, where: str) -> frozenset[Permission]:
 
 # An account without a role sees only itself.
 WITHOUT_ROLE = frozenset({Permission.ME_READ, Permission.ME_WRITE})
-_VIEWS = WITHOUT_ROLE | _can("read", "vms", "operations", "events", "metrics")
+_VIEWS = WITHOUT_ROLE | _can("read", "vms", "operations", "events", "metrics", "costs")
 _OPERATES = (
     _VIEWS | _can("write", "vms", "operations", "tenant-networks") | {Permission.VMS_CONSOLE}
 )

@@ -57,6 +57,11 @@ class Invocation:
             self._client = self.client_of(context)
         return self._client
 
+    def show_every_tenant(self) -> None:
+        """Go on as with ``--all-tenants``."""
+        self.close()
+        self._client, self.every_tenant = None, True
+
     def client_of(self, context: ClientContext) -> Client:
         """Return a new client, which renews the login of a user when needed."""
         if context.login is None:

@@ -10,13 +10,12 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from shared.price_lists import Month
+
 LINES_DEFAULT = 100
 # A month has more lines only by VM or by label; the export has all of them.
 LINES_MAX = 1000
 
-_Month = Annotated[
-    str, Meta(pattern=r"^2[0-9]{3}-(0[1-9]|1[0-2])$", description="a month such as 2026-11")
-]
 _By = Annotated[
     str,
     Meta(
@@ -26,7 +25,7 @@ _By = Annotated[
 ]
 _Bill = Annotated[
     str,
-    Meta(pattern=r"^[0-9]{1,12}(\.[0-9]{1,2})?$", description="an amount such as 4200 or 4199.90"),
+    Meta(pattern=r"^[0-9]{1,12}(\.[0-9]{1,4})?$", description="an amount such as 4200 or 4199.90"),
 ]
 
 
@@ -35,7 +34,7 @@ class CostQuery(Struct, frozen=True, kw_only=True):
     are. ``limit``: the most lines of the answer.
     """
 
-    month: _Month | None = None
+    month: Month | None = None
     by: _By = "tenant"
     split: _Bill | None = None
     limit: Annotated[int, Meta(ge=1, le=LINES_MAX)] = LINES_DEFAULT
@@ -44,7 +43,7 @@ class CostQuery(Struct, frozen=True, kw_only=True):
 class CostExportQuery(Struct, frozen=True, kw_only=True):
     """As for the report of a month, but with all lines."""
 
-    month: _Month | None = None
+    month: Month | None = None
     by: _By = "vm"
     split: _Bill | None = None
 

@@ -1,0 +1,212 @@
+"""Implements `novacron cost`: what a month has cost, on the screen and as CSV."""
+
+from __future__ import annotations
+
+import contextlib
+import textwrap
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from urllib.parse import urlencode
+
+import click
+
+from controlplane.cli.answers.cost import CostItemView, CostLineView, CostsView
+from controlplane.cli.answers.login import MeView
+from controlplane.cli.core import output as out
+from controlplane.cli.core.client import Query, path_of
+from controlplane.cli.core.complete_file import check_free, complete_file
+from controlplane.cli.core.context import effective_context
+from controlplane.cli.core.errors import ApiProblem, CliError
+from controlplane.cli.core.invocation import (
+    Invocation,
+    all_tenants_option,
+    output_option,
+    pass_invocation,
+)
+from controlplane.cli.core.output import Format, Table
+
+STANDARD_OUTPUT = "-"
+_COLUMNS = 100
+_NO_SUCH_PATH = "the API has no such path"
+_VIEWS = "tenant|vm|flavor|day|label:NAME"
+# The columns of what was held; those that are zero in the whole month are left out.
+_HELD = {
+    "vcpu_hours": "VCPU-H",
+    "memory_gib_hours": "MEMORY-GIB-H",
+    "device_hours": "DEVICE-H",
+    "disk_gib_months": "DISK-GIB-MO",
+    "snapshot_gib_months": "SNAPSHOT-GIB-MO",
+    "address_months": "ADDRESS-MO",
+    "lost_hours": "LOST-H",
+}
+_GAPS = {
+    "not_begun": "the ledger begins later",
+    "unknown": "nobody could know what VMs held",
+    "missing": "no replica has the ledger's files",
+}
+
+_month_option = click.option(
+    "--month", metavar="YYYY-MM", help="The month, in UTC.  [default: this one]"
+)
+_split_option = click.option(
+    "--split", metavar="AMOUNT", help="Divide a real bill in proportion to the costs."
+)
+
+
+@click.group()
+def cost() -> None:
+    """Show what tenants and VMs have held and cost in a month."""
+
+
+@cost.command()
+@_month_option
+@click.option("--by", metavar=_VIEWS, help="What has a line.  [default: tenant]")
+@_split_option
+@click.option("--limit", type=int, metavar="N", help="Show the N dearest lines.  [default: 100]")
+@all_tenants_option
+@output_option
+@pass_invocation
+def show(invocation: Invocation, /, form: str | None, **asked: str | int | None) -> None:
+    """Show the costs of a month, deleted VMs included.
+
+    With a role for the whole cluster they are those of all tenants, unless you have chosen one.
+    """
+    output = invocation.output(form)
+    with _asking(invocation):
+        answer = invocation.client.get(path_of("costs"), _query(asked))
+    if output.form is Format.JSON:
+        output.json(answer.body)
+        return
+    seen = answer.decode(CostsView)
+    if output.form is Format.NAME:
+        output.names([each.name for each in seen.lines if each.name])
+        return
+    output.description(_head(seen))
+    if seen.lines:
+        output.line("")
+        output.table(_lines(seen))
+        output.line("")
+        output.table(_items("CHARGED", seen.charges, seen.total))
+    if seen.unused is not None and seen.unused.items:
+        output.line("")
+        output.table(_items("UNUSED ROOM", seen.unused.items, seen.unused.cost))
+    if remarks := [textwrap.fill(each, _COLUMNS) for each in _remarks(seen)]:
+        output.line("\n".join(("", *remarks)))
+
+
+@cost.command()
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
+@_month_option
+@click.option("--by", metavar=_VIEWS, help="What has a row.  [default: vm]")
+@_split_option
+@click.option("--force", is_flag=True, help="Replace FILE if it exists.")
+@all_tenants_option
+@pass_invocation
+def export(invocation: Invocation, /, file: Path, force: bool, **asked: str | int | None) -> None:
+    """Write all lines of a month's costs to FILE, or - for stdout, as CSV."""
+    path = f"{path_of('costs', 'export')}?{urlencode(_query(asked))}"
+    is_shown = str(file) == STANDARD_OUTPUT
+    check_free(file, force=force or is_shown)
+    with _asking(invocation), invocation.client.download(path, "text/csv") as pieces:
+        if is_shown:
+            for piece in pieces:
+                invocation.terminal.print_bytes(piece)
+            return
+        with complete_file(file, force=force) as opened:
+            opened.writelines(pieces)
+    invocation.terminal.print(str(file))
+
+
+@contextlib.contextmanager
+def _asking(invocation: Invocation) -> Iterator[None]:
+    """Ask for all tenants if the caller may see them and has chosen none; explain refusals."""
+    chosen = effective_context(invocation.environ, invocation.context_name, invocation.tenant)
+    if not (chosen.tenant or invocation.every_tenant):
+        me = invocation.client.get_as(MeView, path_of("me"))
+        if me.cluster_role or "cluster:read" in me.permissions:
+            invocation.show_every_tenant()
+    try:
+        yield
+    except ApiProblem as error:
+        if error.problem.detail.startswith(_NO_SUCH_PATH):
+            raise CliError(
+                "this replica has a release before 0.6, which knows no costs",
+                "upgrade the cluster, and then: novacron cluster finalize-upgrade",
+            ) from None
+        if options := sorted({f"--{each.pointer[1:]}" for each in error.problem.errors}):
+            is_ours = set(options) <= {"--month", "--by", "--split", "--limit"}
+            error.hint = f"correct {', '.join(options)}" if is_ours else error.hint
+        raise
+
+
+def _query(asked: dict[str, str | int | None]) -> Query:
+    return tuple((name, value) for name, value in asked.items() if value is not None)
+
+
+def _head(seen: CostsView) -> list[tuple[str, str]]:
+    state = "final" if seen.is_final else f"not final, until {out.stamp(seen.end)}"
+    fields = [("Month", f"{seen.month}, {state}"), ("Price list", seen.price_list or "none")]
+    if seen.total is not None:
+        fields.append(("Total", f"{seen.total} {seen.currency}"))
+    if seen.split is not None:
+        fields.append(("Bill", f"{seen.split}, divided as the costs are"))
+    return fields
+
+
+def _lines(seen: CostsView) -> Table:
+    held = [name for name in _HELD if getattr(seen.held, name)]
+    has_tenants = seen.by == "vm" and len({each.tenant for each in seen.lines}) > 1
+
+    def row(name: str, line: CostLineView) -> tuple[str, ...]:
+        return (
+            name,
+            *([line.tenant_name or out.NOTHING] if has_tenants else []),
+            *(_number(getattr(line.held, each)) for each in held),
+            line.cost or out.NOTHING,
+            *([line.share or out.NOTHING] if seen.split else []),
+        )
+
+    rows = [row(_name(each), each) for each in seen.lines]
+    if seen.rest is not None:
+        rows.append(row(f"({seen.line_count - len(seen.lines)} more)", seen.rest))
+    columns = (
+        seen.by.removeprefix("label:").upper(),
+        *(["TENANT"] if has_tenants else []),
+        *(_HELD[each] for each in held),
+        "COST",
+        *(["SHARE"] if seen.split else []),
+    )
+    return Table(columns, tuple(rows), states=())
+
+
+def _name(line: CostLineView) -> str:
+    marks = ["volume"] * line.key.startswith("volume-") * bool(line.tenant)
+    marks += ["deleted"] * line.is_deleted
+    return f"{line.name} ({', '.join(marks)})" if marks else line.name or "(without)"
+
+
+def _items(title: str, items: Sequence[CostItemView], total: str | None) -> Table:
+    lacking = out.NOTHING if total is None else "no price"
+    rows = [(i.name, f"{_number(i.quantity)} {i.unit}", i.cost or lacking) for i in items]
+    if total is not None:
+        rows.append(("total", "", total))
+    return Table((title, "QUANTITY", "COST"), tuple(rows), states=())
+
+
+def _remarks(seen: CostsView) -> Iterator[str]:
+    for gap in seen.gaps:
+        reason = _GAPS.get(gap.reason, gap.reason)
+        yield f"Not counted from {out.stamp(gap.start)} to {out.stamp(gap.end)}: {reason}."
+    if seen.held.lost_hours:
+        yield "LOST-H: hours in which VMs were on a lost node; these cost nothing."
+    if seen.unused is not None and seen.unused.days_unknown:
+        yield f"Days without figures of the unused room: {seen.unused.days_unknown}."
+    if seen.rest is not None:
+        yield f"`novacron cost export FILE --month {seen.month} --by {seen.by}` writes all lines."
+    if seen.price_list is None:
+        yield "No price list counts in this month; `novacron price-list create` makes one."
+
+
+def _number(value: float) -> str:
+    """Return up to two decimals; a little is not shown as nothing."""
+    return "<0.01" if 0 < value < 0.005 else f"{value:.2f}".rstrip("0").rstrip(".")
