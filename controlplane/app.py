@@ -21,6 +21,9 @@ from controlplane.cluster_backup.take import take
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.election import Election
 from controlplane.leader import Leader, LeaderDependencies
+from controlplane.ledger.book import Ledger
+from controlplane.ledger.keeping import KeepLedger
+from controlplane.ledger.rooms import Rooms
 from controlplane.operation_log import log_end, log_progress
 from controlplane.reconcilers import loop
 from controlplane.reconcilers.alert.unrecorded_alerts import AlertsWithoutStore
@@ -59,6 +62,7 @@ from controlplane.store.freshness import Freshness
 from controlplane.store.informer import Informer
 from controlplane.store.keys import key_of
 from controlplane.store.space import StoreSpace
+from controlplane.telemetry.budget_watch import BudgetWatch
 from controlplane.telemetry.cpu_week import CpuWeek
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from controlplane.telemetry.node_loads import NodeLoads
@@ -120,7 +124,8 @@ class ControlPlane:
         )
         self._cpu_week, self._cpu_use = self._cpu_figures()
         self._copy = CopyHistory(self.state, ports.history, self._reads)
-        self._forget = ForgetHistory(self.state, ports.history, ports.clock)
+        self.ledger, self._keep = self._ledger_parts()
+        self._forget = ForgetHistory(self.state, ports.history, ports.clock, self._keep.filed_seq)
         self._me = LeaderKey(
             replica=settings.name, incarnation=settings.incarnation, url=settings.url
         )
@@ -159,6 +164,7 @@ class ControlPlane:
             self._link.ask,
         )
         self._following = self._follower_sync()
+        self._budgets = BudgetWatch(self.state, lambda: self.context().ledger, ports.clock)
         self.health = HealthFigures(self.state, self._health_sources())
         self.peers = self._peer_answers()
 
@@ -186,6 +192,14 @@ class ControlPlane:
             ports.offload,
         )
 
+    def _ledger_parts(self) -> tuple[Ledger, KeepLedger]:
+        ports, state, work = self._ports, self.state, self._ports.ledger_work
+        rooms = Rooms(state, self._settings.scheduler, ports.clock, ports.offload)
+        ledger = Ledger(
+            state, ports.ledger_files, ports.history, self._reads, rooms, ports.clock, work
+        )
+        return ledger, KeepLedger(state, ledger, ports.clock, self._settings.ledger.period_s)
+
     def _may_rebalance(self) -> bool:
         cluster = self.state.cluster()
         return cluster is not None and cluster.schema_level >= STORAGE_LEVEL
@@ -206,6 +220,7 @@ class ControlPlane:
             self.alert_watch,
             self._freshness.is_current,
             self._cpu_week,
+            self.ledger.encoded,
         )
 
     def _follower_sync(self) -> Following:
@@ -230,6 +245,7 @@ class ControlPlane:
             replicas=self.replicas,
             has_leader=self._has_leader,
             store=lambda: self._space.health,
+            budgets=self._budgets.uses,
         )
 
     def _has_leader(self) -> bool:
@@ -276,6 +292,8 @@ class ControlPlane:
             receivers=ports.receivers,
             url=settings.url,
             alert_watch=self.alert_watch,
+            ledger=self.ledger,
+            ledger_times=settings.ledger,
             picture=lambda vm: take_picture(self.consoles.open, vm),
             vaults=ports.vaults,
             own_backup=OwnBackup(self._own_backup, settings.keys_file),
@@ -286,7 +304,8 @@ class ControlPlane:
         )
 
     def _own_backup(self, cluster: Cluster, now: datetime) -> AsyncGenerator[bytes]:
-        return take(self._ports.store, self._ports.history, cluster, self._settings.version, now)
+        ports, release = self._ports, self._settings.version
+        return take(ports.store, ports.history, cluster, release, now, self.ledger.recent_files)
 
     async def run(self) -> None:
         """Follow the leader, copy and forget history, and campaign, until cancelled."""
@@ -302,7 +321,8 @@ class ControlPlane:
             self.state.observe(self._record_changed)
             self.state.observe_history(self._entry_added)
             tasks.create_task(loop.run(self._copy, self.state.changes))
-            tasks.create_task(loop.run_periodically(self._forget))
+            for each in (self._forget, self._keep, self.ledger.rooms):
+                tasks.create_task(loop.run_periodically(each))
             tasks.create_task(loop.run_periodically(self._write_refusals))
             tasks.create_task(self._comparison.run())
             tasks.create_task(self._freshness.run())
@@ -314,6 +334,7 @@ class ControlPlane:
             tasks.create_task(self._following.run())
             tasks.create_task(loop.run_periodically(self._loads))
             tasks.create_task(loop.run_periodically(self._cpu_week))
+            tasks.create_task(loop.run_periodically(self._budgets))
             tasks.create_task(loop.run_periodically(self.health))
             tasks.create_task(loop.run_periodically(self.alert_watch))
             tasks.create_task(self._unrecorded_sender().run())
@@ -394,9 +415,11 @@ class ControlPlane:
             snapshots=self._snapshots,
             providers=self._providers,
             health=lambda: self.health.tables,
+            budgets=self._budgets.uses,
             prometheus=self._ports.prometheus,
             receivers=self._ports.receivers,
             vaults=self._ports.vaults,
+            ledger=self.ledger,
             cpu_use=self._cpu_use,
         )
 

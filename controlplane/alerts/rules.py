@@ -12,6 +12,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
+from controlplane.costs.budgets import WARNING_PERCENT
 from shared.alerts import Severity
 from shared.units import GIB
 
@@ -57,7 +58,8 @@ class AlertRule(Struct, frozen=True, kw_only=True):
     Every replica has the figures of records, and those of the leader count. ``each_its_own``: every
     replica has other values, such as those of the nodes that send their samples to it; then all
     count. ``if_missing`` is the value where no replica exports the figure. With ``whole``, the
-    latest value also has to be below ``part`` of that figure.
+    latest value also has to be below ``part`` of that figure. With ``waits_for_figure``, an
+    alert stays for as long as the whole figure is missing.
     """
 
     name: str
@@ -77,6 +79,7 @@ class AlertRule(Struct, frozen=True, kw_only=True):
     whole: str = ""
     part: float = 1.0
     hidden_by: str = ""
+    waits_for_figure: bool = False
 
     def text(self, labels: Mapping[str, str], value: float) -> str:
         """Return the summary for one object; Prometheus makes the same."""
@@ -371,6 +374,27 @@ RULES: tuple[AlertRule, ...] = (
         for_s=MINUTE_S,
         severity=Severity.WARNING,
         summary="VMs of tenant {tenant} without a recent copy by standby {standby}: {value}",
+    ),
+    AlertRule(
+        name="budget_used",
+        figure="novacron_budget_used_percent",
+        by=("tenant",),
+        # The figure is rounded down to a whole number.
+        above=WARNING_PERCENT - 1,
+        for_s=0,
+        waits_for_figure=True,
+        severity=Severity.WARNING,
+        summary="Tenant {tenant} has used {value} % of this month's budget",
+    ),
+    AlertRule(
+        name="budget_at_risk",
+        figure="novacron_budget_expected_percent",
+        by=("tenant",),
+        above=100,
+        for_s=0,
+        waits_for_figure=True,
+        severity=Severity.WARNING,
+        summary="Tenant {tenant} will use {value} % of this month's budget if it goes on like this",
     ),
     AlertRule(
         name="old_guest_runs",

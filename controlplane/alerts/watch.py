@@ -143,6 +143,8 @@ class AlertWatch:
             if lasted_s < rule.window_s:
                 return FaultState.UNKNOWN
         table = self._figures.get(rule.figure)
+        if table is None and rule.waits_for_figure:
+            return FaultState.UNKNOWN
         if table is None or (rule.each_its_own and not _has(table, rule, subject)):
             return FaultState.MISSING
         # Where the records have all objects, one without a figure does not exist any more.

@@ -16,6 +16,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from controlplane.commands.identity.key_ends import near_ends
+from controlplane.costs.budgets import BudgetUse
 from controlplane.state import ClusterState
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.overdue_backups import BackupWatch
@@ -104,6 +105,14 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("tenant", "standby"),
         "VMs whose newest copy is older than four intervals of their standby.",
     ),
+    "novacron_budget_used_percent": (
+        ("tenant",),
+        "A tenant's costs in this month so far, as a share of its budget.",
+    ),
+    "novacron_budget_expected_percent": (
+        ("tenant",),
+        "A tenant's costs of the whole month if it goes on like this, as a share of its budget.",
+    ),
     "novacron_import_old_guest_runs": (
         ("import",),
         "1 if the old guest of an import runs, although the VM here has the right to.",
@@ -166,6 +175,7 @@ class HealthSources(Struct, frozen=True, kw_only=True):
     replicas: Callable[[], Iterable[Replica]]
     has_leader: Callable[[], bool]
     store: Callable[[], StoreHealth | None]
+    budgets: Callable[[], list[BudgetUse] | None] = list
 
 
 class HealthFigures:
@@ -203,6 +213,7 @@ class HealthFigures:
             (stored.record.name,): int(stored.record.old_runs_since is not None)
             for stored in self._state.all_of(Import)
         }
+        rows |= _of_budgets(self._sources.budgets())
         rows |= {name: {(): value} for name, value in self._of_cell()}
         # To free the memory of the last look takes some time of its own.
         await asyncio.sleep(0)
@@ -299,6 +310,18 @@ class HealthFigures:
             if position % NODES_AT_ONCE == 0:
                 await asyncio.sleep(0)
         return ends
+
+
+def _of_budgets(uses: list[BudgetUse] | None) -> dict[str, Rows]:
+    """Return the figures of budgets; none at all while their use is not known."""
+    if uses is None:
+        return {}
+    return {
+        "novacron_budget_used_percent": {(use.tenant_name,): use.used_percent for use in uses},
+        "novacron_budget_expected_percent": {
+            (use.tenant_name,): use.expected_percent for use in uses
+        },
+    }
 
 
 def _last_backup(cluster: Cluster) -> datetime:

@@ -11,6 +11,7 @@ from controlplane.rules.masks import PlacementRules
 from controlplane.services.checks.alert_routes import check_alert_routes
 from controlplane.services.checks.backups import check_backups
 from controlplane.services.checks.balance import check_balance, check_last_run
+from controlplane.services.checks.budgets import check_budgets
 from controlplane.services.checks.control_plane import (
     check_control_plane,
     check_replica_certificates,
@@ -59,8 +60,8 @@ _recent_ends: WeakKeyDictionary[ClusterState, Recent[list[KeyEnd]]] = WeakKeyDic
 async def list_findings(context: Context, principal: Principal) -> FindingList:
     """Return what is wrong or soon will be, and what is well; the worst first.
 
-    Users of a tenant get the findings of its VMs only. Everybody gets those of their own API keys,
-    and of those that they may delete. Raises Forbidden, Unavailable.
+    Users of a tenant get the findings of its VMs and its budget only. Everybody gets those of their
+    own API keys, and of those that they may delete. Raises Forbidden, Unavailable.
     """
     shared = await _of_scope(context, principal)
 
@@ -71,6 +72,7 @@ async def list_findings(context: Context, principal: Principal) -> FindingList:
     ends = await recent.get(context.clock, None, find_ends)
     own = findings_of(check_key_ends(context, principal, ends, context.clock.now()))
     own += findings_of(check_keys_at_proxies(context, principal))
+    own += findings_of(check_budgets(context, principal))
     return FindingList(at=shared.at, items=worst_first((*shared.items, *own)))
 
 

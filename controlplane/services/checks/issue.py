@@ -30,6 +30,7 @@ _NOUNS = {
     "backup-target": "backup target",
     "backup-plan": "backup plan",
     "import": "import",
+    "tenant": "tenant",
     "api-key": "API key",
     "identity-provider": "identity provider",
 }

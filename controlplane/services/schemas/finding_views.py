@@ -89,6 +89,8 @@ class FindingCode(enum.StrEnum):
     STANDBY_OVERDUE = "standby_overdue"
     STANDBY_FAILING = "standby_failing"
     VOLUME_SALVAGED = "volume_salvaged"
+    BUDGET_USED = "budget_used"
+    BUDGET_AT_RISK = "budget_at_risk"
     OPERATION_FAILED = "operation_failed"
     PROVIDER_UNUSABLE = "provider_unusable"
     ADMINS_NEED_PROVIDER = "admins_need_provider"

@@ -52,6 +52,10 @@ groups:
         expr: max by (plan) (last_over_time(novacron_vms_without_backup[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_with_overdue_standby
         expr: max by (tenant, standby) (last_over_time(novacron_vms_with_overdue_standby[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:budget_used_percent
+        expr: max by (tenant) (last_over_time(novacron_budget_used_percent[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:budget_expected_percent
+        expr: max by (tenant) (last_over_time(novacron_budget_expected_percent[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:import_old_guest_runs
         expr: max by (import) (last_over_time(novacron_import_old_guest_runs[3m]) and on (instance) novacron:trusted_replica)
       - alert: NovaCronNoLeader
@@ -266,6 +270,20 @@ groups:
         annotations:
           summary: "VMs of tenant {{ $labels.tenant }} without a recent copy by standby {{ $labels.standby }}: {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/standby-overdue.md
+      - alert: NovaCronBudgetUsed
+        expr: novacron:budget_used_percent > 79
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} has used {{ $value | printf `%.0f` }} % of this month's budget"
+          runbook_url: docs/runbooks/budget-used.md
+      - alert: NovaCronBudgetAtRisk
+        expr: novacron:budget_expected_percent > 100
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} will use {{ $value | printf `%.0f` }} % of this month's budget if it goes on like this"
+          runbook_url: docs/runbooks/budget-at-risk.md
       - alert: NovaCronOldGuestRuns
         expr: novacron:import_old_guest_runs > 0
         labels:

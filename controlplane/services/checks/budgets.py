@@ -1,0 +1,39 @@
+"""Tells a tenant's users that its budget is nearly used, or will not last for the month."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from controlplane.costs.budgets import WARNING_PERCENT
+from controlplane.services.checks.issue import NAME, Issue
+from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.schemas.finding_views import FindingCode
+
+_REMEDY = (
+    f"see what costs most (novacron --tenant {NAME} cost show --by vm), and stop or shrink VMs, or "
+    "have an administrator raise the budget; nothing is stopped for it"
+)
+
+
+def check_budgets(context: Context, principal: Principal) -> Iterator[Issue]:
+    if Permission.COSTS_READ not in principal.permissions:
+        return
+    for use in context.budgets() or ():
+        if not principal.sees_cell and use.tenant != principal.scope.tenant:
+            continue
+        if use.used_percent >= WARNING_PERCENT:
+            code, detail = FindingCode.BUDGET_USED, "has used most or all of this month's budget"
+        elif use.expected_percent > 100:
+            code, detail = FindingCode.BUDGET_AT_RISK, "will exceed this month's budget"
+        else:
+            continue
+        yield Issue(
+            code=code,
+            kind="tenant",
+            id=use.tenant,
+            name=use.tenant_name,
+            detail=detail,
+            own=f": {use.spent} of {use.budget} {use.currency} so far, and {use.expected} by the "
+            "month's end if it goes on like this",
+            remedy=_REMEDY,
+        )
