@@ -22,6 +22,7 @@ from controlplane.app import ControlPlane
 from controlplane.config import DEFAULT_CONFIG, ControlPlaneConfig
 from controlplane.images.download import fetcher
 from controlplane.images.files import ImageFolder
+from controlplane.ledger.files import LedgerFolder
 from controlplane.ovn.databases import OvnDatabases
 from controlplane.pki import end_of
 from controlplane.power.fence_agents import FenceAgents
@@ -31,6 +32,7 @@ from controlplane.replica_files import (
     etcd_tls,
     history_file,
     images_directory,
+    ledger_directory,
     metrics_directory,
     only_process,
     ovn_directory,
@@ -109,6 +111,7 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
     history_thread, planning_thread = ThreadOffload("history"), ThreadOffload("planning")
     image_threads = ThreadOffload("images", IMAGE_THREADS)
     password_thread, metrics_thread = ThreadOffload("passwords"), ThreadOffload("metrics")
+    ledger_thread = ThreadOffload("ledger")
     archive = AuditArchive(audit_directory(config.data_dir))
     history = History(history_file(config.data_dir), history_thread, archive)
     windows, points = Windows(), PointFolder(metrics_directory(config.data_dir))
@@ -142,6 +145,8 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
         vaults=TlsVaults(bootstrap.cluster.cell, _tls_files(config), agents_ca),
         ovn=_ovn(config, agents_ca, clock),
         providers=NetworkWire(),
+        ledger_files=LedgerFolder(ledger_directory(config.data_dir)),
+        ledger_work=ledger_thread,
     )
     replica = ControlPlane(_settings(config, end_of(tls.certificate)), ports)
     agents = _agents_port(bootstrap.cluster.cell, replica)
@@ -162,7 +167,7 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
         await store.close()
         await history.close()
         threads = (history_thread, planning_thread, image_threads, password_thread, metrics_thread)
-        for each in threads:
+        for each in (*threads, ledger_thread):
             each.close()
 
 

@@ -44,6 +44,8 @@ from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.election import ElectedTerm, SteppedDown
 from controlplane.encryption import Encryptor
 from controlplane.fencing.ports import Fencing
+from controlplane.ledger.book import Ledger
+from controlplane.ledger.times import LedgerTimes
 from controlplane.ovn.port import Databases, NoOvn
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.reconcilers import loop
@@ -59,6 +61,7 @@ from controlplane.reconcilers.cluster.compaction import CompactStore
 from controlplane.reconcilers.cluster.deadlines import ExpireOperations
 from controlplane.reconcilers.cluster.history import TrimCopiedHistory
 from controlplane.reconcilers.cluster.idempotency import ForgetOldKeys
+from controlplane.reconcilers.cluster.ledger import CloseDays, OpenLedger
 from controlplane.reconcilers.cluster.recovery import Recover
 from controlplane.reconcilers.identity.key_ends import WatchKeyEnds
 from controlplane.reconcilers.identity.logins import ForgetOldLogins, RotateSigningKeys
@@ -148,6 +151,8 @@ class LeaderDependencies(Struct, frozen=True):
     encryptor: Encryptor | None
     rng: random.Random
     alert_watch: AlertWatch
+    ledger: Ledger
+    ledger_times: LedgerTimes = LedgerTimes()
     power: PowerSwitch = NoPowerDevices()
     boot_id: str = ""
     loads: Callable[[], Mapping[str, float]] = dict
@@ -234,6 +239,7 @@ class Leader:
                 capacity = Capacity(parts.state, sessions, parts.scheduler, parts.loads)
                 await capacity.build(parts.offload)
                 term = self._term_parts(applier, sessions)
+                self._keep_ledger(tasks, term)
                 ovn = self._serve_ovn(tasks, term, elected)
                 sagas = self._sagas(term, capacity, ovn)
                 sessions.on_migration_report(sagas.wake)
@@ -297,7 +303,14 @@ class Leader:
             vaults=parts.vaults,
             encryptor=parts.encryptor,
             cpu_use=parts.cpu_use,
+            ledger=parts.ledger,
         )
+
+    def _keep_ledger(self, tasks: asyncio.TaskGroup, term: TermParts) -> None:
+        opening = OpenLedger(term)
+        tasks.create_task(loop.run(opening, term.state.changes))
+        closing = CloseDays(term, self._parts.ledger, opening, self._parts.ledger_times)
+        tasks.create_task(loop.run_periodically(closing))
 
     def _serve_ovn(
         self, tasks: asyncio.TaskGroup, term: TermParts, elected: ElectedTerm

@@ -35,6 +35,10 @@ def audit_directory(data_dir: Path) -> Path:
     return data_dir / "audit"
 
 
+def ledger_directory(data_dir: Path) -> Path:
+    return data_dir / "ledger"
+
+
 def metrics_directory(data_dir: Path) -> Path:
     return data_dir / "metrics"
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from controlplane.alerts.port import NoReceivers, Receivers
 from controlplane.commands.vm.migrations import MigrationLimits
@@ -16,6 +16,8 @@ from controlplane.encryption import Encryptor
 from controlplane.images.settings import ImageSettings
 from controlplane.issuer import CertificateIssuer
 from controlplane.leader import Bootstrap
+from controlplane.ledger.files import LedgerFiles, LedgerMemory
+from controlplane.ledger.times import LedgerTimes
 from controlplane.ovn.port import Databases, NoOvn
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.replica_images import ReplicaImagePorts
@@ -61,6 +63,7 @@ class ReplicaSettings(Struct, frozen=True, kw_only=True):
     boot_id: str = ""
     certificate_ends_at: datetime | None = None
     keys_file: Path | None = None
+    ledger: LedgerTimes = LedgerTimes()
 
 
 class ReplicaPorts(Struct, frozen=True):
@@ -70,6 +73,7 @@ class ReplicaPorts(Struct, frozen=True):
     its own then exempts them from garbage collection. ``issuer`` is set where this replica holds
     the nodes' CAs, ``encryptor`` where it has a key file. ``hashing`` runs the hashes of passwords.
     ``receivers`` take the messages about alerts. ``prometheus`` is set if one is configured.
+    ``ledger_work`` runs what reads or writes the ``ledger_files``, one piece of work at a time.
     """
 
     store: Store
@@ -94,3 +98,5 @@ class ReplicaPorts(Struct, frozen=True):
     vaults: VaultCalls = no_vaults
     ovn: Databases = NoOvn()
     providers: Wire = NoWire()
+    ledger_files: LedgerFiles = field(default_factory=LedgerMemory)
+    ledger_work: Offload = inline

@@ -19,7 +19,15 @@ from controlplane.cluster_backup.format import Summary
 from controlplane.cluster_backup.into_etcd import Present, look, refusals, too_large, write
 from controlplane.cluster_backup.restoration import Restoration, make_restoration, new_epoch
 from controlplane.config import DEFAULT_CONFIG, ControlPlaneConfig
-from controlplane.replica_files import etcd_tls, history_file, only_process, read_bootstrap
+from controlplane.ledger.day_file import decoded
+from controlplane.ledger.files import LedgerFolder
+from controlplane.replica_files import (
+    etcd_tls,
+    history_file,
+    ledger_directory,
+    only_process,
+    read_bootstrap,
+)
 from controlplane.store.etcd_pool import connect
 from controlplane.store.history import History
 from shared.clock import Clock
@@ -113,6 +121,7 @@ class _Restore:
             if faults:
                 raise RestoreRefused(tuple(faults))
             agree(plan)
+            self._write_ledger()
             await self._write_history()
             await write(store, plan.restoration, f"{self._rng.getrandbits(128):032x}")
             return plan
@@ -133,6 +142,13 @@ class _Restore:
             self._asked.also_awaited,
         )
         return Plan(summary=summary, present=present, restoration=restoration)
+
+    def _write_ledger(self) -> None:
+        """Add the backup's days to this replica's files; those from after the backup stay."""
+        folder = LedgerFolder(ledger_directory(self._config.data_dir))
+        for day, data in BackupFile(self._asked.file).ledger_files():
+            if decoded(day, folder.read(day)) is None:
+                folder.write(day, data)
 
     async def _write_history(self) -> None:
         """Add the missing entries to this replica's copy; entries from after the backup stay."""
@@ -165,5 +181,5 @@ def _hand_over(data_dir: Path) -> None:
     if os.geteuid() != 0:
         return
     owner = data_dir.stat()
-    for path in data_dir.iterdir():
-        os.chown(path, owner.st_uid, owner.st_gid)
+    for path in (*data_dir.iterdir(), *ledger_directory(data_dir).glob("*")):
+        os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)

@@ -193,6 +193,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/sign_on": ("controlplane.encryption", "controlplane.http_client", "shared"),
     # Days are made of history, and their room of the scheduler's snapshot.
     "controlplane/ledger": (
+        "controlplane.scheduler.request",
         "controlplane.scheduler.snapshot",
         "controlplane.state",
         "controlplane.store.history",

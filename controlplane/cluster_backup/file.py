@@ -5,10 +5,12 @@ from __future__ import annotations
 import gzip
 import zlib
 from collections.abc import Iterator
+from datetime import date
 from io import BufferedIOBase
+from itertools import groupby
 from pathlib import Path
 
-from controlplane.cluster_backup.format import BackupReader, Entry, Frame, Key, Summary
+from controlplane.cluster_backup.format import LEDGER_KEY, BackupReader, Entry, Frame, Key, Summary
 from shared.codec import unpack
 from shared.errors import RecordUnreadable
 from shared.model import HistoryEntry
@@ -37,11 +39,14 @@ class BackupFile:
 
     def keys(self) -> list[tuple[str, bytes]]:
         """Return etcd's keys and values."""
-        return [
-            (frame.key.decode("utf-8", "surrogateescape"), frame.value)
-            for frame in self._frames(BackupReader())
-            if isinstance(frame, Key)
-        ]
+        return [(key, value) for key, value in self._keys() if not key.startswith(LEDGER_KEY)]
+
+    def ledger_files(self) -> Iterator[tuple[date, bytes]]:
+        """Yield the files of the ledger's last days."""
+        for key, parts in groupby(self._keys(), key=lambda item: item[0]):
+            if key.startswith(LEDGER_KEY):
+                day = date.fromisoformat(key.removeprefix(LEDGER_KEY))
+                yield day, b"".join(value for _, value in parts)
 
     def history(self) -> Iterator[list[HistoryEntry]]:
         """Yield the replica's copy of history, oldest first, in lists of limited size."""
@@ -54,6 +59,11 @@ class BackupFile:
                 some = []
         if some:
             yield some
+
+    def _keys(self) -> Iterator[tuple[str, bytes]]:
+        for frame in self._frames(BackupReader()):
+            if isinstance(frame, Key):
+                yield frame.key.decode("utf-8", "surrogateescape"), frame.value
 
     def _frames(self, reading: BackupReader) -> Iterator[Frame]:
         with self._opened() as file:

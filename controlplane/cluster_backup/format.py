@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import date, datetime
 
 from msgspec import Struct
 
@@ -24,6 +24,9 @@ _KIND = b"NOVACRON BACKUP "
 _LENGTH_BYTES = 4
 # A value in etcd is at most 1.5 MiB, and so was every entry of history.
 FRAME_BYTES_MAX = 4 * 1024 * 1024
+# Keys that begin like this and end with a day are not etcd's, but parts of the ledger's files.
+LEDGER_KEY = "ledger/"
+_LEDGER_PART_BYTES = 1024 * 1024
 
 
 class Header(Struct, frozen=True, kw_only=True, tag="header"):
@@ -83,6 +86,12 @@ class BackupWriter:
         self._keys += 1
         # A foreign key below NovaCron's prefix may not be text.
         return self._sealed(_framed(Key(key.encode("utf-8", "surrogateescape"), value)))
+
+    def ledger_file(self, day: date, data: bytes) -> bytes:
+        parts = (
+            data[at : at + _LEDGER_PART_BYTES] for at in range(0, len(data), _LEDGER_PART_BYTES)
+        )
+        return b"".join(self.key(f"{LEDGER_KEY}{day}", part) for part in parts)
 
     def entry(self, body: bytes) -> bytes:
         self._entries += 1

@@ -1,13 +1,14 @@
 """Creates a backup: etcd's keys at one revision, and this replica's history up to then.
 
+The ledger's last files come with the keys, in parts, so that earlier releases can check a backup.
 The keys of running processes are left out: the leader key and the replicas' registrations.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
-from datetime import datetime
+from datetime import date, datetime
 
 from controlplane.cluster_backup.format import BackupWriter, Header
 from controlplane.store import keys
@@ -20,7 +21,12 @@ from shared.model import Cluster
 
 
 async def take(
-    store: Store, history: History, cluster: Cluster, release: str, now: datetime
+    store: Store,
+    history: History,
+    cluster: Cluster,
+    release: str,
+    now: datetime,
+    ledger_files: Callable[[], AsyncIterator[tuple[date, bytes]]] | None = None,
 ) -> AsyncGenerator[bytes]:
     """Yield the pieces of a backup; ``cluster`` is the record in this replica's memory.
 
@@ -38,6 +44,9 @@ async def take(
             if piece := head + reading.page(writing, page):
                 yield piece
     reading.check()
+    if ledger_files is not None:
+        async for day, data in ledger_files():
+            yield writing.ledger_file(day, data)
     after = 0
     while bodies := await history.bodies(after, reading.last_seq):
         after = bodies[-1][0]

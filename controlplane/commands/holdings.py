@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from datetime import datetime
 from typing import Protocol, TypeVar
 
-from shared.ledger import Holding, Note, seconds_of
+from msgspec import Struct
+
+from shared.ledger import Closing, Holding, Note, seconds_of
 from shared.model import AttemptState, Node, NodeState, Record, Vm
 from shared.vm_properties import devices_by_name, is_deleted
 from shared.volumes import Volume
@@ -28,6 +30,17 @@ class Changed(Records, Protocol):
     def changes_of(self, kind: type[R]) -> Iterator[tuple[R | None, R | None]]: ...
 
     def vms_on(self, node_id: str) -> Iterator[Vm]: ...
+
+    def nodes(self) -> Iterator[Node]: ...
+
+
+class NoteOrder(Struct, frozen=True, kw_only=True):
+    """What commands want in the note beside the changes: ``balance`` are ids of VMs and volumes."""
+
+    begins: bool = False
+    balance: tuple[str, ...] = ()
+    completes: bool = False
+    closing: Closing | None = None
 
 
 def holding_of(vm: Vm) -> Holding:
@@ -64,22 +77,36 @@ def held_by(records: Records, record: Vm | Volume | None) -> Held | None:
     return holding_of(record), _may_run(records, record)
 
 
-def note_of(changed: Changed, balance: Iterable[Vm | Volume] = ()) -> Note:
-    """Return what a transaction changes, with the holdings of the records in ``balance``."""
+def note_of(changed: Changed, order: NoteOrder) -> Note | None:
+    """Return the note of a transaction; None if it has nothing to say.
+
+    All its commands have the same time, so only the difference between its begin and end counts.
+    """
     lost, back, revived = _of_nodes(changed)
-    news = {record.id: held_by(changed, record) for record in (*balance, *revived)}
+    if order.begins:
+        off = sorted((n.id, seconds_of(n.state_since)) for n in changed.nodes() if n.is_off)
+        lost = {**dict(off), **lost}
+    news = {
+        each: held_by(changed, changed.find(Vm, each) or changed.find(Volume, each))
+        for each in (*order.balance, *revived)
+    }
     for before, after in (*changed.changes_of(Vm), *changed.changes_of(Volume)):
         record, held = after or before, held_by(changed, after)
         if record is not None and held != held_by(changed, before):
             news[record.id] = held
+    if not (news or lost or back) and order == NoteOrder():
+        return None
     present = [held for held in news.values() if held is not None]
     return Note(
         at_s=seconds_of(changed.now),
+        begins=order.begins,
         lost=lost,
         back=back,
         running=tuple(holding for holding, runs in present if runs),
         resting=tuple(holding for holding, runs in present if not runs),
         gone=tuple(record_id for record_id, held in news.items() if held is None),
+        completes=order.completes,
+        closing=order.closing,
     )
 
 
@@ -103,12 +130,12 @@ def _may_run(records: Records, vm: Vm) -> bool:
     return node is not None and node.boot_id == attempt.boot_id
 
 
-def _of_nodes(changed: Changed) -> tuple[dict[str, int], tuple[str, ...], list[Vm]]:
+def _of_nodes(changed: Changed) -> tuple[dict[str, int], tuple[str, ...], list[str]]:
     """Return the nodes that are lost, those that are back, and VMs that may run after all.
 
     These are on a node that was taken for off, and returns in the same boot.
     """
-    lost, back, revived = dict[str, int](), list[str](), list[Vm]()
+    lost, back, revived = dict[str, int](), list[str](), list[str]()
     for before, after in changed.changes_of(Node):
         if before is None:
             continue
@@ -116,8 +143,8 @@ def _of_nodes(changed: Changed) -> tuple[dict[str, int], tuple[str, ...], list[V
         if has_ended:
             is_silent = before.state is NodeState.SILENT
             lost[before.id] = seconds_of(before.state_since if is_silent else changed.now)
-            revived += [vm for vm in changed.vms_on(before.id) if _may_run(changed, vm)]
+            revived += [vm.id for vm in changed.vms_on(before.id) if _may_run(changed, vm)]
         is_news = has_ended or before.state is not NodeState.READY
         if after is None or (after.state is NodeState.READY and is_news):
             back.append(before.id)
-    return lost, tuple(back), sorted(revived, key=lambda vm: vm.id)
+    return lost, tuple(back), sorted(revived)

@@ -16,13 +16,17 @@ from msgspec import Struct
 
 from controlplane.commands.audit_chain import AUDIT_LEVEL, end_at, linked
 from controlplane.commands.audit_changes import describe
+from controlplane.commands.holdings import NoteOrder, note_of
 from controlplane.commands.object_names import name_in
 from controlplane.record_kinds import RESOURCES
 from controlplane.state import ClusterState, name_of
 from shared.audit import ChainEnd
+from shared.codec import pack
 from shared.errors import NotFound
 from shared.identity import Share, Tenant
 from shared.images import Image
+from shared.ledger import LedgerEntry
+from shared.ledger_head import LEDGER, LedgerHead
 from shared.migration import MigrationClaim
 from shared.model import (
     DEFAULT_TENANT,
@@ -89,6 +93,7 @@ class Savepoint(Struct, frozen=True):
     history_length: int
     trimmed_length: int
     gives_up_term: bool
+    note_order: NoteOrder
 
 
 class Transaction:
@@ -107,6 +112,7 @@ class Transaction:
         self._history: list[HistoryEntry] = []
         self._trimmed: list[int] = []
         self._gives_up_term = False
+        self._note_order = NoteOrder()
         self._ids = ids
         self.now = now
         self.term = term
@@ -429,6 +435,10 @@ class Transaction:
     def trim_history(self, seqs: list[int]) -> None:
         self._trimmed.extend(seqs)
 
+    def order_note(self, **parts: Any) -> None:
+        """Add fields of ``NoteOrder`` to the ledger's note of this transaction."""
+        self._note_order = msgspec.structs.replace(self._note_order, **parts)
+
     def give_up_term(self) -> None:
         """End the term once this is committed."""
         self._gives_up_term = True
@@ -437,7 +447,11 @@ class Transaction:
 
     def savepoint(self) -> Savepoint:
         return Savepoint(
-            dict(self._changes), len(self._history), len(self._trimmed), self._gives_up_term
+            dict(self._changes),
+            len(self._history),
+            len(self._trimmed),
+            self._gives_up_term,
+            self._note_order,
         )
 
     def rollback(self, savepoint: Savepoint) -> None:
@@ -445,9 +459,10 @@ class Transaction:
         del self._history[savepoint.history_length :]
         del self._trimmed[savepoint.trimmed_length :]
         self._gives_up_term = savepoint.gives_up_term
+        self._note_order = savepoint.note_order
 
     def size(self) -> int:
-        """Return the number of writes in the transaction."""
+        """Return the number of writes in the transaction; the ledger's note may need one more."""
         return len(self._changes) + len(self._history) + len(self._trimmed)
 
     def sealed(self, last_seq: int, audit: ChainEnd | None = None) -> SealedTransaction:
@@ -458,7 +473,7 @@ class Transaction:
         # An older release would drop the links, and also the names.
         detailed = self._has_audit_level()
         numbered: list[HistoryEntry] = []
-        for seq, entry in enumerate(self._history, start=last_seq + 1):
+        for seq, entry in enumerate(self._with_note(), start=last_seq + 1):
             placed = msgspec.structs.replace(self._named(entry) if detailed else entry, seq=seq)
             if detailed and isinstance(placed, AuditRecord):
                 placed = linked(placed, audit)
@@ -476,8 +491,29 @@ class Transaction:
             audit=audit,
         )
 
+    def _with_note(self) -> list[HistoryEntry]:
+        """Return the entries with the ledger's note, which gets its own only if none can carry it.
+
+        An audit record cannot: its link covers its fields.
+        """
+        has_ledger = self.find(LedgerHead, LEDGER) is not None
+        note = note_of(self, self._note_order) if has_ledger else None
+        entries = list(self._history)
+        if note is None:
+            return entries
+        for position, entry in enumerate(entries):
+            if not isinstance(entry, AuditRecord):
+                entries[position] = msgspec.structs.replace(entry, ledger=pack(note))
+                return entries
+        return [
+            *entries,
+            LedgerEntry(seq=0, id=self.new_id("note"), at=self.now, ledger=pack(note)),
+        ]
+
     def _named(self, entry: HistoryEntry) -> HistoryEntry:
         """Return an entry with the name of its object."""
+        if isinstance(entry, LedgerEntry):
+            return entry
         if isinstance(entry, FinishedOperation):
             return msgspec.structs.replace(entry, operation=self._completed(entry.operation))
         kind = entry.action if isinstance(entry, AuditRecord) else entry.kind

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from datetime import date, datetime
 from typing import Protocol, TypeVar
 
@@ -40,6 +40,10 @@ class LedgerReader(Protocol):
         """Return each node's room as it is."""
         ...
 
+    def recent_files(self) -> AsyncIterator[tuple[date, bytes]]:
+        """Yield this replica's intact files of the last closed days, for a backup; never raises."""
+        ...
+
 
 class NoLedger:
     """A ledger that has not begun."""
@@ -55,3 +59,7 @@ class NoLedger:
 
     async def room_now(self) -> Room:
         return ()
+
+    async def recent_files(self) -> AsyncIterator[tuple[date, bytes]]:
+        for each in tuple[tuple[date, bytes], ...]():
+            yield each

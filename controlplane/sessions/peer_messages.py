@@ -1,13 +1,14 @@
 """Defines the requests and answers between replicas: one answer for each request.
 
 A request goes to the leader (``ForwardedCommand``, ``AskNode``, ``Exchange``) or to any replica
-(``ReadFigures``, ``ReadCpuUse``, ``ReadHistory``, ``RedeemTicket``). A peer that cannot serve a
-request answers with a problem.
+(``ReadFigures``, ``ReadCpuUse``, ``ReadHistory``, ``ReadLedger``, ``RedeemTicket``). A peer that
+cannot serve a request answers with a problem.
 """
 
 from __future__ import annotations
 
 import hashlib
+from datetime import date
 
 from msgspec import Struct
 
@@ -30,6 +31,7 @@ PEER_METHOD = "/novacron.Replicas/Call"
 SEGMENT_MAX = 1_000
 # Bytes of an image in one part, which must fit into one gRPC message.
 IMAGE_PART_MAX = 3 * MIB
+LEDGER_PART_MAX = 3 * MIB
 # Objects in one request for figures: the largest page of a list.
 OBJECTS_MAX = 1_000
 
@@ -95,6 +97,13 @@ class ReadHistory(Struct, frozen=True, kw_only=True, tag="read_history"):
 
     after: int
     until: int
+
+
+class ReadLedger(Struct, frozen=True, kw_only=True, tag="read_ledger"):
+    """Ask for a part of the ledger's file of a day. Release 0.5 does not know this request."""
+
+    day: date
+    offset: int
 
 
 class ReadImageDigests(Struct, frozen=True, kw_only=True, tag="read_image_digests"):
@@ -184,6 +193,12 @@ class Segment(Struct, frozen=True, kw_only=True, tag="segment"):
         return found
 
 
+class LedgerPart(Struct, frozen=True, kw_only=True, tag="ledger_part"):
+    """A part shorter than ``LEDGER_PART_MAX`` is the last; a missing file is empty."""
+
+    data: bytes
+
+
 class ImagePart(Struct, frozen=True, kw_only=True, tag="image_part"):
     data: bytes
 
@@ -206,6 +221,7 @@ PeerRequest = (
     | ReadFigures
     | ReadCpuUse
     | ReadHistory
+    | ReadLedger
     | ReadImageDigests
     | ReadImage
     | RedeemTicket
@@ -217,6 +233,7 @@ PeerAnswer = (
     | FiguresRead
     | CpuUseRead
     | Segment
+    | LedgerPart
     | ImagePart
     | TicketRedeemed
     | PeerRefused

@@ -1,4 +1,4 @@
-"""Reads usage figures and segments of history from other replicas.
+"""Reads usage figures, segments of history and files of the ledger from other replicas.
 
 Each agent sends its samples to one replica at a time, and the others do not know which. So all
 replicas are asked at once, and their parts are merged. A peer that answers late is left out.
@@ -9,18 +9,22 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable
+from datetime import date
 from typing import TypeVar
 
 from msgspec.structs import replace
 
 from controlplane.sessions.leader_link import PeerCall
 from controlplane.sessions.peer_messages import (
+    LEDGER_PART_MAX,
     OBJECTS_MAX,
     FiguresRead,
+    LedgerPart,
     PeerAnswer,
     PeerRefused,
     ReadFigures,
     ReadHistory,
+    ReadLedger,
     Segment,
 )
 from controlplane.telemetry.metrics_history import MetricsHistory
@@ -38,6 +42,8 @@ Answer = TypeVar("Answer")
 FIGURES_LIMIT_S = 1.0
 # A segment is read from a disk.
 SEGMENT_LIMIT_S = 5.0
+# A file of the ledger is read after the report that is being made there.
+LEDGER_LIMIT_S = 20.0
 
 
 class PeerReads:
@@ -123,6 +129,19 @@ class PeerReads:
                 f"a replica did not report how much history it has: {silent}"
             ) from silent
         return best
+
+    def addresses(self) -> tuple[str, ...]:
+        return self._peers()
+
+    async def ledger_file(self, address: str, day: date) -> bytes:
+        """Return a peer's file of a day; nothing if it has none. Raises NovacronError."""
+        data = b""
+        while True:
+            request = ReadLedger(day=day, offset=len(data))
+            part = _expect(await self._call(address, request, LEDGER_LIMIT_S), LedgerPart).data
+            data += part
+            if len(part) < LEDGER_PART_MAX:
+                return data
 
     def _own_latest(self, objects: tuple[str, ...]) -> dict[str, Rates]:
         own = {each: self._windows.latest(each) for each in objects}

@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from datetime import date
 
 from controlplane.alerts.watch import AlertWatch
 from controlplane.commands.preconditions import Conditional
@@ -19,6 +20,7 @@ from controlplane.sessions.leader_link import Here
 from controlplane.sessions.peer_cpu_use import answer_cpu_use
 from controlplane.sessions.peer_messages import (
     IMAGE_PART_MAX,
+    LEDGER_PART_MAX,
     OBJECTS_MAX,
     SEGMENT_MAX,
     AgentList,
@@ -29,6 +31,7 @@ from controlplane.sessions.peer_messages import (
     FiguresRead,
     ForwardedCommand,
     ImagePart,
+    LedgerPart,
     NodeAnswered,
     PeerAnswer,
     PeerRefused,
@@ -38,6 +41,7 @@ from controlplane.sessions.peer_messages import (
     ReadHistory,
     ReadImage,
     ReadImageDigests,
+    ReadLedger,
     RedeemTicket,
     Segment,
     TicketRedeemed,
@@ -89,6 +93,7 @@ class PeerAnswers:
         alert_watch: AlertWatch,
         can_write: Callable[[], bool],
         cpu_week: CpuWeek,
+        ledger_file: Callable[[date], Awaitable[bytes]],
     ) -> None:
         """``redeem`` uses up a ticket of this replica at a time of the event loop.
 
@@ -108,6 +113,7 @@ class PeerAnswers:
         self._loads = loads
         self._alert_watch = alert_watch
         self._cpu_week = cpu_week
+        self._ledger_file = ledger_file
         self.copied = CopiedByPeers()
 
     async def answer(self, request: PeerRequest, identity: Identity) -> PeerAnswer:
@@ -131,6 +137,9 @@ class PeerAnswers:
             return await self._figures(request)
         if isinstance(request, ReadCpuUse):
             return await answer_cpu_use(self._cpu_week, request)
+        if isinstance(request, ReadLedger):
+            file = await self._ledger_file(request.day)
+            return LedgerPart(data=file[request.offset : request.offset + LEDGER_PART_MAX])
         if isinstance(request, ReadImageDigests):
             return ImagePart(data=await self._contents.digests(request.image))
         if isinstance(request, ReadImage):

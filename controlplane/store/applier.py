@@ -54,8 +54,8 @@ log = logging.getLogger(__name__)
 
 Result = TypeVar("Result")
 
-# etcd's default --max-txn-ops is 128; one write is the commit marker.
-GROUP_WRITES_MAX = 127
+# etcd's default --max-txn-ops is 128; one write is the commit marker, one may be the ledger's note.
+GROUP_WRITES_MAX = 126
 # At 25 commands a group and 3 ms a commit this is half a second of work; more is refused at once.
 WAITING_COMMANDS_MAX = 4096
 # A planned end of the term waits this long for the group under way: a commit takes milliseconds,

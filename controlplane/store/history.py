@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from datetime import datetime
 from functools import partial
 from itertools import islice, takewhile
@@ -37,18 +37,23 @@ from controlplane.store.history_query import PAGE_MAX, RowQuery
 from shared.codec import pack, unpack
 from shared.errors import Overloaded, RecordUnreadable, Unavailable
 from shared.executor import Offload
+from shared.ledger import LedgerEntry
 from shared.model import (
     DEFAULT_TENANT,
     AuditRecord,
+    Event,
     FinishedOperation,
     HistoryEntry,
     Operation,
 )
+from shared.units import MIB
 
 T = TypeVar("T")
 
 # Rows deleted in one transaction. It takes about 10 ms, which blocks the thread.
 FORGET_MAX = 1000
+# A segment must fit into one message to a peer, and notes of the ledger can be large.
+SEGMENT_BYTES_MAX = 3 * MIB
 # Entries whose names are listed at once, if that was not done when they came.
 NAMED_AT_ONCE = 2000
 # Only a person with an SQLite tool locks this file, and waiting blocks the thread.
@@ -324,9 +329,15 @@ class History:
         rows = self._database.execute(
             "SELECT seq, body FROM history WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?",
             (after, until, limit),
-        ).fetchall()
-        dense = takewhile(lambda row: row[1][0] == rows[0][0] + row[0], enumerate(rows))
-        return tuple(_entry(body) for _, (_, body) in dense)
+        )
+        entries, size_bytes = list[HistoryEntry](), 0
+        with closing(rows):
+            for seq, body in rows:
+                size_bytes += len(body)
+                if entries and (seq != entries[-1].seq + 1 or size_bytes > SEGMENT_BYTES_MAX):
+                    break
+                entries.append(_entry(body))
+        return tuple(entries)
 
     def _forget(self, before: datetime, below: int) -> int:
         oldest = self._database.execute(
@@ -378,7 +389,7 @@ class History:
             suitable = (
                 each
                 for each in named
-                if not isinstance(each, FinishedOperation) and matches(each, wanted)
+                if isinstance(each, Event | AuditRecord) and matches(each, wanted)
             )
             found.update((each.seq, each) for each in islice(suitable, wanted.limit))
         merged = [found[seq] for seq in sorted(found)]
@@ -501,6 +512,8 @@ def _entry_in(row: tuple[int, bytes]) -> HistoryEntry:
 
 def _row(entry: HistoryEntry) -> tuple[object, ...]:
     body = pack(entry)
+    if isinstance(entry, LedgerEntry):
+        return (entry.seq, "ledger", entry.id, "", "", "", body)
     if isinstance(entry, FinishedOperation):
         operation = entry.operation
         return (

@@ -132,5 +132,4 @@ def name_of(entry: HistoryEntry) -> str:
     if isinstance(entry, Event) and not entry.name:
         # Events of creations and deletions have always had the name among their data.
         return str(entry.data.get("name") or "")
-    assert isinstance(entry, Event | AuditRecord), "history has no other entries"
-    return entry.name
+    return entry.name if isinstance(entry, Event | AuditRecord) else ""

@@ -11,6 +11,7 @@ from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from controlplane.app import ControlPlane
+from controlplane.ledger.files import LedgerMemory
 from controlplane.replica_images import ReplicaImagePorts
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.authentication import Authenticator, authenticator_of
@@ -65,6 +66,7 @@ class SimReplica:
         self._disk = History(None, inline)
         self._points = PointMemory()
         self.cpu_week = PointMemory()
+        self.ledger_files = LedgerMemory()
         self.images = ImageDisk()
         self.slow_disk_s: tuple[float, float] | None = None
         self._started = 0
@@ -158,6 +160,8 @@ class SimReplica:
             vaults=VaultsOfProcess(cluster.network, process, cluster.vaults),
             ovn=self.ovn,
             providers=cluster.providers,
+            ledger_files=self.ledger_files,
+            ledger_work=process.offload,
         )
         process.at_death(self.ovn.kill)
         settings = ReplicaSettings(

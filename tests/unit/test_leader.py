@@ -19,6 +19,9 @@ from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.election import ElectedTerm
 from controlplane.leader import Bootstrap, Leader, LeaderDependencies
+from controlplane.ledger.book import Ledger
+from controlplane.ledger.files import LedgerMemory
+from controlplane.ledger.rooms import Rooms
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.state import ClusterState
@@ -65,6 +68,7 @@ class Replica:
         self.informer = Informer(self.store, self.state)
         self.history = History(None, inline)
         self.clock = LoopClock()
+        rooms = Rooms(self.state, SchedulerSettings(), self.clock, inline)
         self.leader = Leader(
             LeaderDependencies(
                 store=self.store,
@@ -83,6 +87,9 @@ class Replica:
                 encryptor=None,
                 rng=random.Random(1),
                 alert_watch=AlertWatch(dict, tuple, self.clock, inline),
+                ledger=Ledger(
+                    self.state, LedgerMemory(), self.history, None, rooms, self.clock, inline
+                ),
             )
         )
         self.following = asyncio.ensure_future(self.informer.run(lambda: None))

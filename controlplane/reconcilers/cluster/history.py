@@ -6,11 +6,11 @@ etcd no longer has it. This order keeps history without a gap.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from datetime import timedelta
-from typing import Protocol
 
 from controlplane.commands.cluster.cluster import TRIM_MAX, TrimHistory
+from controlplane.ledger.notes import PeerHistory
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
 from controlplane.store.history import FORGET_MAX, History
@@ -22,17 +22,6 @@ KEPT_IN_ETCD = 500
 COPY_MAX = 1000
 # At about 430 bytes an entry: a cluster with an entry a second comes to 1.1 GB.
 KEPT_DAYS = 30
-
-
-class PeerHistory(Protocol):
-    """History entries that other replicas have."""
-
-    async def segment(self, after: int, until: int) -> tuple[HistoryEntry, ...]:
-        """Return entries in (``after``, ``until``] without a gap, or none when no peer has any.
-
-        Raises Unavailable.
-        """
-        ...
 
 
 class CopyHistory:
@@ -100,8 +89,12 @@ class TrimCopiedHistory:
             await self._term.applier.submit(TrimHistory(seqs=tuple(old)))
 
 
+async def _no_ledger() -> int | None:
+    return None
+
+
 class ForgetHistory:
-    """Deletes entries older than ``KEPT_DAYS``, on every replica.
+    """Deletes entries older than ``KEPT_DAYS`` that the ledger no longer needs, on every replica.
 
     Audit records move to the replica's archive, for as long as the cluster's settings say.
     """
@@ -109,7 +102,15 @@ class ForgetHistory:
     name = "history retention"
     period_s = 3600.0
 
-    def __init__(self, state: ClusterState, history: History, clock: Clock) -> None:
+    def __init__(
+        self,
+        state: ClusterState,
+        history: History,
+        clock: Clock,
+        filed_seq: Callable[[], Awaitable[int | None]] = _no_ledger,
+    ) -> None:
+        """``filed_seq`` returns the last entry that is in the ledger's files."""
+        self._filed_seq = filed_seq
         self._state = state
         self._history = history
         self._clock = clock
@@ -117,8 +118,10 @@ class ForgetHistory:
     async def reconcile(self) -> None:
         now, cluster = self._clock.now(), self._state.cluster()
         before = now - timedelta(days=KEPT_DAYS)
-        in_etcd = min(self._state.history, default=self._state.last_seq + 1)
-        while await self._history.forget(before, below=in_etcd) == FORGET_MAX:
+        below = min(self._state.history, default=self._state.last_seq + 1)
+        if (filed := await self._filed_seq()) is not None:
+            below = min(below, filed + 1)
+        while await self._history.forget(before, below=below) == FORGET_MAX:
             pass
         if cluster is not None:
             await self._history.expire_archive(now - timedelta(days=cluster.audit.keep_days))

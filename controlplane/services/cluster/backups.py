@@ -26,7 +26,8 @@ async def back_up(context: Context, principal: Principal) -> AsyncGenerator[byte
     if cluster is None:
         raise Unavailable("this replica has not read the cluster's record yet")
     now = context.clock.now()
-    pieces = take(context.store, context.history, cluster, context.version, now)
+    files = context.ledger.recent_files
+    pieces = take(context.store, context.history, cluster, context.version, now, files)
     return _recorded(context, principal, pieces, now)
 
 

@@ -17,7 +17,7 @@ from controlplane.services.revisions import seq_after
 from controlplane.state import ClusterState
 from controlplane.store.history_filter import EntryFilter, matches
 from shared.errors import HistoryGone
-from shared.model import AuditRecord, Event, FinishedOperation
+from shared.model import AuditRecord, Event
 
 Entry = Event | AuditRecord
 
@@ -46,9 +46,7 @@ async def _range_after(context: Context, wanted: EntryFilter) -> EventRange:
     found, whole = _in_state(state, wanted)
     if not whole:
         older = [
-            entry
-            for entry in await context.history.entries(wanted)
-            if not isinstance(entry, FinishedOperation)
+            entry for entry in await context.history.entries(wanted) if isinstance(entry, Entry)
         ]
         if len(older) <= limit:
             newest = older[-1].seq if older else wanted.since
@@ -66,11 +64,7 @@ async def newest_entries(context: Context, wanted: EntryFilter) -> tuple[Entry, 
     if missing and floor > wanted.since:
         older = replace(wanted, until=floor, limit=missing, newest=True)
         found = [
-            *(
-                entry
-                for entry in await context.history.entries(older)
-                if not isinstance(entry, FinishedOperation)
-            ),
+            *(entry for entry in await context.history.entries(older) if isinstance(entry, Entry)),
             *found,
         ]
     return tuple(with_name(context.state, each) for each in found)
@@ -117,7 +111,7 @@ def _in_state(state: ClusterState, wanted: EntryFilter) -> tuple[list[Entry], bo
         entry = state.history.get(seq)
         if entry is None:
             whole = False
-        elif not isinstance(entry, FinishedOperation) and matches(entry, wanted):
+        elif isinstance(entry, Entry) and matches(entry, wanted):
             found.append(entry)
             if len(found) == wanted.limit:
                 break
@@ -135,7 +129,7 @@ def _newest_in_state(state: ClusterState, wanted: EntryFilter) -> tuple[list[Ent
         entry = state.history.get(seq)
         if entry is None:
             break
-        if not isinstance(entry, FinishedOperation) and matches(entry, wanted):
+        if isinstance(entry, Entry) and matches(entry, wanted):
             found.append(entry)
         seq -= 1
     return found[::-1], seq

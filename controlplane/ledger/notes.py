@@ -1,0 +1,120 @@
+"""Reads the ledger's notes from history: from memory, this replica's copy, or its peers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from datetime import datetime
+from itertools import takewhile
+from typing import Protocol
+
+from controlplane.ledger.replay import Step
+from controlplane.state import ClusterState
+from controlplane.store.history import History
+from shared.errors import Unavailable
+from shared.ledger import seconds_of
+from shared.model import AuditRecord, Event, HistoryEntry
+
+ENTRIES_AT_ONCE = 1000
+
+
+class PeerHistory(Protocol):
+    """History entries that other replicas have."""
+
+    async def segment(self, after: int, until: int) -> tuple[HistoryEntry, ...]:
+        """Return entries in (``after``, ``until``] without a gap, or none when no peer has any.
+
+        Raises Unavailable.
+        """
+        ...
+
+
+class Notes:
+    """The steps after a ``seq``, up to ``seen``, for one task at a time.
+
+    A hole is where no replica has entries. Methods raise Unavailable if one could not be asked.
+    """
+
+    def __init__(self, state: ClusterState, history: History, peers: PeerHistory, seq: int) -> None:
+        self._state = state
+        self._history = history
+        self._peers = peers
+        self._holes: list[Step] = []
+        self.steps: list[Step] = []
+        self.after = self.seen = seq
+
+    @property
+    def has_holes(self) -> bool:
+        return bool(self._holes)
+
+    def first_loss(self) -> Step | None:
+        """Return the first hole that no restore explains: a replica that is away may fill it."""
+        return next((hole for hole in self._holes if hole.backup_s is None), None)
+
+    def drop(self, seq: int) -> None:
+        """Forget the steps up to a ``seq``."""
+        if seq > self.after:
+            self.steps = [step for step in self.steps if step.seq > seq]
+            self._holes = [step for step in self._holes if step.seq > seq]
+            self.after, self.seen = seq, max(seq, self.seen)
+
+    async def read_on(self, until: int, *, past_losses: bool = True) -> None:
+        """Read up to a ``seq`` that this replica has heard of, or else to the first loss."""
+        await self._look_into_losses()
+        while self.seen < until and (past_losses or self.first_loss() is None):
+            entries = await self._next(self.seen, until)
+            if not entries:
+                raise Unavailable("no replica has the newest entries of history: try again")
+            if entries[0].seq > self.seen + 1:
+                hole = Step(after=self.seen, seq=entries[0].seq - 1, backup_s=_backup_s(entries))
+                self._holes.append(hole)
+                self.steps.append(hole)
+            self.steps += [
+                Step(after=entry.seq - 1, seq=entry.seq, note=entry.ledger)
+                for entry in entries
+                if not isinstance(entry, AuditRecord) and entry.ledger
+            ]
+            self.seen = entries[-1].seq
+            await asyncio.sleep(0)
+
+    async def _look_into_losses(self) -> None:
+        """Go back to a hole of which some replica has entries after all."""
+        for hole in self._holes:
+            if hole.backup_s is None and await self._next(hole.after, hole.seq):
+                self.steps = [step for step in self.steps if step.seq <= hole.after]
+                self._holes = [step for step in self._holes if step.seq <= hole.after]
+                self.seen = hole.after
+                return
+
+    async def _next(self, after: int, until: int) -> Sequence[HistoryEntry]:
+        """Return the first entries in (``after``, ``until``] that anybody has, without a gap."""
+        found = [self._in_memory(after + 1, until)]
+        if found[0]:
+            return found[0]
+        # Before the copies are read: what leaves the memory meanwhile is in them.
+        first = min((seq for seq in self._state.history if seq > after), default=until + 1)
+        found.append(self._in_memory(first, until))
+        failed: Unavailable | None = None
+        try:
+            found.append(await self._history.segment(after, until, ENTRIES_AT_ONCE))
+        except Unavailable as error:
+            failed = error
+        if not (found[-1] and found[-1][0].seq == after + 1):
+            found.append(await self._peers.segment(after, min(until, first - 1)))
+        best = min(filter(None, found), key=lambda entries: entries[0].seq, default=())
+        if failed is not None and not (best and best[0].seq == after + 1):
+            raise failed
+        return best
+
+    def _in_memory(self, first: int, until: int) -> Sequence[HistoryEntry]:
+        history = self._state.history
+        seqs = range(first, min(until + 1, first + ENTRIES_AT_ONCE))
+        return [history[seq] for seq in takewhile(history.__contains__, seqs)]
+
+
+def _backup_s(entries: Sequence[HistoryEntry]) -> int | None:
+    """Return the time of the backup, if the entries begin with those of its restore."""
+    for entry in entries[:2]:
+        if isinstance(entry, Event) and entry.kind == "cluster.restored":
+            return seconds_of(datetime.fromisoformat(entry.data["backup_at"]))
+    return None

@@ -1,0 +1,98 @@
+"""Watches the room of the nodes, and remembers that of each day's fullest hour."""
+
+from __future__ import annotations
+
+import math
+from datetime import date
+
+from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
+from controlplane.scheduler.snapshot import NodeView, build_snapshot
+from controlplane.state import ClusterState
+from shared.clock import Clock
+from shared.executor import Offload
+from shared.ledger import NodeRoom, PoolRoom, Room
+from shared.model import NodeState
+
+# A day stays open for a week at most, unless there is no leader.
+DAYS_KEPT = 10
+
+
+class Rooms:
+    """Runs on every replica, so that a new leader knows the day, too.
+
+    VMs that are off at night would be missing at the hour at which a day is closed.
+    """
+
+    name = "room of the nodes"
+    period_s = 3600.0
+
+    def __init__(
+        self,
+        state: ClusterState,
+        settings: SchedulerSettings,
+        clock: Clock,
+        offload: Offload,
+    ) -> None:
+        self._state = state
+        self._settings = settings
+        self._clock = clock
+        self._offload = offload
+        self._fullest: dict[date, Room] = {}
+        self._latest: tuple[int, Room] = (-1, ())
+
+    async def reconcile(self) -> None:
+        await self.now()
+
+    async def now(self) -> Room:
+        revision, room = self._latest
+        if revision != self._state.revision:
+            revision = self._state.revision
+            settings = scheduler_settings(self._state.cluster(), self._settings)
+            nodes = [stored.record for stored in self._state.nodes.values()]
+            vms = [stored.record for stored in self._state.vms.values()]
+
+            def make() -> Room:
+                views = build_snapshot(nodes, vms, settings).nodes
+                return tuple(_room_of(views[each]) for each in sorted(views) if views[each].known)
+
+            room = await self._offload(make)
+            self._latest = revision, room
+        today = self._clock.now().date()
+        if _promised_mib(room) >= _promised_mib(self._fullest.get(today, ())):
+            self._fullest[today] = room
+        if len(self._fullest) > DAYS_KEPT:
+            del self._fullest[min(self._fullest)]
+        return room
+
+    async def of(self, day: date) -> Room:
+        """Return the room of a day that is not closed; the present one if it was not seen."""
+        present = await self.now()
+        return self._fullest.get(day) or present
+
+
+def _promised_mib(room: Room) -> int:
+    return sum(node.promised_memory_mib for node in room)
+
+
+def _room_of(node: NodeView) -> NodeRoom:
+    pages = node.hugepages.values()
+    return NodeRoom(
+        id=node.id,
+        name=node.name,
+        labels=node.labels,
+        vcpus=node.vcpus_limit,
+        promised_vcpus=node.allocated_vcpus,
+        memory_mib=node.memory_limit_mib + sum(each.capacity for each in pages),
+        promised_memory_mib=node.allocated_memory_mib + sum(each.allocated for each in pages),
+        pools={
+            name: PoolRoom(
+                capacity_gib=math.floor(pool.capacity_gib),
+                used_gib=max(0, math.floor(pool.capacity_gib - pool.reported_free_gib)),
+                promised_gib=pool.promised_gib,
+                shared=name in node.shared_pools,
+            )
+            for name, pool in node.pools.items()
+        },
+        devices={name: device.capacity for name, device in node.devices.items()},
+        is_ready=node.state is NodeState.READY,
+    )
