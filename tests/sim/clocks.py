@@ -16,7 +16,8 @@ BIRTH = datetime(2030, 1, 1, tzinfo=UTC)
 
 
 class HostClock:
-    def __init__(self) -> None:
+    def __init__(self, birth: datetime = BIRTH) -> None:
+        self._birth = birth
         self.rate = 1.0
         self.date_off_s = 0.0
         self._since_s = 0.0
@@ -40,4 +41,4 @@ class HostClock:
         self.rate = rate
 
     def date(self, true_s: float) -> datetime:
-        return BIRTH + timedelta(seconds=self.own_s(true_s) + self.date_off_s)
+        return self._birth + timedelta(seconds=self.own_s(true_s) + self.date_off_s)

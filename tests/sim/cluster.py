@@ -46,7 +46,7 @@ from shared.protocol import (
     TelemetryMessage,
 )
 from shared.virtualization import KVM
-from tests.sim.clocks import HostClock
+from tests.sim.clocks import BIRTH, HostClock
 from tests.sim.commits import committed
 from tests.sim.etcd import Commit, EtcdHosts
 from tests.sim.network import Kinds, Network, NetworkSettings
@@ -95,6 +95,7 @@ class ClusterSettings(Struct, frozen=True, kw_only=True):
     ``backups``: they can back VMs up. ``ovn``: nodes have OVN; replicas always have.
 
     ``kvm``: guests are not emulated. ``held_up_share`` of the calls to libvirt take seconds.
+    ``birth`` is the date at which the simulation begins.
     """
 
     replicas: int = 1
@@ -107,6 +108,7 @@ class ClusterSettings(Struct, frozen=True, kw_only=True):
     backups: bool = False
     ovn: bool = False
     kvm: bool = False
+    birth: datetime = BIRTH
     network: NetworkSettings = NetworkSettings()
     election: ElectionSettings = ElectionSettings()
     sessions: AgentSessionSettings = AgentSessionSettings()
@@ -204,7 +206,7 @@ class SimCluster:
 
     def host_clock(self, host: str) -> HostClock:
         """Return a machine's own clock; an empty name gives a clock that is always right."""
-        return self._host_clocks.setdefault(host, HostClock())
+        return self._host_clocks.setdefault(host, HostClock(self.settings.birth))
 
     def set_rate(self, host: str, rate: float) -> None:
         """Let a machine's clock run at another rate, its timers too."""

@@ -67,7 +67,6 @@ from shared.errors import (
 from shared.identity import Role, Session, User
 from shared.model import DEFAULT_TENANT
 from tests.sign_on.own_provider import COMPANY, OFFICE
-from tests.sim.clocks import BIRTH
 from tests.sim.cluster import SimCluster
 from tests.sim.invariants.teams import REFUSED_AFTER_S
 from tests.sim.provider import SimProvider
@@ -289,7 +288,7 @@ class Company:
     async def age_session(self, person: str, held: Held, left_s: float) -> None:
         """Let a new session, and all that will come from it, have only so much time left."""
         end_s, fact = true_time_s() + left_s, f"the hours of {held.session}"
-        began_at = _date(end_s) - (PROGRAM_LASTS if person == PROGRAM else SIGN_ON_LASTS)
+        began_at = self._date(end_s) - (PROGRAM_LASTS if person == PROGRAM else SIGN_ON_LASTS)
         await self.visitor.apply(BackdateSession(held.session, began_at))
         held.grounds += (fact,)
         self._cluster.observe(Taken(fact, max(end_s, true_time_s()), end_s))
@@ -297,7 +296,7 @@ class Company:
     async def age_keys(self, person: str, held: Held, left_s: float) -> None:
         """Let a person's keys have only so much time left before they need another sign-on."""
         end_s = true_time_s() + left_s
-        await self.visitor.apply(BackdateSignOns(held.account, _date(end_s) - KEYS_LAST))
+        await self.visitor.apply(BackdateSignOns(held.account, self._date(end_s) - KEYS_LAST))
         fact = _recent(held.provider, person)
         self._cluster.observe(Taken(fact, max(end_s, true_time_s()), end_s))
 
@@ -330,11 +329,14 @@ class Company:
         if Permission.VMS_READ in who.permissions:
             self.outcomes["sign-on: act succeeded"] += 1
             does = "changes" if Permission.VMS_WRITE in who.permissions else "sees"
-            date_s = (context.clock.now() - BIRTH).total_seconds()
+            date_s = (context.clock.now() - self._date(0.0)).total_seconds()
             roles = self._roles(held.account, does)
             self._cluster.observe(
                 Acted(f"{what} {does} VMs", held.grounds, roles, true_time_s(), date_s)
             )
+
+    def _date(self, time_s: float) -> datetime:
+        return self._cluster.settings.birth + timedelta(seconds=time_s)
 
     def _roles(self, account: str, does: str) -> tuple[tuple[str, ...], ...]:
         by_groups = (
@@ -442,7 +444,3 @@ def _member(provider: str, person: str, group: str) -> str:
 
 def _recent(provider: str, person: str) -> str:
     return f"the days since {person} signed on at {provider}"
-
-
-def _date(time_s: float) -> datetime:
-    return BIRTH + timedelta(seconds=time_s)
