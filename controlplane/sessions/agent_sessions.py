@@ -27,6 +27,7 @@ from controlplane.sessions.cleanups import cleanup_of
 from controlplane.sessions.cloud_init import with_seed
 from controlplane.sessions.desired import desired_of, is_repeated, task_in
 from controlplane.sessions.image_orders import image_orders
+from controlplane.sessions.migration_secrets import with_secrets
 from controlplane.sessions.peer_messages import AgentList
 from controlplane.sessions.revocation import check_admitted
 from controlplane.sessions.session import AgentChannel, AgentSession, Said
@@ -46,7 +47,6 @@ from shared.errors import (
 )
 from shared.ids import IdSource
 from shared.images import Image
-from shared.migration import MigrationStage
 from shared.model import Node, NodeState, Record, Vm
 from shared.problems import problem_of
 from shared.protocol import (
@@ -61,10 +61,8 @@ from shared.protocol import (
     ImageProgress,
     InSync,
     InventoryReport,
-    MigrationOrder,
     MigrationProgress,
     MigrationReport,
-    MigrationRole,
     Query,
     Rejected,
     ReportsTogether,
@@ -88,13 +86,6 @@ GREETINGS_MAX = 16
 # Agents that may wait for their greeting, their hellos unread: slightly more than can be greeted at
 # 5 ms each before the first one times out. Further agents are rejected and retry with back-off.
 GREETINGS_WAITING_MAX = 4000
-# The stages in which a node needs data that the other node has prepared.
-_NEEDS_OTHER_END = frozenset(
-    {
-        (MigrationRole.SOURCE, MigrationStage.TRANSFER),
-        (MigrationRole.DESTINATION, MigrationStage.PREPARE),
-    }
-)
 # Queries wait for an agent this long; a console log is read in well under a second.
 QUERY_TIMEOUT_S = 10.0
 QUERIES_PER_NODE_MAX = 16
@@ -534,19 +525,8 @@ class AgentSessions:
             desired = with_seed(desired, stored.record, self._state, self._encryptor)
         if desired is None or desired.migration is None:
             return desired
-        return replace(desired, migration=self._with_secrets(stored.record, desired.migration))
-
-    def _with_secrets(self, vm: Vm, order: MigrationOrder) -> MigrationOrder:
-        """Return an order with the data that the other end has prepared, which is never stored."""
-        claim = vm.status.migration
-        part = (order.role, order.stage)
-        if claim is None or claim.destination is None or part not in _NEEDS_OTHER_END:
-            return order
-        comes = order.role is MigrationRole.DESTINATION
-        report = self.migration_report(vm.id, claim.source if comes else claim.destination)
-        if report is None or report.generation != claim.generation:
-            return order
-        return replace(order, files=report.files) if comes else replace(order, target=report.target)
+        order = with_secrets(stored.record, desired.migration, self.migration_report)
+        return replace(desired, migration=order)
 
     def _image(self, image_id: str) -> Image | None:
         stored = self._state.images.get(image_id)
