@@ -29,6 +29,7 @@ from controlplane.reconcilers import loop
 from controlplane.reconcilers.alert.unrecorded_alerts import AlertsWithoutStore
 from controlplane.reconcilers.backup.own_backups import OwnBackup
 from controlplane.reconcilers.cluster.history import CopyHistory, ForgetHistory
+from controlplane.reconcilers.forecast.orders import DueOrders
 from controlplane.reconcilers.identity.key_uses import RecordKeyUses
 from controlplane.reconcilers.identity.provider_checks import CheckProviders
 from controlplane.reconcilers.identity.refusals import WriteRefusals
@@ -38,6 +39,7 @@ from controlplane.replica_images import ImageDependencies, ReplicaImages
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.console_tickets import ConsoleTickets
 from controlplane.services.context import Consoles, Context, Leadership
+from controlplane.services.forecast.kept import KeptForecasts
 from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.node import admission
@@ -165,6 +167,7 @@ class ControlPlane:
         )
         self._following = self._follower_sync()
         self._budgets = BudgetWatch(self.state, lambda: self.context().ledger, ports.clock)
+        self._forecasts, self._due_orders = KeptForecasts(), DueOrders(self.context)
         self.health = HealthFigures(self.state, self._health_sources())
         self.peers = self._peer_answers()
 
@@ -245,6 +248,7 @@ class ControlPlane:
             replicas=self.replicas,
             has_leader=self._has_leader,
             store=lambda: self._space.health,
+            due_orders=lambda: self._due_orders.rows,
             budgets=self._budgets.uses,
         )
 
@@ -335,6 +339,7 @@ class ControlPlane:
             tasks.create_task(loop.run_periodically(self._loads))
             tasks.create_task(loop.run_periodically(self._cpu_week))
             tasks.create_task(loop.run_periodically(self._budgets))
+            tasks.create_task(loop.run_periodically(self._due_orders))
             tasks.create_task(loop.run_periodically(self.health))
             tasks.create_task(loop.run_periodically(self.alert_watch))
             tasks.create_task(self._unrecorded_sender().run())
@@ -419,6 +424,7 @@ class ControlPlane:
             prometheus=self._ports.prometheus,
             receivers=self._ports.receivers,
             vaults=self._ports.vaults,
+            forecasts=self._forecasts,
             ledger=self.ledger,
             cpu_use=self._cpu_use,
         )

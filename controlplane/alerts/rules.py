@@ -397,6 +397,16 @@ RULES: tuple[AlertRule, ...] = (
         summary="Tenant {tenant} will use {value} % of this month's budget if it goes on like this",
     ),
     AlertRule(
+        name="order_due",
+        figure="novacron_order_due",
+        by=("resource", "pool"),
+        above=0,
+        # The forecast keeps its dates steady.
+        for_s=5 * MINUTE_S,
+        severity=Severity.WARNING,
+        summary="Order hardware within a week: {resource}[ {pool}] may be full before it arrives",
+    ),
+    AlertRule(
         name="old_guest_runs",
         figure="novacron_import_old_guest_runs",
         by=("import",),

@@ -61,6 +61,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
         "Show the room for VMs, also after the loss of nodes.",
     ),
     "cost": ("costs.cost", "cost", "Show what tenants and VMs have held and cost in a month."),
+    "forecast": ("forecast.commands", "forecast", "Show when the cluster will be full."),
     "vm": ("vm.commands", "vm", "Create, move and inspect virtual machines."),
     "node": ("node.commands", "node", "Add, drain and inspect the nodes that run VMs."),
     "image": ("resources.image", "image", "Import, upload and delete disk images."),

@@ -113,6 +113,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("tenant",),
         "A tenant's costs of the whole month if it goes on like this, as a share of its budget.",
     ),
+    "novacron_order_due": (
+        ("resource", "pool"),
+        "1 from a week before the forecast's day to order more memory, vCPUs or space in a pool.",
+    ),
     "novacron_import_old_guest_runs": (
         ("import",),
         "1 if the old guest of an import runs, although the VM here has the right to.",
@@ -165,7 +169,7 @@ class HealthSources(Struct, frozen=True, kw_only=True):
     """What is not in the records.
 
     ``has_leader`` returns whether this replica knows that one leads; ``store`` returns None before
-    the first check.
+    the first check, and ``due_orders`` before the first forecast.
     """
 
     clock: Clock
@@ -175,6 +179,7 @@ class HealthSources(Struct, frozen=True, kw_only=True):
     replicas: Callable[[], Iterable[Replica]]
     has_leader: Callable[[], bool]
     store: Callable[[], StoreHealth | None]
+    due_orders: Callable[[], Rows | None] = lambda: None
     budgets: Callable[[], list[BudgetUse] | None] = list
 
 
@@ -214,6 +219,8 @@ class HealthFigures:
             for stored in self._state.all_of(Import)
         }
         rows |= _of_budgets(self._sources.budgets())
+        if (due := self._sources.due_orders()) is not None:
+            rows["novacron_order_due"] = due
         rows |= {name: {(): value} for name, value in self._of_cell()}
         # To free the memory of the last look takes some time of its own.
         await asyncio.sleep(0)

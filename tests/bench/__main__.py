@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -18,6 +19,7 @@ from tests.bench import (
     bench_create,
     bench_failover,
     bench_footprint,
+    bench_forecast,
     bench_images,
     bench_import,
     bench_limits,
@@ -59,16 +61,22 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "node-loss": bench_node_loss.run,
 }
 
+# These take their data from outside of the repository.
+WITH_DATA: dict[str, Callable[[Path | None], list[BenchResult]]] = {
+    "packing": bench_packing.run,
+    "forecast": bench_forecast.run,
+}
+
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="./dev bench", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join((*BENCHES, "packing")))
+    parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join((*BENCHES, *WITH_DATA)))
     parser.add_argument(
-        "--data", type=Path, metavar="DIR", help="folder with the trace for packing"
+        "--data", type=Path, metavar="DIR", help="folder with the data for packing or forecast"
     )
     parser.add_argument("--json", type=Path, metavar="FILE")
     arguments = parser.parse_args()
-    benches = {**BENCHES, "packing": lambda: bench_packing.run(arguments.data)}
+    benches = BENCHES | {name: partial(run, arguments.data) for name, run in WITH_DATA.items()}
     unknown = [name for name in arguments.names if name not in benches]
     if unknown:
         parser.error(f"no bench is called {', '.join(unknown)}; there are {', '.join(benches)}")

@@ -56,6 +56,8 @@ groups:
         expr: max by (tenant) (last_over_time(novacron_budget_used_percent[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:budget_expected_percent
         expr: max by (tenant) (last_over_time(novacron_budget_expected_percent[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:order_due
+        expr: max by (resource, pool) (last_over_time(novacron_order_due[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:import_old_guest_runs
         expr: max by (import) (last_over_time(novacron_import_old_guest_runs[3m]) and on (instance) novacron:trusted_replica)
       - alert: NovaCronNoLeader
@@ -284,6 +286,14 @@ groups:
         annotations:
           summary: "Tenant {{ $labels.tenant }} will use {{ $value | printf `%.0f` }} % of this month's budget if it goes on like this"
           runbook_url: docs/runbooks/budget-at-risk.md
+      - alert: NovaCronOrderDue
+        expr: novacron:order_due > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Order hardware within a week: {{ $labels.resource }}{{ with $labels.pool }} {{ . }}{{ end }} may be full before it arrives"
+          runbook_url: docs/runbooks/order-due.md
       - alert: NovaCronOldGuestRuns
         expr: novacron:import_old_guest_runs > 0
         labels:

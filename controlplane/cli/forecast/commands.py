@@ -1,0 +1,134 @@
+"""Implements `novacron forecast`: when memory, vCPUs and pools will be full."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import date, datetime
+
+import click
+
+from controlplane.cli.answers.forecast import CpuUseOfNodes, ForecastsView, ForecastView
+from controlplane.cli.core import output as out
+from controlplane.cli.core.client import path_of
+from controlplane.cli.core.errors import ApiProblem, CliError, Exit
+from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
+from controlplane.cli.core.output import Format, Table
+
+Row = tuple[str, ...]
+
+DATES = ("WHAT", "PROMISED", "LIMIT", "PROBABLY FULL", "EARLIEST (1 IN 10)", "ORDER BY")
+ACCURACY = ("WHAT", "DAYS AHEAD", "FORECASTS", "OFF BY", '"STAYS AS IT IS"', "IN THE 80 % RANGE")
+CPU = ("NODES", "HOURS WITH FIGURES", "MEAN", "BUSIEST QUARTER HOURS (UTC)")
+
+
+@click.command()
+@click.option(
+    "--by", metavar="LABEL", help="Forecast for each value of a node label, such as rack."
+)
+@click.option("--add", type=int, metavar="N", help="Count N more VMs of --flavor on top.")
+@click.option("--flavor", metavar="NAME", help="The flavor of the VMs of --add.")
+@click.option(
+    "--on",
+    type=click.DateTime(["%Y-%m-%d"]),
+    metavar="DATE",
+    help="The day on which they come, such as 2027-02-01; without it, at once.",
+)
+@output_option
+@pass_invocation
+def forecast(
+    invocation: Invocation,
+    by: str | None,
+    add: int | None,
+    flavor: str | None,
+    on: datetime | None,
+    form: str | None,
+) -> None:
+    """Show when memory, vCPUs and each pool will be full, and by when to order more.
+
+    Beside the dates stands how far off such forecasts were in the last year. CPU use is shown for
+    the last four weeks, and is not forecast.
+    """
+    output = invocation.output(form)
+    options = {"by": by, "add": add, "flavor": flavor, "on": on and on.date()}
+    query = [(name, str(value)) for name, value in options.items() if value is not None]
+    try:
+        answer = invocation.client.get(path_of("forecasts"), query)
+    except ApiProblem as error:
+        if error.exit_with() is Exit.NOT_FOUND:
+            raise CliError(
+                "this replica has a release before 0.6, which makes no forecasts",
+                "upgrade the cluster, and then: novacron cluster finalize-upgrade",
+            ) from None
+        if wrong := [name for name in options if _is_about(error, name)]:
+            error.hint = f"correct {', '.join(f'--{name}' for name in wrong)}"
+        raise
+    if output.form is Format.JSON:
+        output.json(answer.body)
+        return
+    seen = answer.decode(ForecastsView)
+    if output.form is Format.NAME:
+        output.names([_name(each) for each in seen.forecasts if each.order_by is not None])
+        return
+    if seen.forecasts:
+        output.table(Table(DATES, tuple(_dates(each, seen.made_on) for each in seen.forecasts)))
+        output.line("")
+    output.line("\n".join(seen.notes))
+    if rows := tuple(row for each in seen.forecasts for row in _accuracy(each)):
+        output.line("\nHow far off such forecasts were in the last year:")
+        output.table(Table(ACCURACY, rows))
+    elif any(each.horizon_days for each in seen.forecasts):
+        output.line("The ledger is too young to tell how far off such forecasts are.")
+    if seen.cpu_use:
+        output.line("\nCPU use in the last four weeks, as means of quarter hours (not forecast):")
+        output.table(Table(CPU, tuple(map(_cpu, seen.cpu_use))))
+
+
+def _is_about(error: ApiProblem, option: str) -> bool:
+    return any(each.pointer == f"/{option}" for each in error.problem.errors)
+
+
+def _name(each: ForecastView) -> str:
+    what = {"vcpus": "vCPUs", "pool": f"pool {each.pool}"}.get(each.resource, each.resource)
+    what += " (shared)" if each.shared else ""
+    return f"{each.group}: {what}" if each.group else what
+
+
+def _amount(each: ForecastView, amount: int) -> str:
+    if each.resource == "pool":
+        return out.mebibytes(amount * 1024)
+    return out.mebibytes(amount) if each.resource == "memory" else str(amount)
+
+
+def _dates(each: ForecastView, made_on: date | None) -> Row:
+    promised = _amount(each, each.promised)
+    if each.added:
+        promised += f" + {_amount(each, each.added)}"
+    if each.used is not None and (each.fills_by_use or each.used > each.promised):
+        promised += f", {_amount(each, each.used)} used"
+    later = f"not within {each.horizon_days} days" if each.horizon_days else "too few days"
+    probable, earliest = (
+        "full now" if each.is_full else str(day or later)
+        for day in (each.probably_full_on, each.earliest_full_on)
+    )
+    order_by = str(each.order_by or out.NOTHING)
+    if each.order_by is not None and made_on is not None and each.order_by < made_on:
+        order_by += " (past)"
+    return _name(each), promised, _amount(each, each.limit), probable, earliest, order_by
+
+
+def _accuracy(each: ForecastView) -> Iterator[Row]:
+    for tried in each.accuracy:
+        percents = (tried.off_percent, tried.unchanged_off_percent, tried.in_range_percent)
+        yield _name(each), str(tried.days_ahead), str(tried.count), *map(_percent, percents)
+
+
+def _percent(value: float | None) -> str:
+    return out.NOTHING if value is None else f"{out.percent(value)} %"
+
+
+def _cpu(use: CpuUseOfNodes) -> Row:
+    nodes = use.group or "all"
+    if use.nodes_read < use.nodes:
+        nodes += f" ({use.nodes_read} of {use.nodes} read)"
+    busiest = [f"{_percent(each.percent)} at {each.at:%m-%d %H:%M}" for each in use.busiest]
+    return nodes, f"{use.hours or 0:g}", _percent(use.mean_percent), ", ".join(busiest) or "unknown"
