@@ -166,7 +166,7 @@ class ControlPlane:
             self._link.ask,
         )
         self._following = self._follower_sync()
-        self._budgets = BudgetWatch(self.state, lambda: self.context().ledger, ports.clock)
+        self._budgets = BudgetWatch(self.state, self.ledger, ports.clock)
         self._forecasts, self._due_orders = KeptForecasts(), DueOrders(self.context)
         self.health = HealthFigures(self.state, self._health_sources())
         self.peers = self._peer_answers()
@@ -332,7 +332,7 @@ class ControlPlane:
             tasks.create_task(self._freshness.run())
             tasks.create_task(loop.run_periodically(self._space))
             tasks.create_task(self._expire_windows())
-            tasks.create_task(self._ports.metrics_history.run(self._exists))
+            tasks.create_task(self._ports.metrics_history.run(self._exists, self.state.vcpus_of))
             tasks.create_task(self._expire_record_history())
             tasks.create_task(self._election.run(self.leader.lead, self.leader.unfit))
             tasks.create_task(self._following.run())

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import date
 from fractions import Fraction
+from itertools import groupby
 
 from msgspec import Struct
 
+from controlplane.costs.month import BY_DAY, month_costs
 from controlplane.costs.prices import HOUR_S, Tariff
 from shared.ledger import DAY_S, ONE_DAY, Day, start_of
 
@@ -44,6 +46,12 @@ class BudgetUse(Struct, frozen=True, kw_only=True):
     expected_percent: int
 
 
+class _Span(Struct, frozen=True):
+    day: date
+    known_s: int
+    end_s: int
+
+
 def first_day_needed(today: date) -> date:
     return min(today.replace(day=1), today - MEAN_DAYS * ONE_DAY)
 
@@ -56,18 +64,20 @@ def spending_by_tenant(days: Iterable[Day], tariff: Tariff, today: date) -> dict
     """
     month_begin, week_begin = today.replace(day=1), today - MEAN_DAYS * ONE_DAY
     earlier, week, of_today = Counter[str](), Counter[str](), Counter[str]()
-    week_s = today_s = 0
-    today_end_s = now_s = start_of(today + ONE_DAY)
-    for day in days:
-        ticks = _ticks_by_tenant(day, tariff)
-        if day.day == today:
-            of_today, today_s, now_s = ticks, _known_s(day), day.end_s
-            continue
-        if day.day >= month_begin:
-            earlier.update(ticks)
-        if day.day >= week_begin:
-            week.update(ticks)
-            week_s += _known_s(day)
+    today_end_s = start_of(today + ONE_DAY)
+    spans: list[_Span] = []
+    for first, of_month in groupby(_noting(days, spans), lambda day: day.day.replace(day=1)):
+        for line in month_costs(of_month, tariff, first, today_end_s, by=BY_DAY).lines:
+            day = date.fromisoformat(line.key)
+            if day == today:
+                of_today[line.tenant] += line.ticks
+            if month_begin <= day < today:
+                earlier[line.tenant] += line.ticks
+            if week_begin <= day < today:
+                week[line.tenant] += line.ticks
+    week_s = sum(span.known_s for span in spans if week_begin <= span.day < today)
+    today_s = sum(span.known_s for span in spans if span.day == today)
+    now_s = spans[-1].end_s if spans else today_end_s
     if week_s < DAY_S:
         week.update(of_today)
         week_s += today_s
@@ -101,13 +111,9 @@ def budget_use(
     )
 
 
-def _ticks_by_tenant(day: Day, tariff: Tariff) -> Counter[str]:
-    ticks = Counter[str]()
-    for line in day.lines:
-        held, run = tariff.rates(line.holding)
-        ticks[line.holding.tenant] += held * line.held_s + run * line.run_s
-    return ticks
-
-
-def _known_s(day: Day) -> int:
-    return day.end_s - day.start_s - sum(gap.end_s - gap.start_s for gap in day.gaps)
+def _noting(days: Iterable[Day], spans: list[_Span]) -> Iterator[Day]:
+    """Yield the days, and note the time of each; their lines are too many to keep."""
+    for day in days:
+        unknown_s = sum(gap.end_s - gap.start_s for gap in day.gaps)
+        spans.append(_Span(day.day, day.end_s - day.start_s - unknown_s, day.end_s))
+        yield day

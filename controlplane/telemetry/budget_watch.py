@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from datetime import date
 
 from msgspec import Struct
@@ -46,9 +45,7 @@ class BudgetWatch:
     name = "budgets"
     period_s = 15.0
 
-    def __init__(
-        self, state: ClusterState, ledger: Callable[[], LedgerReader], clock: Clock
-    ) -> None:
+    def __init__(self, state: ClusterState, ledger: LedgerReader, clock: Clock) -> None:
         self._state = state
         self._ledger = ledger
         self._clock = clock
@@ -67,7 +64,7 @@ class BudgetWatch:
         tariff, by_tenant = Tariff(price_list, today), dict[str, Spending]()
         if price_list is not None:
             self._retry_at_s = now_s + RETRY_S
-            by_tenant = await self._ledger().read(
+            by_tenant = await self._ledger.read(
                 first_day_needed(today), today, lambda days: spending_by_tenant(days, tariff, today)
             )
         self._look, self._retry_at_s = _Look(today, now_s, tariff, by_tenant), 0.0

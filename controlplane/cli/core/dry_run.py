@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 import click
 import msgspec
 
-from controlplane.cli.answers.plan import MonthPriceView, PlannedVm, PlanView
+from controlplane.cli.answers.plan import PlannedVm, PlanView
 from controlplane.cli.core.client import Query, Response
 from controlplane.cli.core.errors import Unschedulable
 from controlplane.cli.core.invocation import Invocation, for_each
@@ -64,16 +64,6 @@ def _print(output: Output, answers: Sequence[Response], *, single: bool) -> None
         for vm in vms:
             for note in vm.notes:
                 output.line(f"{vm.vm_name}: {note}")
-            if vm.price is not None:
-                output.line(f"{vm.vm_name}: {_price(vm.price)}")
-
-
-def _price(price: MonthPriceView) -> str:
-    lacking = f"; no price for {', '.join(price.unpriced)}" if price.unpriced else ""
-    return (
-        f"{price.running} {price.currency} a month while it runs, {price.stopped} while it is "
-        f"stopped (price list {price.price_list}{lacking})"
-    )
 
 
 def _table(vms: Sequence[PlannedVm]) -> Table:

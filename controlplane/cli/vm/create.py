@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.plan import PlannedVm, PlanView
+from controlplane.cli.answers.plan import MonthPriceView, PlannedVm, PlanView
 from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import BASE, Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
@@ -90,7 +90,7 @@ def _plan(invocation: Invocation, output: Output, name: str, body: Document) -> 
     (planned,) = answer.decode(PlanView).vms or (PlannedVm(),)
     plan = planned.placement
     if output.form is Format.TABLE and planned.made_as is not None:
-        output.description(spec_fields(planned.made_as))
+        output.description([*spec_fields(planned.made_as), *_price_fields(planned.price)])
     if plan is None:
         if output.form is Format.JSON:
             output.json(answer.body)
@@ -105,3 +105,11 @@ def _plan(invocation: Invocation, output: Output, name: str, body: Document) -> 
             f"no node can run {name} now: {refusal_summary(plan)}",
             "free resources on a node, or request less; if created now, the VM waits for a node",
         )
+
+
+def _price_fields(price: MonthPriceView | None) -> list[tuple[str, str]]:
+    if price is None:
+        return []
+    text = f"{price.running} {price.currency} a month if it runs, {price.stopped} if it is stopped"
+    lacking = f"; no price for {', '.join(price.unpriced)}" if price.unpriced else ""
+    return [("Price", f"{text} (price list {price.price_list}{lacking})")]
