@@ -174,6 +174,8 @@ def _notes(records: Records, vm: Vm) -> Iterator[str]:
     yield "NovaCron does not restart, migrate or back it up any more; its backups stay"
     if vm.adoption is not None:
         return
+    if vm.next_size is not None:
+        yield "it keeps its present size: its next size is dropped"
     if volumes := _listed(volume.name for volume in _volumes(records, vm)):
         yield f"its volumes ({volumes}) leave NovaCron with it, as disks of that domain"
     if snapshots := _listed(snapshot.name for snapshot in vm.disks.snapshots):
