@@ -20,7 +20,7 @@ from controlplane.costs.month import (
     MonthCosts,
     sum_of,
 )
-from controlplane.costs.prices import HOUR_S, Item, ItemKind, Tariff
+from controlplane.costs.prices import HOUR_S, ItemKind, Tariff, item_name
 from controlplane.services.schemas.cost_views import (
     CostGapView,
     CostItemView,
@@ -35,16 +35,16 @@ from shared.ledger import moment_of
 _DIGITS = 4
 # Spreadsheets take a cell that begins so for a formula.
 _FORMULAS = ("=", "+", "-", "@", "\t", "\r", "\n")
-_WORDS = {
-    ItemKind.VCPU: ("vCPUs", "vCPU hours"),
-    ItemKind.MEMORY: ("memory", "GiB hours"),
-    ItemKind.FLAVOR: ("flavor {}", "hours"),
-    ItemKind.DEVICE: ("device {}", "hours"),
-    ItemKind.DISK: ("disks in {}", "GiB months"),
-    ItemKind.SNAPSHOT: ("snapshots in {}", "GiB months"),
-    ItemKind.ADDRESS: ("addresses", "months"),
-    ItemKind.LABEL_HOUR: ("label {}", "hours"),
-    ItemKind.LABEL_MONTH: ("label {}", "months"),
+_UNITS = {
+    ItemKind.VCPU: "vCPU hours",
+    ItemKind.MEMORY: "GiB hours",
+    ItemKind.FLAVOR: "hours",
+    ItemKind.DEVICE: "hours",
+    ItemKind.DISK: "GiB months",
+    ItemKind.SNAPSHOT: "GiB months",
+    ItemKind.ADDRESS: "months",
+    ItemKind.LABEL_HOUR: "hours",
+    ItemKind.LABEL_MONTH: "months",
 }
 
 
@@ -108,7 +108,7 @@ def costs_csv(report: Report) -> bytes:
         view = _line_view(report, line)
         has_id = report.by in (BY_TENANT, BY_VM)
         names = (view.tenant_name, view.name, view.key if has_id else "")
-        unpriced = "; ".join(sorted(map(_name_of, line.unpriced))) if currency else ""
+        unpriced = "; ".join(sorted(map(item_name, line.unpriced))) if currency else ""
         rows.writerow(
             (
                 *(report.month, *map(_plain, names), _yes_or_no(view.is_deleted)),
@@ -178,17 +178,13 @@ def _unused_view(report: Report) -> UnusedRoomView | None:
 def _item_views(report: Report, items: Iterable[ItemCost]) -> tuple[CostItemView, ...]:
     return tuple(
         CostItemView(
-            name=_name_of(item),
+            name=item_name(item),
             quantity=round(float(report.tariff.quantity(item, used)), _DIGITS),
-            unit=_WORDS[item.kind][1],
+            unit=_UNITS[item.kind],
             cost=report.money(cents),
         )
         for item, used, cents in items
     )
-
-
-def _name_of(item: Item) -> str:
-    return _WORDS[item.kind][0].format(item.name)
 
 
 def _plain(text: str) -> str:
