@@ -67,12 +67,23 @@ def _doctor() -> VerbFunctions[AgentConfig]:
     return doctor.add_arguments, doctor.diagnose
 
 
+def _after_stop() -> VerbFunctions[AgentConfig]:
+    from agent import after_stop
+
+    return after_stop.add_arguments, after_stop.disarm_all
+
+
 VERBS = (
     Verb(name="join", about="join this node to a cell, with a join token", load=_join),
     Verb(
         name="doctor",
         about="check what keeps the agent of this node from working",
         load=_doctor,
+    ),
+    Verb(
+        name="after-stop",
+        about="let guests reboot without the agent; systemd runs it when the agent has ended",
+        load=_after_stop,
     ),
 )
 

@@ -292,6 +292,7 @@ class Agent:
 
     async def stop_session(self) -> None:
         """Tell the leader that this agent is stopped in order, and end the session."""
+        await self.reconciler.own_reboots.stop()
         await self.session.stop()
 
     async def run(self) -> None:

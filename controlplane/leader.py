@@ -78,6 +78,7 @@ from controlplane.reconcilers.ovn.service import Reserve, ServeOvn
 from controlplane.reconcilers.ovn.status import RecordOvnStatus
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.free_vms import SeekOtherNodes
+from controlplane.reconcilers.placement.own_reboots import ArmReboots
 from controlplane.reconcilers.placement.placement import PlaceVms
 from controlplane.reconcilers.placement.rests import EndRests
 from controlplane.reconcilers.placement.starts import PermitStarts
@@ -392,6 +393,7 @@ class Leader:
             CompactStore(parts.store, parts.state),
             ForgetOldKeys(term),
             EndRests(term),
+            ArmReboots(term, capacity),
             Recover(term),
             DeleteVolumes(term),
             PlaceStandbys(term, capacity),

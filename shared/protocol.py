@@ -198,7 +198,8 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
 
     ``uefi_variables`` are as in ``Vm``, None if the record has them already. ``keeps_managed``: the
     node was to release the VM, and has refused that because of ``fault``. ``missed_moves`` of disks
-    were made after the backup that the record comes from.
+    were made after the backup that the record comes from. ``rebooted``: the guest's reboot has
+    ended it, or may have; see ``Desired.ends_at_reboot``.
     """
 
     vm_id: str
@@ -227,6 +228,7 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     uefi_variables: bytes | None = None
     keeps_managed: bool = False
     missed_moves: tuple[DiskMove, ...] = ()
+    rebooted: bool = False
 
 
 class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
@@ -370,6 +372,9 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
 
     ``uefi_sum`` is the CRC-32 of the recorded UEFI variables; these come only with a start permit.
     ``uefi_restored``: until the VM has started, they count, and not those that the node has.
+
+    ``ends_at_reboot``: the guest's next reboot is to end it, so that it starts with its next size.
+    That holds only during the session in which it was sent; agents of 0.5 ignore it.
     """
 
     term: Term
@@ -404,6 +409,7 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     uefi_sum: int = 0
     uefi_variables: bytes = b""
     uefi_restored: bool = False
+    ends_at_reboot: bool = False
 
 
 class SourceCheck(Struct, frozen=True, kw_only=True):
@@ -443,7 +449,8 @@ class Sighting(Struct, frozen=True, kw_only=True):
     """One managed domain in a domain report.
 
     ``departing``: the node has begun to migrate it away, and does not know the outcome. ``disks``:
-    the files of each disk of a running guest; it writes to the last one.
+    the files of each disk of a running guest; it writes to the last one. ``size``: the vCPUs and
+    MiB of memory that NovaCron has started that guest with; None if unknown.
     """
 
     vm_id: str
@@ -452,6 +459,7 @@ class Sighting(Struct, frozen=True, kw_only=True):
     power: ObservedPower
     departing: bool = False
     disks: tuple[tuple[str, ...], ...] = ()
+    size: tuple[int, int] | None = None
 
 
 class OtherDomain(Struct, frozen=True, kw_only=True):

@@ -44,7 +44,8 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     ``power`` is RUNNING, PAUSED, STOPPED (destroyed, or never started), SHUT_OFF (the guest powered
     itself off), CRASHED, or UNKNOWN. ``load`` is set for running foreign domains, and
     ``virtualization``, libvirt's domain type, for NovaCron's. ``reboots`` counts the guest's
-    reboots since the driver started.
+    reboots since the driver started. ``rebooted``: it is STOPPED because its guest has rebooted
+    while it was armed, or nobody saw whether that was a reboot or a power-off.
     """
 
     name: str
@@ -54,6 +55,7 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     power: ObservedPower
     load: ForeignLoad | None = None
     reboots: int = 0
+    rebooted: bool = False
     virtualization: str = ""
 
 
@@ -245,6 +247,18 @@ class Hypervisor(Protocol):
 
     async def end_reboot(self, name: str, generation: int) -> None:
         """Let the domain stop when its guest powers off; does nothing if it already would."""
+        ...
+
+    async def arm_reboot(self, name: str, generation: int) -> None:
+        """Let the running guest's next reboot end it: its own, ``reboot`` or ``reset``."""
+        ...
+
+    async def disarm_reboot(self, name: str) -> None:
+        """Take that back for any running domain, also a foreign one; a requested reboot goes on."""
+        ...
+
+    async def armed_reboots(self) -> tuple[str, ...]:
+        """Return the names of the running domains that are armed or may be, sorted."""
         ...
 
     async def reset(self, name: str, generation: int) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import logging
 import random
 import re
@@ -20,6 +21,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, TypeVar
 
 import libvirt
+import libvirt_qemu
 from msgspec import Struct
 
 from agent.libvirt.connection_pool import (
@@ -86,6 +88,7 @@ class Watched(Struct, frozen=True):
 
     connection: libvirt.virConnect
     callback_ids: tuple[int, ...]
+    qemu_callback_id: int
     lost: asyncio.Event
 
 
@@ -101,6 +104,7 @@ class LibvirtLink:
         domain_changed: Callable[[str, int, int], None],
         job_completed: Callable[[str, dict[str, Any]], None],
         facts_changed: Callable[[str], None],
+        guest_ended: Callable[[str, str], None] = lambda name, reason: None,
     ) -> None:
         """``prepare`` runs in a thread on each new connection, before any other call.
 
@@ -108,7 +112,7 @@ class LibvirtLink:
         since earlier events may be lost. ``domain_changed(name, event, detail)`` gets libvirt's
         numbers, or REBOOTED. ``job_completed(name, figures)`` is called after a long job on a
         domain. ``facts_changed(name)`` is called when the metadata of a domain has changed, or its
-        guest agent has connected or disconnected.
+        guest agent has connected or disconnected. ``guest_ended(name, reason)`` gets QEMU's reason.
         """
         self._uri = uri
         self._rng = rng
@@ -117,6 +121,7 @@ class LibvirtLink:
         self._domain_changed = domain_changed
         self._job_completed = job_completed
         self._facts_changed = facts_changed
+        self._guest_ended = guest_ended
         self._watched: Watched | None = None
         self._connected = asyncio.Event()
         self._closed = False
@@ -324,6 +329,11 @@ class LibvirtLink:
         def noted(_connection: object, domain: Any, *_: object) -> None:
             _call_on_loop(loop, self._facts_changed, domain.name())
 
+        def ended(_connection: object, domain: Any, *event: Any) -> None:
+            _name, _seconds, _micros, details, _opaque = event
+            reason = json.loads(details or "{}").get("reason", "")
+            _call_on_loop(loop, self._guest_ended, domain.name(), reason)
+
         connection.registerCloseCallback(closed, None)
         events = (
             (libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE, changed),
@@ -341,7 +351,8 @@ class LibvirtLink:
             connection.domainEventRegisterAny(None, event, callback, None)
             for event, callback in events
         )
-        return Watched(connection, callback_ids, lost)
+        of_qemu = libvirt_qemu.qemuMonitorEventRegister(connection, None, "SHUTDOWN", ended, None)
+        return Watched(connection, callback_ids, of_qemu, lost)
 
     async def _disconnect(self, loop: asyncio.AbstractEventLoop) -> None:
         watched, self._watched = self._watched, None
@@ -384,6 +395,8 @@ def _close_watched(watched: Watched) -> None:
     for callback_id in watched.callback_ids:
         with contextlib.suppress(libvirt.libvirtError):
             watched.connection.domainEventDeregisterAny(callback_id)
+    with contextlib.suppress(libvirt.libvirtError):
+        libvirt_qemu.qemuMonitorEventDeregister(watched.connection, watched.qemu_callback_id)
     with contextlib.suppress(libvirt.libvirtError):
         watched.connection.unregisterCloseCallback()
     close_quietly(watched.connection)

@@ -332,7 +332,6 @@ def stop(domain: libvirt.virDomain) -> None:
 
 
 def shutdown(domain: libvirt.virDomain) -> None:
-    end_reboot(domain)
     resume(domain)
     domain.shutdownFlags(libvirt.VIR_DOMAIN_SHUTDOWN_ACPI_POWER_BTN)
 
@@ -355,19 +354,31 @@ def reboot(domain: libvirt.virDomain) -> None:
     libvirt's own reboot does the same, but cannot be cancelled: a guest that ignored the button
     would boot again at its next power-off, however much later.
     """
-    if read_note(domain, _REBOOT_NAMESPACE) is None:
-        root = parse_xml(xml_of(domain))
-        own = "destroy" if root is None else root.findtext("./on_poweroff", "destroy")
-        write_note(domain, _REBOOT_PREFIX, _REBOOT_NAMESPACE, f"<reboot on_poweroff='{own}'/>")
     try:
-        _set_on_poweroff(domain, "restart")
+        restart_at_power_off(domain)
     except libvirt.libvirtError as error:
         if error.get_error_code() != libvirt.VIR_ERR_CONFIG_UNSUPPORTED:
             raise
         # An adopted domain whose definition says destroy on reboot.
         domain.reboot(libvirt.VIR_DOMAIN_REBOOT_ACPI_POWER_BTN)
         return
+    press_power_button(domain)
+
+
+def press_power_button(domain: libvirt.virDomain) -> None:
     libvirt_qemu.qemuMonitorCommand(domain, _PRESS_POWER_BUTTON, 0)
+
+
+def is_asked_to_reboot(domain: libvirt.virDomain) -> bool:
+    return read_note(domain, _REBOOT_NAMESPACE) is not None
+
+
+def restart_at_power_off(domain: libvirt.virDomain) -> None:
+    if not is_asked_to_reboot(domain):
+        root = parse_xml(xml_of(domain))
+        own = "destroy" if root is None else root.findtext("./on_poweroff", "destroy")
+        write_note(domain, _REBOOT_PREFIX, _REBOOT_NAMESPACE, f"<reboot on_poweroff='{own}'/>")
+    _set_on_poweroff(domain, "restart")
 
 
 def end_reboot(domain: libvirt.virDomain) -> None:
@@ -384,11 +395,6 @@ def _set_on_poweroff(domain: libvirt.virDomain, action: str) -> None:
         _LIFECYCLE_ACTIONS[action],
         libvirt.VIR_DOMAIN_AFFECT_LIVE,
     )
-
-
-def reset(domain: libvirt.virDomain) -> None:
-    domain.reset(0)
-    end_reboot(domain)
 
 
 def destroy_crashed(domain: libvirt.virDomain) -> None:

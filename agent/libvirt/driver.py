@@ -32,7 +32,7 @@ from agent.hypervisor.port import (
     UefiVariables,
     deletion_order,
 )
-from agent.libvirt import checkpoints, foreign, migration, networks, storage
+from agent.libvirt import checkpoints, foreign, migration, networks, reboot_ends, storage
 from agent.libvirt import domains as libvirt_domains
 from agent.libvirt.adopted import AdoptedDomains
 from agent.libvirt.autostarts import forbid_autostart
@@ -90,6 +90,8 @@ FIGURES_KEPT_MAX = 64
 # libvirt sends them on another connection than the call's result: milliseconds before or after it,
 # and later on a busy node.
 FIGURES_WAIT_S = 5.0
+# After these, the reason for a guest's last end no longer counts.
+_BEGINNINGS = (REBOOTED, libvirt.VIR_DOMAIN_EVENT_STARTED, libvirt.VIR_DOMAIN_EVENT_UNDEFINED)
 _KEPT_FOR = {
     Caution.KNOWN: Use.CERTAIN,
     Caution.POSSIBLE: Use.LIKELY,
@@ -109,6 +111,7 @@ class LibvirtDriver:
         self._figures: dict[str, MigrationFigures] = {}
         self._figures_came = asyncio.Event()
         self._incoming = IncomingDomains()
+        self._ends = reboot_ends.GuestEnds()
         self._link = LibvirtLink(
             settings.uri,
             rng,
@@ -117,6 +120,7 @@ class LibvirtDriver:
             self._domain_changed,
             self._job_completed,
             self._facts_changed,
+            self._ends.record,
         )
         self._own_guests = OwnGuests(self._link, settings)
         self._sample_reader = SampleReader()
@@ -185,25 +189,29 @@ class LibvirtDriver:
         return await self._own_guests.probe_again()
 
     async def domains(self) -> tuple[DomainInfo, ...]:
-        found = await self._link.read(
-            functools.partial(libvirt_domains.list_domains, known=self._last_seen)
-        )
-        known = [self._recall(info) for info in found if info and not is_internal(info.name)]
+        def read(connection: libvirt.virConnect) -> list[tuple[DomainInfo, str]]:
+            found = libvirt_domains.list_domains(connection, self._last_seen)
+            ours = (info for info in found if info and not is_internal(info.name))
+            return [(info, reboot_ends.note_at_end(connection, info)) for info in ours]
+
+        judged = [await self._ends.judge(*each) for each in await self._link.read(read)]
+        known = [self._recall(info) for info in judged]
         self._last_seen = {info.name: info for info in known}
         return tuple(self._settled(info) for info in known)
 
     async def domain(self, name: str) -> DomainInfo | None:
-        def read(connection: libvirt.virConnect) -> DomainInfo | None:
+        def read(connection: libvirt.virConnect) -> tuple[DomainInfo, str] | None:
             domain = libvirt_domains.find_domain(connection, name)
             if domain is None:
                 return None
-            return libvirt_domains.describe(domain, self._last_seen.get(name))
+            info = libvirt_domains.describe(domain, self._last_seen.get(name))
+            return None if info is None else (info, reboot_ends.note_at_end(connection, info))
 
-        info = await self._link.read(read)
-        if info is None:
+        found = await self._link.read(read)
+        if found is None:
             self._last_seen.pop(name, None)
             return None
-        self._last_seen[name] = self._recall(info)
+        self._last_seen[name] = self._recall(await self._ends.judge(*found))
         return self._settled(self._last_seen[name])
 
     async def define(self, definition: DomainDefinition) -> None:
@@ -238,7 +246,7 @@ class LibvirtDriver:
             self._devices.started(name)
 
     async def shutdown(self, name: str, generation: int, *, insist: bool = False) -> None:
-        await self._act(name, generation, libvirt_domains.shutdown)
+        await self._act(name, generation, reboot_ends.shutdown)
         if insist:
             await self.guest_agents.insist(name, generation, "powerdown")
 
@@ -252,15 +260,25 @@ class LibvirtDriver:
         await self._act(name, generation, libvirt_domains.resume)
 
     async def reboot(self, name: str, generation: int, *, insist: bool = False) -> None:
-        await self._act(name, generation, libvirt_domains.reboot)
+        await self._act(name, generation, reboot_ends.reboot)
         if insist:
             await self.guest_agents.insist(name, generation, "reboot")
 
     async def end_reboot(self, name: str, generation: int) -> None:
-        await self._act(name, generation, libvirt_domains.end_reboot)
+        await self._act(name, generation, reboot_ends.end_reboot)
+
+    async def arm_reboot(self, name: str, generation: int) -> None:
+        self._ends.forget(name)
+        await self._act(name, generation, reboot_ends.arm)
+
+    async def disarm_reboot(self, name: str) -> None:
+        await self._link.act(functools.partial(reboot_ends.disarm, name=name))
+
+    async def armed_reboots(self) -> tuple[str, ...]:
+        return await self._link.read(reboot_ends.armed_domains)
 
     async def reset(self, name: str, generation: int) -> None:
-        await self._act(name, generation, libvirt_domains.reset)
+        await self._act(name, generation, reboot_ends.reset)
 
     async def undefine(self, name: str, generation: int, *, keep_log: bool = False) -> None:
         def undefine(connection: libvirt.virConnect) -> None:
@@ -494,6 +512,8 @@ class LibvirtDriver:
 
     def _domain_changed(self, name: str, event: int, detail: int) -> None:
         self.guest_agents.forget_silence(name)
+        if event in _BEGINNINGS:
+            self._ends.forget(name)
         if not is_internal(name):
             if event == REBOOTED:
                 self._reboots[name] += 1
@@ -545,13 +565,7 @@ class LibvirtDriver:
         """Return ``info`` with STOPPED instead of UNKNOWN."""
         if info.power is not ObservedPower.UNKNOWN:
             return info
-        return DomainInfo(
-            name=info.name,
-            uuid=info.uuid,
-            vm_id=info.vm_id,
-            generation=info.generation,
-            power=ObservedPower.STOPPED,
-        )
+        return replace(info, power=ObservedPower.STOPPED, reboots=0)
 
     async def _check_arrival(self, pool: str, question: DestinationQuestion) -> list[FieldError]:
         try:

@@ -233,6 +233,7 @@ class Session:
             await self._serve(channel, answer, sent)
         finally:
             self.connected = False
+            self._reconciler.own_reboots.drop_all()
             self._ended.set()
             await channel.close()
         return None

@@ -96,6 +96,7 @@ class SimulatedDriver:
         self.standbys = SimulatedStandbys(state, self._call)
         self.restores = SimulatedRestores(state, self._call)
         state.observe(self._notify)
+        state.miss_ends()
 
     async def run(self) -> None:
         """Run until cancelled; there is no connection to keep."""
@@ -160,6 +161,20 @@ class SimulatedDriver:
 
     async def end_reboot(self, name: str, generation: int) -> None:
         await self._act("end_reboot", name, generation, SimulatedDomain.end_reboot)
+
+    async def arm_reboot(self, name: str, generation: int) -> None:
+        await self._act("arm_reboot", name, generation, lambda d: active(d).arm())
+
+    async def disarm_reboot(self, name: str) -> None:
+        def disarm() -> None:
+            if name in self._state.domains:
+                self._state.domains[name].armed = False
+
+        await self._call("disarm_reboot", name, disarm)
+
+    async def armed_reboots(self) -> tuple[str, ...]:
+        self._check_libvirtd()
+        return tuple(sorted(name for name, domain in self._state.domains.items() if domain.armed))
 
     async def reset(self, name: str, generation: int) -> None:
         await self._act("reset", name, generation, lambda d: active(d).reset())

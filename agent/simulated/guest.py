@@ -138,6 +138,10 @@ class SimulatedDomain:
         self._counted = 0
         self._due: list[tuple[float, str]] = []
         self._reboots = 0
+        # A reboot ends its guest; one has; it has powered off while a reboot would have ended it.
+        self.armed = False
+        self.rebooted = False
+        self.off_while_armed = False
         self._timer: asyncio.TimerHandle | None = None
         # State of a migration: the job; whether the domain is still incoming; whether its guest has
         # not run here yet; whether the domain is already persistent; why it is paused; and whether
@@ -160,6 +164,7 @@ class SimulatedDomain:
             power=self.power,
             load=self._load() if self.vm_id is None and self.is_active() else None,
             reboots=self._reboots,
+            rebooted=self.rebooted,
             virtualization=self.virtualization if self.vm_id and self.is_active() else "",
         )
 
@@ -209,7 +214,7 @@ class SimulatedDomain:
         return EndState.AWAY if away else EndState.HELD
 
     def start(self) -> None:
-        self.incoming = False
+        self.incoming = self.rebooted = self.off_while_armed = False
         self._boot()
         self._set_power(ObservedPower.RUNNING)
 
@@ -220,6 +225,8 @@ class SimulatedDomain:
         self._halt()
         self.copies.clear()
         self.captured_until = None
+        self.off_while_armed = self.armed and power is ObservedPower.SHUT_OFF
+        self.armed = False
         self.power = power
         self.pause_reason = PauseReason.NONE
         self.resumed_by_libvirt = False
@@ -278,6 +285,7 @@ class SimulatedDomain:
         self.behind_s = origin.behind_s
         self.needs_pause_ms = origin.needs_pause_ms
         self._due = list(origin._due)
+        self.armed = origin.armed
         self.incoming = False
         self.arrived = True
         if paused:
@@ -287,7 +295,19 @@ class SimulatedDomain:
         self._continue()
         self._set_power(ObservedPower.RUNNING)
 
+    def miss_end(self) -> None:
+        """Lose the event that told a power-off from a reboot, as when nobody listened."""
+        if self.off_while_armed:
+            self.power, self.rebooted, self.off_while_armed = ObservedPower.STOPPED, True, False
+
+    def arm(self) -> None:
+        self.armed = True
+
     def reset(self) -> None:
+        if self.armed:
+            self.rebooted = True
+            self.end(ObservedPower.STOPPED)
+            return
         running = self.power is ObservedPower.RUNNING
         self._halt()
         self._boot(run=running)

@@ -90,6 +90,14 @@ class SimulatedNodeState:
     def guest_powers_off(self, name: str) -> None:
         self._running(name).end(ObservedPower.SHUT_OFF)
 
+    def guest_reboots(self, name: str) -> None:
+        self._running(name).reset()
+
+    def miss_ends(self) -> None:
+        """Forget why guests have ended: only a client that was connected then knows it."""
+        for domain in self.domains.values():
+            domain.miss_end()
+
     def guest_crashes(self, name: str) -> None:
         domain = self._running(name)
         domain.end(ObservedPower.CRASHED)
@@ -271,6 +279,8 @@ class SimulatedNodeState:
             self.end_capture(name)
         if self.libvirtd_runs:
             self._observer(name)
+        elif domain is not None:
+            domain.miss_end()
 
     def _running(self, name: str) -> SimulatedDomain:
         domain = self.domains[name]

@@ -100,6 +100,7 @@ class PowerRequests:
             return
         if domain is None or domain.power not in RUNNING_POWERS:
             asked.done = True  # the leader knows that the guest has ended
+            asked.fault = None if domain is not None and domain.rebooted else asked.fault
             return
         now_s = asyncio.get_running_loop().time()
         name, generation = desired.domain_name, desired.generation

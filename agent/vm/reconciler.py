@@ -28,6 +28,7 @@ from agent.storage.disks import Disks
 from agent.vm.adoption import ADOPTION_INTENTS, Adoptions
 from agent.vm.domain_report import describe_domains
 from agent.vm.next_action import Action, next_action
+from agent.vm.own_reboots import OwnReboots
 from agent.vm.power_requests import PowerRequests
 from agent.vm.unused_networks import UnusedNetworks
 from agent.vm.vm_reports import VmReports
@@ -93,6 +94,7 @@ class VmReconciler:
         self._migrations = migrations
         self._adoptions = Adoptions(hypervisor, fence, disks.changes)
         self._power_requests = PowerRequests(hypervisor, queue)
+        self.own_reboots = OwnReboots(hypervisor)
         self._disks = disks
         self._reports = VmReports(fence, disks, self._power_requests)
         self._queue = queue
@@ -119,6 +121,7 @@ class VmReconciler:
                     tasks.create_task(self._workers.work())
                 tasks.create_task(self._resync())
                 tasks.create_task(self._networks.run())
+                tasks.create_task(self.own_reboots.run())
         finally:
             self._queue.close()
 
@@ -130,6 +133,7 @@ class VmReconciler:
             log.info("an older desired state of %s is ignored", desired.vm_id, extra=extra)
             return
         self._desired[desired.vm_id] = desired
+        self.own_reboots.take(desired)
         self._operations[desired.vm_id] = {"operation": desired.operation, "trace": desired.trace}
         self._vm_of_domain[desired.domain_name] = desired.vm_id
         self._queue.add(desired.vm_id)
@@ -256,6 +260,8 @@ class VmReconciler:
     async def _reconcile(self, desired: Desired) -> None:
         await self._fence.accept_revision(desired.term, desired.vm_id, desired.revision)
         await self._disks.changes.precedence.give_way(desired)
+        if desired.migration is not None or desired.intent is Intent.RELEASE:
+            await self.own_reboots.before_leaving(desired.domain_name)
         if desired.migration is not None:
             await self._migrate(desired)
             return
@@ -328,6 +334,8 @@ class VmReconciler:
                 self._node.boot_id,
                 self._power_requests.shutdown_state(desired),
             )
+            if action in (Action.SETTLED, Action.REBOOT, Action.RESET):
+                await self.own_reboots.arm(domain)
             changes_cd = action is Action.SETTLED and desired.disks_change
             if action is not Action.START and not changes_cd:
                 self._disks.stop_waiting(desired.vm_id)
@@ -520,6 +528,7 @@ class VmReconciler:
         desired = self._desired.pop(vm_id, None)
         if desired is not None:
             self._vm_of_domain.pop(desired.domain_name, None)
+            self.own_reboots.drop(desired.domain_name)
         self._power_requests.forget(vm_id)
         for known in (self._faults, self._powers, self._resumed_s, self._operations):
             known.pop(vm_id, None)

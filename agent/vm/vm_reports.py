@@ -64,6 +64,7 @@ class VmReports:
             disk_files=self._changes.files(vm_id),
             kept_files=outcome.kept_files,
             missed_moves=self._moves.missed(vm_id),
+            rebooted=domain is not None and domain.rebooted and domain.generation == generation,
         )
 
     def removed(self, desired: Desired, kept_files: tuple[str, ...]) -> VmReport:

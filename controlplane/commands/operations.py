@@ -13,6 +13,7 @@ from datetime import timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.dismissals import delete_with_dismissals
 from controlplane.commands.rebalance_journal import note_child_end
 from controlplane.commands.rest import while_idle
 from controlplane.commands.transaction import Author, Transaction
@@ -40,7 +41,7 @@ from shared.model import (
 )
 from shared.problems import problem
 from shared.states import OPERATION_TRANSITIONS, OperationEvent, VmAction, advance
-from shared.vm_properties import is_deleted, reverts_disks
+from shared.vm_properties import attempt_generation, is_deleted, reverts_disks
 from shared.volumes import Volume
 
 # A create may wait for room; everything else either happens soon or has gone wrong.
@@ -102,6 +103,30 @@ def _is_answered(vm: Vm, operation: Operation) -> bool:
     return vm.status.answered_request >= operation.request_number
 
 
+def _has_rebooted(vm: Vm, operation: Operation) -> bool:
+    """A guest whose reboot has ended it, for its next size, has to run again."""
+    attempt = vm.status.attempt
+    is_back = attempt is not None and attempt.state is AttemptState.RUNNING
+    has_ended = _is_started_anew(vm, operation) or _comes_back(vm, operation)
+    return _is_answered(vm, operation) and (is_back or not has_ended)
+
+
+def _is_started_anew(vm: Vm, operation: Operation) -> bool:
+    return attempt_generation(vm) > operation.generation_floor
+
+
+def _comes_back(vm: Vm, operation: Operation) -> bool:
+    """Return whether a guest has ended after a request to reboot or reset, and is started again.
+
+    A start that fails with a new size is followed by one with the old size.
+    """
+    if operation.kind == MERGE or vm.spec.power is Power.STOPPED or not _is_answered(vm, operation):
+        return False
+    if _is_started_anew(vm, operation):
+        return vm.status.fault is None or vm.status.crashes < START_FAILURES_MAX
+    return vm.status.power_seen is ObservedPower.STOPPED
+
+
 def _disks_are_made(vm: Vm, operation: Operation) -> bool:
     return vm.status.disk_change >= operation.request_number
 
@@ -116,8 +141,8 @@ GOALS: dict[str, tuple[Goal, ...]] = {
     f"vm.{VmAction.START}": _START,
     f"vm.{VmAction.SHUTDOWN}": (Goal("shut-down", _is_at_rest),),
     f"vm.{VmAction.STOP}": (Goal("stop", _is_at_rest),),
-    f"vm.{VmAction.REBOOT}": (Goal("reboot", _is_answered),),
-    f"vm.{VmAction.RESET}": (Goal("reset", _is_answered),),
+    f"vm.{VmAction.REBOOT}": (Goal("reboot", _has_rebooted),),
+    f"vm.{VmAction.RESET}": (Goal("reset", _has_rebooted),),
     f"vm.{VmAction.PAUSE}": (Goal("pause", _is_paused),),
     f"vm.{VmAction.RESUME}": (Goal("resume", _is_running),),
     MERGE: (Goal("merge", _is_answered),),
@@ -269,7 +294,7 @@ def vm_gone_from_node(transaction: Transaction, vm: Vm, by: Author) -> None:
 
 def vm_removed(transaction: Transaction, vm: Vm) -> None:
     """Delete a VM's record and end its open operations."""
-    transaction.delete(Vm, vm.id)
+    delete_with_dismissals(transaction, vm)
     if vm.seed is not None:
         transaction.delete(SealedSeed, vm.seed)
     end_last_operations(transaction, vm)
@@ -389,7 +414,9 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
     wanted = WANTED.get(operation.kind)
     if wanted is not None and not _agree(vm.spec.power, wanted, operation.kind):
         return _superseded(f"should now be {vm.spec.power.value}")
-    if operation.kind in REQUESTS and _is_at_rest(vm, operation):
+    if operation.kind in REQUESTS and _is_at_rest(vm, operation) and not _comes_back(vm, operation):
+        if _is_answered(vm, operation):
+            return vm.status.fault or _superseded(f"should now be {vm.spec.power.value}")
         return problem("guest_not_running", "the guest ended before it received the request")
     asked = 0 if vm.request is None else vm.request.number
     if operation.kind in REQUESTS and asked != operation.request_number:

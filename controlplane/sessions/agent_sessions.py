@@ -60,6 +60,7 @@ from shared.protocol import (
     Hello,
     ImageProgress,
     InSync,
+    Intent,
     InventoryReport,
     MigrationProgress,
     MigrationReport,
@@ -128,6 +129,8 @@ class AgentSessions:
         self._replicas = replicas
         self._encryptor = encryptor
         self._replicas_seen: Mapping[str, str] = {}
+        # Whether a VM's next reboot is to end its guest; the leader's loop for that replaces it.
+        self.ends_at_reboot: Callable[[Vm], bool] = lambda vm: False
         state.observe(self._record_changed)
 
     def close(self) -> None:
@@ -447,7 +450,7 @@ class AgentSessions:
         """Send each end of a migration the data that the other end has prepared."""
         stored = self._state.vms.get(vm_id)
         if stored is not None and stored.record.status.migration is not None:
-            self._mark(stored.record)
+            self.mark(stored.record)
 
     async def _take_what_is_said(self, session: AgentSession) -> None:
         while True:
@@ -523,6 +526,8 @@ class AgentSessions:
             desired = replace(desired, images=orders)
         if desired is not None and desired.seeded:
             desired = with_seed(desired, stored.record, self._state, self._encryptor)
+        if desired is not None and desired.intent is Intent.RUN and stored.record.next_size:
+            desired = replace(desired, ends_at_reboot=self.ends_at_reboot(stored.record))
         if desired is None or desired.migration is None:
             return desired
         order = with_secrets(stored.record, desired.migration, self.migration_report)
@@ -542,7 +547,7 @@ class AgentSessions:
         if isinstance(before, Image) and isinstance(after, Image):
             is_elsewhere = before.replicas != after.replicas
             for vm_id in self._state.vm_ids_of_image(after.id) if is_elsewhere else ():
-                self._mark(self._state.vms[vm_id].record)
+                self.mark(self._state.vms[vm_id].record)
         if isinstance(after, Node) and after.is_off:
             # If the node lives after all, it has to greet again, which reveals that.
             session = self._sessions.get(after.id)
@@ -550,9 +555,9 @@ class AgentSessions:
                 session.displaced.set()
         for record in (before, after):
             if isinstance(record, Vm):
-                self._mark(record)
+                self.mark(record)
 
-    def _mark(self, vm: Vm) -> None:
+    def mark(self, vm: Vm) -> None:
         """Mark a VM as changed for each node that it concerns."""
         for node_id in nodes_of(vm):
             session = self._sessions.get(node_id)

@@ -119,6 +119,8 @@ class Applier:
         self._lost: LeadershipLost | None = None
         # Set after the commit of a command that asks for the end of the term.
         self.stepping_down = asyncio.Event()
+        # etcd has refused the last commit, as when it is full.
+        self.is_refused = False
         # This many queued commands are written one by one, because together they failed.
         self._one_by_one = 0
 
@@ -243,8 +245,10 @@ class Applier:
             self._refuse_or_split(group, error)
             return
         except NovacronError as error:
+            self.is_refused = True
             _refuse_all(group, error)
             return
+        self.is_refused = False
         self._take(sealed, revision)
         _resolve(group)
         if sealed.gives_up_term:

@@ -17,6 +17,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from tests.lab import network, runtime
+from tests.lab.commands import run
 from tests.lab.kvm_finding import share_finding
 from tests.lab.layout import (
     AGENT_UID,
@@ -199,18 +200,25 @@ class LightNode(Struct, frozen=True, kw_only=True):
     def start_agent(self, link: SupervisorLink, release: Release = Release.PRESENT) -> int:
         """Start the agent under its own id, in the groups of libvirt and QEMU; returns its pid."""
         share_finding(self.inside(NODE_STATE_DIR), self.boot_id())
-        groups = (grp.getgrnam(name).gr_gid for name in (LIBVIRT_GROUP, QEMU_GROUP))
-        config = str(NODE_CONFIG_DIR / "agent.toml")
         return link.start(
             Program(
                 name=agent_program(self.name),
-                arguments=(
-                    *entering(link.pid_of(anchor_program(self.name))),
-                    *runtime.unprivileged(AGENT_UID, *groups),
-                    *(runtime.python(), "-m", "agent", "--config", config),
-                ),
+                arguments=self._agent_command(link),
                 environment=runtime.environment(NODE_STATE_DIR, release),
             )
+        )
+
+    def run_agent(self, link: SupervisorLink, verb: str) -> None:
+        """Run a verb of the agent as its user, to its end."""
+        environment = runtime.environment(NODE_STATE_DIR)
+        run("env", *(f"{k}={v}" for k, v in environment.items()), *self._agent_command(link), verb)
+
+    def _agent_command(self, link: SupervisorLink) -> tuple[str, ...]:
+        groups = (grp.getgrnam(name).gr_gid for name in (LIBVIRT_GROUP, QEMU_GROUP))
+        return (
+            *entering(link.pid_of(anchor_program(self.name))),
+            *runtime.unprivileged(AGENT_UID, *groups),
+            *(runtime.python(), "-m", "agent", "--config", str(NODE_CONFIG_DIR / "agent.toml")),
         )
 
     def crash(self, link: SupervisorLink) -> None:

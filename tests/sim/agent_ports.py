@@ -174,6 +174,16 @@ class ProcessHypervisor:
     async def end_reboot(self, name: str, generation: int) -> None:
         await self._calls.command(lambda driver: driver.end_reboot(name, generation))
 
+    async def arm_reboot(self, name: str, generation: int) -> None:
+        await self._calls.act(lambda driver: driver.arm_reboot(name, generation))
+
+    async def disarm_reboot(self, name: str) -> None:
+        await self._calls.act(lambda driver: driver.disarm_reboot(name))
+
+    async def armed_reboots(self) -> tuple[str, ...]:
+        self._process.check()
+        return await self._libvirtd.armed_reboots()
+
     async def reset(self, name: str, generation: int) -> None:
         self._tell(Restarting, name, generation)
         await self._calls.command(lambda driver: driver.reset(name, generation))

@@ -263,6 +263,11 @@ class Libvirtd:
         if domain is not None and domain.vm_id is not None:
             self._observe(kind(self.node, domain.vm_id, generation))
 
+    async def armed_reboots(self) -> tuple[str, ...]:
+        """Answer at once: every agent asks it all the time, and mostly there are none."""
+        self._refuse_when_away()
+        return await self._driver.armed_reboots()
+
     def will_restart(self, name: str) -> bool:
         """Tell whether a guest is about to reboot since it was asked to."""
         domain = self._state.domains.get(name)

@@ -89,6 +89,7 @@ class SimNode:
         """Start a new agent on what disk and libvirtd have kept."""
         assert self.process is None, "a node has one agent"
         self._started += 1
+        self.state.miss_ends()
         process = Process(
             self.name, f"{self.name}.{self._started}", self._cluster.host_clock(self.name)
         )

@@ -44,6 +44,7 @@ from controlplane.commands.vm.outside_changes import (
 )
 from shared.attachments import bare_address
 from shared.errors import Conflict, DiskLocked, StateConflict, SwitchUnavailable
+from shared.guest_requests import RequestKind
 from shared.guests import outer_addresses
 from shared.model import (
     Attempt,
@@ -228,7 +229,7 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
             # A report from a new boot says nothing about the guest of the boot before: that guest
             # did not crash.
             vm = _end_lost(transaction, vm, self.by)
-        if self.report.request_fault is not None:
+        if self.report.request_fault is not None and not self.report.rebooted:
             number = self.report.answered_request
             request_failed(transaction, vm, number, self.report.request_fault, self.by)
         compared = with_differences(transaction, vm, self.report, self.by)
@@ -465,7 +466,7 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
     )
     vm = replace(vm, status=status)
     transaction.event(
-        _over_event(vm, report.power),
+        _over_event(vm, report),
         vm.id,
         by,
         tenant=vm.tenant,
@@ -475,10 +476,21 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
     )
     if vm.spec.power is Power.STOPPED or vm.deleting or falls_back:
         return vm
+    if report.rebooted:
+        return _rebooted(vm)
     if report.power is ObservedPower.SHUT_OFF:
         # The guest shut itself down: that becomes its desired state.
         return replace(vm, spec=replace(vm.spec, power=Power.STOPPED))
     return _crashed(transaction, vm, report.fault)
+
+
+def _rebooted(vm: Vm) -> Vm:
+    """Leave a VM to its next start, which also answers a request to reboot or reset its guest."""
+    request = vm.request
+    if request is None or request.kind not in (RequestKind.REBOOT, RequestKind.RESET):
+        return vm
+    answered = max(vm.status.answered_request, request.number)
+    return replace(vm, status=replace(vm.status, answered_request=answered))
 
 
 def _crashed(transaction: Transaction, vm: Vm, fault: Problem | None) -> Vm:
@@ -539,10 +551,12 @@ def _over_detail(vm: Vm, report: VmReport) -> str:
     )
 
 
-def _over_event(vm: Vm, power: ObservedPower) -> str:
-    if power is ObservedPower.FAILED:
+def _over_event(vm: Vm, report: VmReport) -> str:
+    if report.power is ObservedPower.FAILED:
         return "vm.start_failed"
-    if power is ObservedPower.SHUT_OFF:
+    if report.power is ObservedPower.SHUT_OFF:
         return "vm.shut_off"
     expected = vm.spec.power is Power.STOPPED or vm.deleting
+    if report.rebooted and not expected:
+        return "vm.restarting"
     return "vm.stopped" if expected else "vm.crashed"
