@@ -55,6 +55,7 @@ from controlplane.sessions.peer_cpu_use import ClusterCpuUse
 from controlplane.sessions.peer_messages import AgentList
 from controlplane.sessions.peer_reads import PeerReads
 from controlplane.sessions.peer_tickets import PeerTickets
+from controlplane.sessions.peer_vm_days import ClusterVmDays
 from controlplane.sessions.peers import PeerAnswers
 from controlplane.sessions.telemetry import TelemetryServer
 from controlplane.sign_on.providers import Providers
@@ -202,6 +203,10 @@ class ControlPlane:
             state, ports.ledger_files, ports.history, self._reads, rooms, ports.clock, work
         )
         return ledger, KeepLedger(state, ledger, ports.clock, self._settings.ledger.period_s)
+
+    def _vm_days(self) -> ClusterVmDays:
+        name, history = self._settings.name, self._ports.metrics_history
+        return ClusterVmDays(name, history, self._cpu_week, self.replicas, self._ports.peers)
 
     def _may_rebalance(self) -> bool:
         cluster = self.state.cluster()
@@ -421,6 +426,7 @@ class ControlPlane:
             providers=self._providers,
             health=lambda: self.health.tables,
             budgets=self._budgets.uses,
+            vm_days=self._vm_days(),
             prometheus=self._ports.prometheus,
             receivers=self._ports.receivers,
             vaults=self._ports.vaults,

@@ -28,6 +28,7 @@ from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
 from shared.price_lists import PriceList
+from shared.recommendations import Dismissals
 from shared.sign_on import Guesses, IdentityProvider, LogOut
 from shared.standbys import Standby, StandbySeries
 from shared.templates import Template
@@ -113,6 +114,7 @@ OTHERS: tuple[type[Record], ...] = (
     BackupSeries,
     StandbySeries,
     LedgerHead,
+    Dismissals,
 )
 
 # The records that decide who may do what; the cluster's says for how long.

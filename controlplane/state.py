@@ -250,6 +250,11 @@ class ClusterState:
     def node_id_by_name(self, name: str) -> str | None:
         return self.id_by_name(Node, name)
 
+    def vcpus_of(self, vm_id: str) -> int:
+        """Return the vCPUs of a VM; 0 if there is no such VM."""
+        stored = self.vms.get(vm_id)
+        return 0 if stored is None else stored.record.spec.vcpus
+
     def vm_ids_on(self, node_id: str) -> list[str]:
         """Return the VMs of which a node holds, or may hold, something, oldest first."""
         return sorted(self._vms_on.get(node_id, ()))

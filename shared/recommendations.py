@@ -36,7 +36,7 @@ class Dismissals(Record, frozen=True, kw_only=True):
     """
 
     tenant: str
-    kinds: dict[str, Dismissal] = {}
+    kinds: dict[str, Dismissal]
 
 
 class Premise(Struct, frozen=True, kw_only=True, gc=False):
@@ -100,7 +100,7 @@ def why_outdated(premise: Premise, record: Vm | Volume) -> str:
         return "" if is_same else "has other snapshots by now"
     power, attempt = record.spec.power, record.status.attempt
     if premise.generation != record.status.generation:
-        return "has been started since"
+        return "has been started or moved since"
     if premise.kind is RecommendationKind.OFF:
         return "" if power is Power.STOPPED else "has been started since"
     runs = power is Power.RUNNING and attempt is not None and attempt.state is AttemptState.RUNNING

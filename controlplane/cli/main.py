@@ -86,6 +86,11 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
     "migration": ("vm.migration", "migration", "List, inspect and cancel live migrations."),
     "op": ("cluster.operations", "op", "List, await and cancel operations."),
     "cluster": ("cluster.commands", "cluster", "Inspect, back up and upgrade the control plane."),
+    "recommendation": (
+        "recommendations.commands",
+        "recommendation",
+        "See which VMs and volumes hold more, or less, than they need.",
+    ),
     "alert": ("alert.commands", "alert", "Show what is wrong, and silence alerts."),
     "events": ("cluster.events", "events", "Show past events, or follow new ones."),
     "doctor": ("cluster.doctor", "doctor", "Find problems in the cell and suggest remedies."),

@@ -45,6 +45,7 @@ from shared.executor import Offload
 from shared.model import DEFAULT_TENANT, Record, Vm
 from shared.protocol import Query
 from shared.tracing import trace
+from shared.vm_day_rows import GatherRows, no_rows
 
 Result = TypeVar("Result")
 
@@ -338,6 +339,7 @@ class Context(Struct, frozen=True):
     receivers: Receivers = NoReceivers()
     vaults: VaultCalls = no_vaults
     cpu_use: CpuUse = NoCpuUse()
+    vm_days: GatherRows = no_rows
     ledger: LedgerReader = NoLedger()
     budgets: Callable[[], list[BudgetUse] | None] = list
     forecasts: KeptForecasts = field(default_factory=KeptForecasts)

@@ -24,6 +24,7 @@ from controlplane.services.history.operations import any_operation, narrowed_ope
 from controlplane.services.identity import shares
 from controlplane.services.node.admission import admission_view
 from controlplane.services.node.nodes import node_view
+from controlplane.services.recommendations import recommendations
 from controlplane.services.resource_kinds import RESOURCE_KINDS
 from controlplane.services.resources.named_resources import item_after, narrowed
 from controlplane.services.schemas.views import operation_view
@@ -109,6 +110,8 @@ async def _shown(context: Context, principal: Principal, result: str) -> Struct:
     state = context.state
     if result.startswith(VM_ID_PREFIX):
         return vms.changed(context, result)
+    if result.startswith(recommendations.RESULT_PREFIXES):
+        return await recommendations.answer_to(context, result)
     if result in state.nodes:
         return node_view(state, find_node(context, result))
     if result.startswith(NODE_ID_PREFIX):

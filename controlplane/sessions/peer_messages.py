@@ -92,6 +92,12 @@ class ReadCpuUse(Struct, frozen=True, kw_only=True, tag="read_cpu_use"):
     quarter: int | None = None
 
 
+class ReadVmDays(Struct, frozen=True, kw_only=True, tag="read_vm_days"):
+    """Ask for the last 30 days of some VMs' figures. Release 0.5 does not know this request."""
+
+    vms: tuple[str, ...]
+
+
 class ReadHistory(Struct, frozen=True, kw_only=True, tag="read_history"):
     """Ask for entries of history in (``after``, ``until``]."""
 
@@ -179,6 +185,12 @@ class CpuUseRead(Struct, frozen=True, kw_only=True, tag="cpu_use_read"):
     rows: bytes = b""
 
 
+class VmDaysRead(Struct, frozen=True, kw_only=True, tag="vm_days_read"):
+    """``rows`` are by VM, and encoded by ``telemetry.vm_days``."""
+
+    rows: dict[str, bytes] = {}
+
+
 class Segment(Struct, frozen=True, kw_only=True, tag="segment"):
     """Packed history entries, in order and without a gap, and the SHA-256 of the packed bytes."""
 
@@ -220,6 +232,7 @@ PeerRequest = (
     | Exchange
     | ReadFigures
     | ReadCpuUse
+    | ReadVmDays
     | ReadHistory
     | ReadLedger
     | ReadImageDigests
@@ -232,6 +245,7 @@ PeerAnswer = (
     | Exchanged
     | FiguresRead
     | CpuUseRead
+    | VmDaysRead
     | Segment
     | LedgerPart
     | ImagePart

@@ -42,10 +42,12 @@ from controlplane.sessions.peer_messages import (
     ReadImage,
     ReadImageDigests,
     ReadLedger,
+    ReadVmDays,
     RedeemTicket,
     Segment,
     TicketRedeemed,
 )
+from controlplane.sessions.peer_vm_days import answer_vm_days
 from controlplane.state import ClusterState
 from controlplane.store.history import History
 from controlplane.telemetry.cpu_week import CpuWeek
@@ -140,6 +142,8 @@ class PeerAnswers:
         if isinstance(request, ReadLedger):
             file = await self._ledger_file(request.day)
             return LedgerPart(data=file[request.offset : request.offset + LEDGER_PART_MAX])
+        if isinstance(request, ReadVmDays):
+            return answer_vm_days(self._metrics_history, request)
         if isinstance(request, ReadImageDigests):
             return ImagePart(data=await self._contents.digests(request.image))
         if isinstance(request, ReadImage):

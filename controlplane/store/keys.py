@@ -12,6 +12,7 @@ from shared.idempotency import IdempotencyRecord
 from shared.identity import LoginLink, Preferences, Session, Share, SigningKey
 from shared.ledger_head import LedgerHead
 from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
+from shared.recommendations import Dismissals
 from shared.sign_on import Guesses, LogOut
 from shared.standbys import StandbySeries
 
@@ -52,6 +53,7 @@ _FOLDERS: dict[type[Record], str] = {
     Alert: f"{LIBRARY}alerts/",
     BackupSeries: f"{LIBRARY}backups/",
     StandbySeries: f"{LIBRARY}standby-series/",
+    Dismissals: f"{LIBRARY}dismissals/",
     LedgerHead: f"{LIBRARY}ledger/",
     **{record: f"{LIBRARY}{name}s/" for record, name in RESOURCES.items()},
 }

@@ -3,7 +3,8 @@
 Each object has a file of two rings, as in RRDtool: a point a minute for a day, and one every 15
 minutes for 30 days. A point's place follows from its date, so writing one again changes nothing.
 Every four minutes the last minutes of an object are written from its window in memory. Every six
-hours the minutes of its last day are combined into quarters of an hour.
+hours the minutes of its last day are combined into quarters of an hour, and a VM's 30 days are
+condensed for recommendations, in memory.
 """
 
 from __future__ import annotations
@@ -32,14 +33,18 @@ from controlplane.telemetry.points import (
     newest,
     of_rates,
 )
+from controlplane.telemetry.vm_days import day_rows
 from controlplane.telemetry.windows import COLUMNS, WindowCopy, Windows
 from shared.clock import Clock
+from shared.errors import Unavailable
 from shared.executor import Offload
 from shared.units import GIB
 
 log = logging.getLogger(__name__)
 
 Item = TypeVar("Item")
+# Returns the vCPUs of a VM; 0 for any other object.
+VcpusOf = Callable[[str], int]
 
 # A window holds ten minutes. An object that appears at the begin of a pass is reached at the end of
 # the next one.
@@ -91,18 +96,23 @@ class MetricsHistory:
         self._offload = offload
         self._clock = clock
         self._is_failing = False
+        # Of each VM that has a file here.
+        self._day_rows: dict[str, bytes] = {}
+        self._has_read_all = False
 
-    async def run(self, exists: Callable[[str], bool]) -> None:
+    async def run(self, exists: Callable[[str], bool], vcpus_of: VcpusOf = lambda _: 0) -> None:
         """Record until cancelled, and then write what is only in memory.
 
         ``exists`` returns whether there still is such an object; files of others are deleted.
         """
         try:
             # Comes first: after a long stop, new minutes would replace those of the last day.
-            await self.combine(exists)
+            await self.combine(exists, vcpus_of)
             while True:
                 async with asyncio.TaskGroup() as tasks:
-                    tasks.create_task(self.combine(exists, PASSES_PER_COMBINATION * PASS_S))
+                    tasks.create_task(
+                        self.combine(exists, vcpus_of, PASSES_PER_COMBINATION * PASS_S)
+                    )
                     for _ in range(PASSES_PER_COMBINATION):
                         await self.record(PASS_S)
         except asyncio.CancelledError:
@@ -124,7 +134,9 @@ class MetricsHistory:
             await asyncio.sleep(pass_s * len(part) / len(objects))
         self._tell(faults)
 
-    async def combine(self, exists: Callable[[str], bool], pass_s: float = 0.0) -> None:
+    async def combine(
+        self, exists: Callable[[str], bool], vcpus_of: VcpusOf = lambda _: 0, pass_s: float = 0.0
+    ) -> None:
         """Combine minutes into quarters of an hour, and delete the files of deleted objects.
 
         The work is spread over the given time.
@@ -139,8 +151,22 @@ class MetricsHistory:
             gone = [each for each in part if each not in kept]
             faults += await self._try(self._files.remove, gone, needs_room=False)
             faults += await self._try(self._combine, kept)
+            vms = [(each, vcpus) for each in kept if (vcpus := vcpus_of(each))]
+            faults += await self._try(self._condense, vms, needs_room=False)
+            for each in gone:
+                self._day_rows.pop(each, None)
             await asyncio.sleep(max(PAUSE_S, pass_s * len(part) / len(objects)))
+        self._has_read_all = True
         self._tell(faults)
+
+    def day_rows(self, vm_ids: Sequence[str]) -> dict[str, bytes]:
+        """Return the rows of those VMs that have figures here, as of the last ``combine``.
+
+        Raises Unavailable before the first one has ended.
+        """
+        if not self._has_read_all:
+            raise Unavailable("this replica is still reading its history of usage")
+        return {each: rows for each in vm_ids if (rows := self._day_rows.get(each))}
 
     async def points(self, object_id: str, since: float, period_min: int) -> Points:
         """Return an object's points since a time, up to its last sample, in order of time."""
@@ -202,6 +228,12 @@ class MetricsHistory:
         day = MINUTES.read(data, _last_day(data, now_min), now_min)
         if pieces := QUARTERS.pieces(combined(day, QUARTERS.period_min)):
             self._files.write(object_id, pieces)
+
+    def _condense(self, vm: tuple[str, int]) -> None:
+        vm_id, vcpus = vm
+        data, now_min = self._files.read(vm_id), self._now_min()
+        quarters = QUARTERS.read(data, now_min - KEPT_MIN, now_min)
+        self._day_rows[vm_id] = day_rows(combined(quarters, QUARTERS.period_min), vcpus)
 
     def _content(self, object_id: str) -> bytes:
         try:

@@ -24,7 +24,7 @@ LACK_MAX_MIN = 40
 
 
 class RightSizes(Struct, frozen=True):
-    """The shares of VMs made smaller, of all vCPUs saved, and of the smaller VMs that lacked CPU."""
+    """The shares of VMs made smaller, of all vCPUs saved, and of smaller VMs that lacked CPU."""
 
     smaller: float
     saved: float

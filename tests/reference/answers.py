@@ -35,6 +35,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "forecast": ("ForecastsView",),
     "rebalance": ("RebalancePlanView", "RebalanceView"),
     "cost": ("CostsView",),
+    "recommendation": ("AppliedView", "DismissedView", "RecommendationList"),
     "usage": ("SeriesView", "UsageView"),
     "alert": ("AlertRouteView", "AlertView", "SilenceView"),
     "backup": ("BackupPlanView", "BackupTargetView", "BackupView", "VaultView"),

@@ -116,6 +116,10 @@ RULES: dict[str, Needs] = {
     "DELETE /backups/{backup}": CHANGE,
     "POST /backups/{backup}/actions/restore": CHANGE,
     "POST /backups/{backup}/actions/verify": CHANGE,
+    "GET /recommendations": READ,
+    "GET /recommendations/{recommendation}": READ,
+    "POST /recommendations/{recommendation}/actions/apply": CHANGE,
+    "POST /recommendations/{recommendation}/actions/dismiss": CHANGE,
     "GET /rebalances": SEE_CELL,
     "POST /rebalances": CHANGE_CELL,
     "GET /rebalances/{rebalance}": SEE_CELL,
@@ -362,6 +366,7 @@ BODIES: dict[str, dict[str, Any]] = {
 # Parts of paths that name something of one tenant.
 OWNED = (
     "vm",
+    "recommendation",
     "backup",
     "image",
     "network",

@@ -45,6 +45,7 @@ from shared.placement_policies import PlacementPolicy, SpareNodes
 from shared.protocol import FilesKept, FilesToDelete
 from shared.quotas import Quota
 from shared.rebalance_settings import RebalanceMode, RebalanceSettings, Relief
+from shared.recommendations import Dismissal, Dismissals
 from shared.restores import Restored
 from shared.schedules import Weekday
 from shared.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
@@ -149,6 +150,9 @@ LIBRARY: tuple[Struct, ...] = (
         rules=(
             GroupRole(group="ops", tenant="tenant-1", role=identity.Role.OPERATOR, label="Ops"),
         ),
+    ),
+    Dismissals(
+        id="vm-1", tenant="default", kinds={"idle": Dismissal(at=AT, by="ada", reason="a spare")}
     ),
     Guesses(
         id="guesses-1", count=1, names=("5e1f",), spare_used=True, waits_until=AT, expires_at=AT

@@ -552,6 +552,8 @@ SAMPLES: tuple[Struct, ...] = (
     *BACKUPS,
     backups.ArchivedVm(vm=VM, tenant_name="acme"),
     peer_messages.ReadCpuUse(week_before=2, quarter=1),
+    peer_messages.ReadVmDays(vms=("vm-1",)),
+    peer_messages.VmDaysRead(rows={"vm-1": b"rows"}),
     peer_messages.CpuUseRead(
         totals=(
             QuarterTotal(

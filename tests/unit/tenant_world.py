@@ -204,7 +204,8 @@ class Cluster:
         vm_id = world.state.operations[world.apply(create)].record.target
         world.run(vm_id, self.nodes[0])
         vm = world.state.vms[vm_id].record
-        snapshot = VmSnapshot(id="snapshot-1", name="first", created_at=BORN, files=())
+        taken_at = BORN - timedelta(days=40)
+        snapshot = VmSnapshot(id="snapshot-1", name="first", created_at=taken_at, files=())
         disks = replace(vm.disks, snapshots=(snapshot,))
         world.state.put(replace(vm, disks=disks), world.state.revision)
         series = archive(world.vaults, vm, world.ids.new("backup"), {})
@@ -246,6 +247,7 @@ class Cluster:
         standby = Standby(name=f"{name}-standby", updated_at=BORN, vm=vm_id, **named)
         return {
             "vm": vm_id,
+            "recommendation": vm_id.replace("vm", "old-snapshots", 1),
             "backup": series.backups[0].id,
             "operation": world.apply(migrate),
             "image": image_id,

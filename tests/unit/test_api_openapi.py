@@ -15,10 +15,12 @@ from controlplane.api.route import Route
 from controlplane.api.routes import ROUTES
 from controlplane.commands.alert.alerts import FireAlerts
 from controlplane.services.schemas.requests import NoBody, NoQuery
+from shared.attachments import DiskState, VmSnapshot
 from shared.backups import BackupSeries, BackupTarget
 from shared.codec import to_json
+from shared.model import Vm
 from tests.sign_on.own_provider import COMPANY
-from tests.unit.api_world import SYSTEM, World, new_vm
+from tests.unit.api_world import BORN, SYSTEM, World, new_vm
 from tests.unit.backup_samples import BACKUP
 from tests.unit.backup_world import world_with_vault
 from tests.unit.import_samples import COPIED, SOURCE
@@ -143,6 +145,10 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             world.state.put(record, world.state.revision)
         await client.post("/api/v1/images", json={"name": "debian-12"})
         names = {"vm": "web-1", "node": "n1", "operation": moved["id"], "image": "debian-12"}
+        web = world.state.named(Vm, "web-1", "default")
+        old = VmSnapshot(id="s", name="old", created_at=BORN.replace(year=2025), files=())
+        world.state.put(replace(web, disks=DiskState(snapshots=(old,))), world.state.revision)
+        names["recommendation"] = web.id.replace("vm", "old-snapshots", 1)
         names["rebalance"] = (await client.post("/api/v1/rebalances", json={})).json()["id"]
         names |= {"user": "ada", "service_account": "ci", "identity_provider": "company"}
         names |= {"import_source": SOURCE.name, "import": COPIED.name} | {

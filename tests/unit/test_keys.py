@@ -28,6 +28,7 @@ from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
 from shared.price_lists import PriceList
+from shared.recommendations import Dismissals
 from shared.sign_on import Guesses, IdentityProvider, LogOut
 from shared.standbys import Standby, StandbySeries
 from shared.templates import Template
@@ -74,6 +75,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     backups = [BackupPlan, BackupSeries, BackupTarget, Vault, Standby, StandbySeries]
     accounts = [Tenant, User, ServiceAccount, Session, LoginLink, Preferences, SigningKey, Share]
     known = [*state, *library, *alerts, *backups, *accounts, Import, ImportSource]
+    known += [Dismissals]
     known += [IdentityProvider, Guesses, LogOut]
     known += [PriceList]
     assert not set(below) - set(known), "add the new kind to this test"

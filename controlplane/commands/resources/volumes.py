@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.dismissals import delete_with_dismissals
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.transaction import Author, Transaction
@@ -170,7 +171,7 @@ def forget_volume(transaction: Transaction, volume: Volume, by: Author) -> None:
     if vm is not None:
         left = tuple(each for each in vm.status.salvaged if each.volume != volume.id)
         put_vm(transaction, replace(vm, status=replace(vm.status, salvaged=left)))
-    transaction.delete(Volume, volume.id)
+    delete_with_dismissals(transaction, volume)
     transaction.event("volume.deleted", volume.id, by, tenant=volume.tenant, name=volume.name)
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.dismissals import delete_with_dismissals
 from controlplane.commands.operations import (
     RELEASE,
     open_operation,
@@ -75,7 +76,7 @@ def released(transaction: Transaction, vm: Vm, by: Author) -> None:
     get them, and nothing may delete them. Its addresses are kept from other VMs.
     """
     for volume in _volumes(transaction, vm):
-        transaction.delete(Volume, volume.id)
+        delete_with_dismissals(transaction, volume)
         transaction.event(
             "volume.released", volume.id, by, tenant=volume.tenant, name=volume.name, vm=vm.id
         )

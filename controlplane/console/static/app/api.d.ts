@@ -188,6 +188,10 @@ export interface Answers {
   "GET /rebalances": RebalanceList;
   "POST /rebalances": OperationView | RebalancePlanView;
   "GET /rebalances/{}": RebalanceView;
+  "GET /recommendations": RecommendationList;
+  "GET /recommendations/{}": RecommendationView;
+  "POST /recommendations/{}/actions/apply": AppliedView;
+  "POST /recommendations/{}/actions/dismiss": DismissedView;
   "POST /join-tokens": NewJoinTokenView;
   "GET /join-tokens": JoinTokenList;
   "DELETE /join-tokens/{}": JoinTokenView;
@@ -301,6 +305,8 @@ export interface Bodies {
   "POST /imports/{}/actions/back": ImportBackInput;
   "POST /capacity/fit": FitOrderInput;
   "POST /rebalances": NewRebalanceInput;
+  "POST /recommendations/{}/actions/apply": ApplyOrderInput;
+  "POST /recommendations/{}/actions/dismiss": DismissOrderInput;
   "POST /join-tokens": NewJoinTokenInput;
   "POST /admissions/{}/actions/revoke": RevokeOrderInput;
   "POST /enrolments": EnrolmentInput;
@@ -491,6 +497,20 @@ export interface ApiKeyView {
   expires_at: string | null;
   used_at: string | null;
   stops_at: string | null;
+}
+
+/** `detail` says what happens next; `operation` shuts an idle VM down. */
+export interface AppliedView {
+  id: string;
+  object: string;
+  object_name: string;
+  detail: string;
+  operation: OperationView | null;
+}
+
+/** `deadline_s`: an idle VM is stopped if its guest has not shut down after this time. */
+export interface ApplyOrderInput {
+  deadline_s?: number;
 }
 
 /** `disk`: the volume's name among the VM's disks; by default the volume's own name. */
@@ -1163,6 +1183,26 @@ export interface DiskSpec {
   limits: IoLimits;
 }
 
+/** `undo`: show the recommendation again. */
+export interface DismissOrderInput {
+  reason?: string;
+  undo?: boolean;
+}
+
+export interface Dismissal {
+  at: string;
+  by: string;
+  reason: string;
+}
+
+/** `dismissed` is null after an undo. */
+export interface DismissedView {
+  id: string;
+  object: string;
+  object_name: string;
+  dismissed: Dismissal | null;
+}
+
 /**
  * `cordoned`: the drain itself cordoned its node. `skip` are VM ids. `total` is how many VMs the
  * node had when the drain began. `refused` are stopped VMs that stay because their new node
@@ -1482,6 +1522,18 @@ export interface ForeignLoad {
   name: string;
   vcpus: number;
   memory_mib: number;
+}
+
+/**
+ * What following a recommendation frees; below zero where a VM needs more. `at_most`: newer
+ * snapshots keep a part of `snapshot_gib`.
+ */
+export interface FreedRoom {
+  vcpus: number;
+  memory_mib: number;
+  disk_gib: number;
+  snapshot_gib: number;
+  at_most: boolean;
 }
 
 /** The end of a group's role in a `tenant` or, without one, in the whole cluster. */
@@ -2352,6 +2404,12 @@ export interface MonthPriceView {
   running: string;
   stopped: string;
   unpriced: string[];
+}
+
+/** A decimal `amount` by this month's price list; below zero if it costs more. */
+export interface MonthlySaving {
+  amount: string;
+  currency: string;
 }
 
 export type MovePurpose = "even" | "relief" | "repair" | "room" | "unknown";
@@ -3780,6 +3838,58 @@ export interface RebalanceView {
   room_on_name: string;
 }
 
+export type RecommendationKind = "idle" | "off" | "old_snapshots" | "too_large" | "too_small" | "unattached";
+
+export type RecommendationKindInput = "idle" | "off" | "old_snapshots" | "too_large" | "too_small" | "unattached";
+
+/**
+ * `count`, `frees` and `saves` are about all pages, and leave out what VMs that are too small
+ * need. `notes` say what could not be judged.
+ */
+export interface RecommendationList {
+  items: RecommendationView[];
+  next_cursor: string | null;
+  as_of: string;
+  count: number;
+  frees: FreedRoom;
+  saves: MonthlySaving | null;
+  notes: string[];
+}
+
+/**
+ * `object` is the id of a VM, or of a volume if `kind` is `unattached`. `reason` has the figures
+ * in a sentence, and `advice` says what to do. `commands` do that on the command line. `saves`
+ * is null without a price list, or the permission to see costs.
+ */
+export interface RecommendationView {
+  id: string;
+  kind: RecommendationKind;
+  tenant: string;
+  object: string;
+  object_name: string;
+  as_of: string;
+  reason: string;
+  advice: string;
+  action: RecommendedAction;
+  commands: string[];
+  size: RecommendedSize | null;
+  new_size: RecommendedSize | null;
+  figures: UsageFigures | null;
+  snapshots: string[];
+  frees: FreedRoom;
+  saves: MonthlySaving | null;
+  dismissed: Dismissal | null;
+}
+
+/** What `apply` does; it refuses what only a deletion would free. */
+export type RecommendedAction = "none" | "resize" | "shut_down";
+
+export interface RecommendedSize {
+  vcpus: number;
+  memory_mib: number;
+  flavor: string | null;
+}
+
 /** Codes for a login without the app, once each. */
 export interface RecoveryCodes {
   recovery_codes: string[];
@@ -4653,6 +4763,22 @@ export interface UnusedRoomView {
   items: CostItemView[];
   cost: string | null;
   days_unknown: number;
+}
+
+/**
+ * What a VM has used in 30 days, of which `days` have figures. CPU use is in per cent of one
+ * CPU. `cpu_percent_by_day` has each day's busiest quarter hour, up to today. `hot_percent` of
+ * the quarter hours were above 90 % of its vCPUs. `memory_used_mib` is the most, and null unless
+ * the guest reports it. Network and disks are those of their busiest day.
+ */
+export interface UsageFigures {
+  days: number;
+  busiest_cpu_percent: number;
+  cpu_percent_by_day: (number | null)[];
+  hot_percent: number;
+  memory_used_mib: number | null;
+  network_bytes_per_day: number;
+  disk_bytes_per_day: number;
 }
 
 export type UsageKindInput = "node" | "vm";

@@ -1,0 +1,204 @@
+"""Implements `novacron recommendation`: VMs and volumes that hold more, or less, than they need."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+
+import click
+
+from controlplane.cli.answers.operation import OperationView
+from controlplane.cli.answers.recommendation import (
+    AppliedView,
+    DismissedView,
+    FreedRoom,
+    MonthlySaving,
+    RecommendationList,
+    RecommendationView,
+    UsageFigures,
+)
+from controlplane.cli.core import output as out
+from controlplane.cli.core.client import path_of
+from controlplane.cli.core.invocation import (
+    Duration,
+    Invocation,
+    confirm,
+    for_each,
+    output_option,
+    pass_invocation,
+    wait_options,
+    yes_option,
+)
+from controlplane.cli.core.listing import query_of, show_command, show_list
+from controlplane.cli.core.output import Format, Table
+from controlplane.cli.core.wait import Waiting, run_operations
+
+KINDS = ("too-large", "too-small", "idle", "off", "unattached", "old-snapshots")
+DEFAULT_DEADLINE_S = 600.0
+
+
+@click.group()
+def recommendation() -> None:
+    """See which VMs and volumes hold more, or less, than they need. Nothing is applied unasked."""
+
+
+@recommendation.command("ls")
+@click.argument("name", metavar="[VM_OR_VOLUME]", required=False)
+@click.option("--kind", type=click.Choice(KINDS), help="List only those of this kind.")
+@click.option("--dismissed", is_flag=True, help="List the dismissed ones instead.")
+@output_option
+@pass_invocation
+def list_recommendations(
+    invocation: Invocation, name: str | None, kind: str | None, dismissed: bool, form: str | None
+) -> None:
+    """List recommendations, with what each frees and saves a month."""
+    output = invocation.output(form)
+    query = query_of(
+        object=name, kind=kind and kind.replace("-", "_"), dismissed="true" if dismissed else None
+    )
+    path = path_of("recommendations")
+    whole = invocation.client.get_as(RecommendationList, path, (*query, ("limit", "1")))
+    if whole.count or output.form is not Format.TABLE:
+        show_list(invocation, output, "recommendations", query, RecommendationView, _table)
+    if output.form is Format.TABLE:
+        output.line(_summary(whole, name, dismissed=dismissed))
+    for note in whole.notes:
+        invocation.terminal.tell(note)
+
+
+@recommendation.command("apply")
+@click.argument("reference", metavar="RECOMMENDATION")
+@click.option(
+    "--deadline",
+    type=Duration(),
+    default=DEFAULT_DEADLINE_S,
+    show_default="10m",
+    help="Power an idle VM off if its guest has not shut down after this time.",
+)
+@yes_option
+@output_option
+@wait_options
+@pass_invocation
+def apply_recommendation(
+    invocation: Invocation,
+    reference: str,
+    deadline: float,
+    yes: bool,
+    form: str | None,
+    no_wait: bool,
+    timeout: float | None,
+) -> None:
+    """Give a VM the recommended size from its next start on, or shut an idle one down.
+
+    It never deletes: for other recommendations it names the command that would.
+    """
+    client, output = invocation.client, invocation.output(form)
+    seen = client.get_as(RecommendationView, path_of("recommendations", reference))
+    if seen.action == "shut_down" and seen.dismissed is None:
+        forced = f"power it off if its guest has not followed in {deadline:g} s"
+        confirm(invocation, f"Shut {seen.object_name} down, and {forced}?", yes=yes)
+    waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
+    path = path_of("recommendations", reference, "actions", "apply")
+    answer = client.post(path, {"deadline_s": deadline})
+    applied = answer.decode(AppliedView)
+    name, is_name = applied.object_name, output.form is Format.NAME
+
+    def done(_name: str, _operation: OperationView) -> None:
+        output.line(
+            name if is_name else f"{name} shut down; start it with: novacron vm start {name}"
+        )
+
+    if applied.operation is not None:
+        operation = path_of("operations", applied.operation.id)
+        run_operations(invocation, output, (name,), lambda _: client.get(operation), done, waiting)
+    elif output.form is Format.JSON:
+        output.json(answer.body)
+    else:
+        output.line(name if is_name else f"{name}: {applied.detail}")
+
+
+@recommendation.command("dismiss")
+@click.argument("references", metavar="RECOMMENDATION...", nargs=-1, required=True)
+@click.option("--reason", default="", help="Tell others why, in one line.")
+@click.option("--undo", is_flag=True, help="Show them again.")
+@pass_invocation
+def dismiss_recommendations(
+    invocation: Invocation, references: tuple[str, ...], reason: str, undo: bool
+) -> None:
+    """Hide recommendations from everybody, for as long as their VMs or volumes exist."""
+    if undo and reason:
+        raise click.UsageError("--undo and --reason exclude each other")
+
+    def dismiss(reference: str) -> None:
+        path = path_of("recommendations", reference, "actions", "dismiss")
+        seen = invocation.client.post(path, {"reason": reason, "undo": undo}).decode(DismissedView)
+        state = "is not dismissed any more" if seen.dismissed is None else "dismissed"
+        invocation.terminal.print(f"{seen.id} ({seen.object_name}) {state}")
+
+    for_each(references, dismiss)
+
+
+def _table(items: Sequence[RecommendationView]) -> Table:
+    rows = tuple(
+        (each.id, each.object_name, each.advice, _freed(each.frees), _saved(each.saves))
+        for each in items
+    )
+    return Table(("ID", "NAME", "ADVICE", "FREES", "SAVES A MONTH"), rows)
+
+
+def _summary(whole: RecommendationList, name: str | None, *, dismissed: bool) -> str:
+    as_of = f"as of {out.stamp(whole.as_of)}"
+    if not whole.count:
+        about = f" for a VM or volume called {name}" if name else ""
+        return f"No {'dismissed ' if dismissed else ''}recommendations{about}, {as_of}."
+    if whole.frees == FreedRoom():
+        return f"\nFigures {as_of}."
+    saves = "" if whole.saves is None else f" and save {_saved(whole.saves)} a month"
+    return f"\nTogether they free {_freed(whole.frees)}{saves}, {as_of}."
+
+
+def _freed(room: FreedRoom) -> str:
+    memory = f"{'-' * (room.memory_mib < 0)}{out.mebibytes(abs(room.memory_mib))}"
+    parts = (
+        (room.vcpus, f"{room.vcpus} vCPU{'' if abs(room.vcpus) == 1 else 's'}"),
+        (room.memory_mib, f"{memory} of memory"),
+        (room.disk_gib, f"{room.disk_gib} GiB of disks"),
+        (room.snapshot_gib, f"{'up to ' * room.at_most}{room.snapshot_gib} GiB of snapshots"),
+    )
+    return ", ".join(words for amount, words in parts if amount) or out.NOTHING
+
+
+def _saved(saving: MonthlySaving | None) -> str:
+    return out.NOTHING if saving is None else f"{saving.amount} {saving.currency}"
+
+
+def _fields(seen: RecommendationView, _: datetime) -> list[tuple[str, str]]:
+    fields = [
+        ("Id", seen.id),
+        ("Volume" if seen.kind == "unattached" else "VM", seen.object_name),
+        ("Why", seen.reason),
+        *([] if seen.figures is None else _figure_fields(seen.figures)),
+        ("Advice", seen.advice),
+        ("Frees", _freed(seen.frees)),
+        ("Saves a month", _saved(seen.saves)),
+        *(("Command", command) for command in seen.commands),
+        ("As of", out.stamp(seen.as_of)),
+    ]
+    if (dismissed := seen.dismissed) is not None:
+        reason = f": {dismissed.reason}" if dismissed.reason else ""
+        fields.append(("Dismissed", f"{out.stamp(dismissed.at)} by {dismissed.by}{reason}"))
+    return fields
+
+
+def _figure_fields(figures: UsageFigures) -> list[tuple[str, str]]:
+    memory = figures.memory_used_mib
+    traffic, disks = figures.network_bytes_per_day, figures.disk_bytes_per_day
+    return [
+        ("Figures of", f"{figures.days:g} days"),
+        ("CPU", f"{figures.busiest_cpu_percent:g} % of one in the busiest quarter hour"),
+        ("Memory", "not reported" if memory is None else f"at most {out.mebibytes(memory)}"),
+        ("Busiest day", f"{out.size(traffic)} of traffic, {out.size(disks)} on disks"),
+    ]
+
+
+recommendation.add_command(show_command("recommendation", RecommendationView, _fields))

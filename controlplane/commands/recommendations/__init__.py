@@ -1,0 +1,1 @@
+"""Applies and dismisses recommendations."""
