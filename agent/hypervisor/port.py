@@ -45,7 +45,8 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     itself off), CRASHED, or UNKNOWN. ``load`` is set for running foreign domains, and
     ``virtualization``, libvirt's domain type, for NovaCron's. ``reboots`` counts the guest's
     reboots since the driver started. ``rebooted``: it is STOPPED because its guest has rebooted
-    while it was armed, or nobody saw whether that was a reboot or a power-off.
+    while it was armed, or nobody saw whether that was a reboot or a power-off. ``size``: the vCPUs
+    and MiB of memory that NovaCron has defined it with; None if unknown.
     """
 
     name: str
@@ -56,6 +57,7 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     load: ForeignLoad | None = None
     reboots: int = 0
     rebooted: bool = False
+    size: tuple[int, int] | None = None
     virtualization: str = ""
 
 

@@ -97,6 +97,7 @@ class DomainMetadata(Struct, frozen=True):
     generation: int
     begun: bool = True
     uuid: str = ""
+    size: tuple[int, int] | None = None
 
 
 def build_domain_xml(definition: DomainDefinition, layout: DomainLayout) -> str:
@@ -140,14 +141,17 @@ def read_metadata(xml: str) -> DomainMetadata | None:
     if not vm_id or not (generation.isascii() and generation.isdigit() and len(generation) <= 18):
         return None
     begun = element.get(BEGUN) != NOT_BEGUN
-    return DomainMetadata(vm_id, int(generation), begun, element.get("uuid", ""))
+    return DomainMetadata(vm_id, int(generation), begun, element.get("uuid", ""), _size_in(element))
 
 
 def given_size(root: etree._Element) -> tuple[int, int] | None:
     """Return the vCPUs and MiB of memory that a domain was defined with; None if it does not tell,
     like those of agents before 0.5.
     """
-    element = root.find(f"./metadata/{METADATA_TAG}")
+    return _size_in(root.find(f"./metadata/{METADATA_TAG}"))
+
+
+def _size_in(element: etree._Element | None) -> tuple[int, int] | None:
     sizes = () if element is None else (element.get(_VCPUS, ""), element.get(_MEMORY_MIB, ""))
     if not sizes or not all(size.isascii() and size.isdigit() for size in sizes):
         return None

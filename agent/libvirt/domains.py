@@ -138,6 +138,7 @@ def describe(domain: libvirt.virDomain, before: DomainInfo | None = None) -> Dom
         power=power,
         load=load,
         virtualization=virtualization,
+        size=None if metadata is None else metadata.size,
     )
 
 

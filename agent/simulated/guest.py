@@ -165,6 +165,7 @@ class SimulatedDomain:
             load=self._load() if self.vm_id is None and self.is_active() else None,
             reboots=self._reboots,
             rebooted=self.rebooted,
+            size=None if self.spec is None else (self.spec.vcpus, self.spec.memory_mib),
             virtualization=self.virtualization if self.vm_id and self.is_active() else "",
         )
 

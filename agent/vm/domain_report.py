@@ -35,7 +35,7 @@ async def describe_domains(
         if report is not None and domain.power in RUNNING_POWERS:
             with bound(vm=domain.vm_id):
                 files = await changes.files_of_guest(domain.name, domain.generation)
-            report = replace(report, disks=files)
+            report = replace(report, disks=files, size=domain.size)
         reports += [] if report is None else [report]
     defined = {report.vm_id for report in reports}
     reports += [_resting(facts) for facts in fence.resting_vms() if facts.vm_id not in defined]

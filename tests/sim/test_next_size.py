@@ -14,6 +14,7 @@ from shared.model import OperationState
 from shared.next_size import Postponed
 from shared.states import VmAction
 from tests.sim.bench import ADMIN, Bench, run
+from tests.sim.disaster import Disaster
 from tests.sim.test_drain import replace_call
 from tests.sim.test_late_start import held_up_once
 from tests.sim.test_node_loss import SHARED, lose, node_of
@@ -91,6 +92,20 @@ def test_a_vm_of_a_lost_node_starts_elsewhere_as_it_was() -> None:
         await bench.until(lambda: vm_id in node_of(bench).found().running)
         old.boot()
         await check_size(bench, OLD_MIB, Postponed.NO_ROOM)
+
+    run(story)
+
+
+def test_a_restored_record_gets_the_size_that_its_guest_has_got_since() -> None:
+    async def story(bench: Bench) -> None:
+        disaster = Disaster(bench)
+        await bench.start()
+        await ask_for_more(bench)
+        backup = await disaster.back_up()
+        await act(bench, VmAction.STOP, VmAction.START)
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+        await check_size(bench, NEW_MIB)
 
     run(story)
 

@@ -15,6 +15,7 @@ SURVEY = protocol.Survey(
             end=migration.EndState.HELD,
             power=model.ObservedPower.PAUSED,
             departing=True,
+            size=(2, 4096),
             disks=(("vm-1-root.qcow2", "vm-1-root+1.qcow2"),),
         ),
     ),

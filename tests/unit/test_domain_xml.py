@@ -209,7 +209,7 @@ def test_no_text_becomes_markup(title: str, tenant: str, cmdline: str, vm_id: st
     root = etree.fromstring(xml)
     assert {element.tag for element in root.iter()} <= ALLOWED
     assert len(root.findall("./devices/disk")) == 2
-    assert read_metadata(xml) == DomainMetadata(vm_id, 42, uuid=wanted.uuid)
+    assert read_metadata(xml) == DomainMetadata(vm_id, 42, uuid=wanted.uuid, size=(2, 512))
 
 
 def test_control_characters_are_refused() -> None:
@@ -219,7 +219,7 @@ def test_control_characters_are_refused() -> None:
 
 def test_metadata_comes_back_from_the_document_and_from_the_bare_element() -> None:
     xml = build_domain_xml(definition(), layout())
-    assert read_metadata(xml) == DomainMetadata(VM_ID, 42, uuid=definition().uuid)
+    assert read_metadata(xml) == DomainMetadata(VM_ID, 42, uuid=definition().uuid, size=(2, 512))
     assert read_metadata('<vm id="vm-1" generation="7" tenant="default"/>') == DomainMetadata(
         "vm-1", 7
     )

@@ -25,6 +25,7 @@ from controlplane.commands.vm.locate_vm import (
     locate,
 )
 from controlplane.commands.vm.migrations import with_log_on
+from controlplane.commands.vm.next_size import with_found_size
 from controlplane.commands.vm.released_since import watch_released
 from shared.errors import StateConflict
 from shared.model import (
@@ -171,6 +172,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         elif power is Power.STOPPED:
             power = Power.PAUSED
         vm = follow_guest(transaction, vm, place.seen.sighting.disks)
+        vm = with_found_size(vm, place.seen.sighting.size)
         self._take(transaction, vm, place, AttemptState.RUNNING, power)
 
     def _take(

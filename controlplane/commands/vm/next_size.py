@@ -101,6 +101,16 @@ def with_size_of_guest(transaction: Transaction, vm: Vm, by: Author) -> Vm:
     return replace(vm, status=replace(vm.status, earlier_sizes=()))
 
 
+def with_found_size(vm: Vm, found: tuple[int, int] | None) -> Vm:
+    """Return a restored VM with the size of its guest, which may have started since the backup."""
+    if found is None or vm.adoption is not None:
+        return vm
+    known = (present_size(vm), vm.next_size, *(each.size for each in vm.status.earlier_sizes))
+    unknown = NextSize(vcpus=found[0], memory_mib=found[1])
+    size = next((each for each in known if each and _numbers(each) == found), unknown)
+    return with_size(replace(vm, status=replace(vm.status, earlier_sizes=())), size)
+
+
 def without_untried_size(vm: Vm) -> Vm:
     """Return a VM whose open attempt ends; a size that no guest was seen with waits again."""
     before = fallback_size(vm)
