@@ -268,7 +268,7 @@ class LibvirtDriver:
         await self._act(name, generation, reboot_ends.end_reboot)
 
     async def arm_reboot(self, name: str, generation: int) -> None:
-        self._ends.forget(name)
+        self._ends.expect(name)
         await self._act(name, generation, reboot_ends.arm)
 
     async def disarm_reboot(self, name: str) -> None:

@@ -48,6 +48,7 @@ class GuestEnds:
 
     def __init__(self) -> None:
         self._reasons: dict[str, str] = {}
+        self._awaited: set[str] = set()
 
     def record(self, name: str, reason: str) -> None:
         if reason in _REASONS:
@@ -55,6 +56,12 @@ class GuestEnds:
 
     def forget(self, name: str) -> None:
         self._reasons.pop(name, None)
+        self._awaited.discard(name)
+
+    def expect(self, name: str) -> None:
+        """Note that a guest is being armed, so that the reason for its end is waited for."""
+        self._reasons.pop(name, None)
+        self._awaited.add(name)
 
     async def judge(self, info: DomainInfo, note: str) -> DomainInfo:
         """Return a domain as rebooted if it has ended with a note, unless it is known to have
@@ -62,9 +69,10 @@ class GuestEnds:
         """
         if not note:
             return info
-        if info.name not in self._reasons:
+        if info.name in self._awaited and info.name not in self._reasons:
             await asyncio.sleep(EVENT_WAIT_S)
-        if self._reasons.setdefault(info.name, "") == _POWER_OFF and note != _ASKED:
+        self._awaited.discard(info.name)
+        if self._reasons.get(info.name) == _POWER_OFF and note != _ASKED:
             return replace(info, power=ObservedPower.SHUT_OFF)
         return replace(info, power=ObservedPower.STOPPED, rebooted=True)
 

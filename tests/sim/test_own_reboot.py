@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 import pytest
+from msgspec.structs import replace
 
 from agent.simulated.guest import SimulatedDomain
 from controlplane.commands.vm.next_size import NextSizePatch
@@ -13,8 +14,23 @@ from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder, NewVm
 from controlplane.services.vm.vms import act_on_vm, change_vm, create_vm
+from shared.adoption import Adoption, AdoptionStage
+from shared.backup_work import BackupClaim
 from shared.errors import NovacronError
-from shared.model import BootSpec, DiskSpec, Event, Node, OperationState, Power, Vm, VmPhase, VmSpec
+from shared.guest_requests import GuestRequest, RequestKind
+from shared.migration import Leftover
+from shared.model import (
+    BootSpec,
+    DisksBefore,
+    DiskSpec,
+    Event,
+    Node,
+    OperationState,
+    Power,
+    Vm,
+    VmPhase,
+    VmSpec,
+)
 from shared.spec_parts import HaSpec
 from shared.states import VmAction, vm_phase
 from tests.sim.bench import ADMIN, Bench, run
@@ -242,6 +258,29 @@ def test_a_guest_that_would_not_get_a_size_is_disarmed(why: str) -> None:
             await guest.bench.until(lambda: any(node.faults for node in nodes(guest)))
         await guest.until_armed(False)
         guest.node.libvirtd.recover()
+
+    play(story)
+
+
+def test_no_guest_is_armed_whose_end_breaks_work_off_or_whose_start_would_wait() -> None:
+    async def story(guest: Guest) -> None:
+        leading, vm = guest.bench.cluster.leading(), guest.vm
+        assert leading is not None
+        assert leading.leader.agent_sessions is not None
+        ends_at_reboot = leading.leader.agent_sessions.ends_at_reboot
+        merge = GuestRequest(number=1, kind=RequestKind.MERGE, generation=1)
+        elsewhere = (Leftover(node="node-other", generation=1),)
+        assert ends_at_reboot(vm)
+        for other in (
+            replace(vm, status=replace(vm.status, backup=BackupClaim(operation="op-1"))),
+            replace(vm, status=replace(vm.status, leftovers=elsewhere)),
+            replace(vm, disks_before=DisksBefore(disks=vm.spec.disks, state=vm.disks)),
+            replace(vm, disks=replace(vm.disks, lazy=("root",))),
+            replace(vm, request=merge, request_number=1),
+            replace(vm, adoption=Adoption(stage=AdoptionStage.MANAGED)),
+            replace(vm, deleting=True),
+        ):
+            assert not ends_at_reboot(other)
 
     play(story)
 

@@ -16,7 +16,7 @@ from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
 from shared.errors import NovacronError
 from shared.guest_requests import RequestKind
-from shared.model import AttemptState, Node, Power, Vm
+from shared.model import AttemptState, Node, Vm
 from shared.next_size import Postponed
 from shared.vm_properties import disks_change
 
@@ -71,9 +71,6 @@ def _is_busy(vm: Vm) -> bool:
     """Return whether the end of a guest would break work off, or its domain is not ours."""
     has_claim = vm.status.migration is not None or vm.status.backup is not None
     has_disk_work = disks_change(vm) or bool(vm.disks.lazy) or vm.disks.move is not None
-    is_merging = vm.request is not None and vm.request.kind is RequestKind.MERGE
-    if is_merging and vm.request_number > vm.status.answered_request:
-        return True
-    return (
-        has_claim or has_disk_work or vm.adoption is not None or vm.spec.power is not Power.RUNNING
-    )
+    is_open = vm.request_number > vm.status.answered_request
+    merges = is_open and vm.request is not None and vm.request.kind is RequestKind.MERGE
+    return has_claim or has_disk_work or merges or vm.adoption is not None
