@@ -16,6 +16,7 @@ from controlplane.ledger.closed_days import ClosedDays, PeerDays, first_day
 from controlplane.ledger.day_file import DayFile
 from controlplane.ledger.files import LedgerFiles, Shelf
 from controlplane.ledger.notes import Notes, PeerHistory
+from controlplane.ledger.port import LedgerFaults
 from controlplane.ledger.replay import Sheet, Step, replay, unknown_after
 from controlplane.ledger.rooms import Rooms
 from controlplane.state import ClusterState
@@ -148,6 +149,9 @@ class Ledger:
 
     async def room_now(self) -> Room:
         return await self.rooms.now()
+
+    def faults(self) -> LedgerFaults:
+        return LedgerFaults(self.shelf.fault, tuple(sorted(self.missing)))
 
     async def recent_files(self) -> AsyncIterator[tuple[date, bytes]]:
         head = self.head()

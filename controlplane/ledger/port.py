@@ -6,9 +6,18 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from datetime import date, datetime
 from typing import Protocol, TypeVar
 
+from msgspec import Struct
+
 from shared.ledger import Day, Room
 
 T = TypeVar("T")
+
+
+class LedgerFaults(Struct, frozen=True):
+    """Why this replica cannot write its files, and the closed days that no replica has."""
+
+    unwritable: str = ""
+    missing: tuple[date, ...] = ()
 
 
 class LedgerReader(Protocol):
@@ -40,6 +49,8 @@ class LedgerReader(Protocol):
         """Return each node's room as it is."""
         ...
 
+    def faults(self) -> LedgerFaults: ...
+
     def recent_files(self) -> AsyncIterator[tuple[date, bytes]]:
         """Yield this replica's intact files of the last closed days, for a backup; never raises."""
         ...
@@ -59,6 +70,9 @@ class NoLedger:
 
     async def room_now(self) -> Room:
         return ()
+
+    def faults(self) -> LedgerFaults:
+        return LedgerFaults()
 
     async def recent_files(self) -> AsyncIterator[tuple[date, bytes]]:
         for each in tuple[tuple[date, bytes], ...]():

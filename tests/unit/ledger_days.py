@@ -2,6 +2,7 @@
 
 from datetime import date
 
+from controlplane.ledger.port import NoLedger
 from shared.ledger import DAY_S, Day, Holding, Line, Room, moment_of, start_of
 
 
@@ -22,7 +23,7 @@ def whole_day(day: date, *holdings: Holding, runs: bool = True, room: Room = ())
     )
 
 
-class GivenLedger:
+class GivenLedger(NoLedger):
     """Implements ``LedgerReader`` over ``days``, oldest first."""
 
     def __init__(self, days=()):

@@ -48,7 +48,8 @@ class ContinueBalance(Struct, frozen=True, kw_only=True):
         transaction.order_note(balance=self.ids[:HOLDINGS_AT_ONCE], completes=not rest)
         if not rest:
             head, cluster = transaction.find(LedgerHead, LEDGER), transaction.cluster()
-            assert head is not None and cluster is not None, "the balance has begun"
+            if head is None or cluster is None:
+                raise StateConflict("no opening balance of the ledger has begun")
             begun_s = head.begun_s or seconds_of(transaction.now)
             transaction.put(replace(head, begun_s=begun_s, epoch=cluster.epoch))
         return rest

@@ -19,6 +19,7 @@ from controlplane.services.checks.control_plane import (
 from controlplane.services.checks.imports import check_imports
 from controlplane.services.checks.issue import Issue, counted, findings_of, some, worst_first
 from controlplane.services.checks.key_ends import check_key_ends
+from controlplane.services.checks.ledger import check_ledger
 from controlplane.services.checks.nodes import (
     check_admissions,
     check_clocks,
@@ -150,6 +151,7 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *check_replica_certificates(context.replicas(), now),
         *check_alert_routes(stored.record for stored in state.all_of(AlertRoute)),
         *check_sign_on(context, now),
+        *check_ledger(context, now),
         *check_untrusted_proxies(context),
         *check_backups(state, now),
         *check_balance(state.cluster()),
