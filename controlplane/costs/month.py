@@ -136,6 +136,7 @@ def sum_of(key: str, lines: Sequence[CostLine]) -> CostLine:
         ticks=sum(line.ticks for line in lines),
         cents=sum(line.cents for line in lines),
         share=sum(line.share for line in lines),
+        unpriced=frozenset().union(*(line.unpriced for line in lines)),
     )
 
 
@@ -211,7 +212,7 @@ class _Sums:
         self._lines: dict[tuple[str, str], CostLine] = {}
         # By id: the last holding, with its size and its line; a line of a day is looked up daily.
         self._last: dict[str, tuple[Holding, _Size, CostLine | None]] = {}
-        self._last_day: Day | None = None
+        self._lasting: set[str] = set()
 
     def add(self, day: Day) -> None:
         tenant, last, today = self._tenant, self._last, day.day.isoformat()
@@ -237,22 +238,27 @@ class _Sums:
             held.disk_gib_s += size.disk_gib * held_s
             held.snapshot_gib_s += size.snapshot_gib * held_s
             held.address_s += holding.addresses * held_s
-        # Of a day that ends in a gap nobody knows what lasts.
-        if not (day.is_missing or any(gap.end_s >= day.end_s for gap in day.gaps)):
-            self._last_day = day
+        if self._by == BY_VM:
+            self._note_lasting(day)
 
     def lines(self) -> list[CostLine]:
         lines = [self._lines[key] for key in sorted(self._lines)]
-        if self._by == BY_VM and self._last_day is not None:
-            lasting = {each.holding.id: each.holding for each in self._last_day.lines if each.lasts}
-            for line in lines:
-                line.name = (lasting.get(line.key) or self._last[line.key][0]).name
-                line.is_deleted = line.key not in lasting
+        for line in lines:
+            line.is_deleted = self._by == BY_VM and line.key not in self._lasting
+            if line.unpriced and not line.held.run_s:
+                line.unpriced = frozenset(e for e in line.unpriced if not e.kind.is_hourly)
         return lines
 
     def holdings(self) -> list[tuple[Holding, int, int]]:
         """Return a holding of each size, with the ``held_s`` and ``run_s`` of them all."""
         return [(size.holding, size.held_s, size.run_s) for size in self._sizes.values()]
+
+    def _note_lasting(self, day: Day) -> None:
+        if any(gap.end_s >= day.end_s for gap in day.gaps):
+            # The day ends in a gap, so all that it has may last.
+            self._lasting.update(each.holding.id for each in day.lines)
+        else:
+            self._lasting = {each.holding.id for each in day.lines if each.lasts}
 
     def _look_up(self, holding: Holding) -> tuple[Holding, _Size, CostLine | None]:
         size = self._size(holding)

@@ -30,6 +30,7 @@ class CostLineView(Struct, frozen=True):
     held: HeldView = HeldView()
     cost: str | None = None
     share: str | None = None
+    without_price: tuple[str, ...] = ()
 
 
 class CostItemView(Struct, frozen=True):

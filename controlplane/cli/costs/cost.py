@@ -162,7 +162,7 @@ def _lines(seen: CostsView) -> Table:
             name,
             *([line.tenant_name or out.NOTHING] if has_tenants else []),
             *(_number(getattr(line.held, each)) for each in held),
-            line.cost or out.NOTHING,
+            (line.cost or out.NOTHING) + "*" * bool(line.without_price),
             *([line.share or out.NOTHING] if seen.split else []),
         )
 
@@ -180,8 +180,8 @@ def _lines(seen: CostsView) -> Table:
 
 
 def _name(line: CostLineView) -> str:
-    marks = ["volume"] * line.key.startswith("volume-") * bool(line.tenant)
-    marks += ["deleted"] * line.is_deleted
+    is_volume = bool(line.tenant) and line.key.startswith("volume-")
+    marks = [word for word, holds in (("volume", is_volume), ("deleted", line.is_deleted)) if holds]
     return f"{line.name} ({', '.join(marks)})" if marks else line.name or "(without)"
 
 
@@ -194,6 +194,8 @@ def _items(title: str, items: Sequence[CostItemView], total: str | None) -> Tabl
 
 
 def _remarks(seen: CostsView) -> Iterator[str]:
+    if seen.total is not None and any(each.cost is None for each in seen.charges):
+        yield "* Without what has no price."
     for gap in seen.gaps:
         reason = _GAPS.get(gap.reason, gap.reason)
         yield f"Not counted from {out.stamp(gap.start)} to {out.stamp(gap.end)}: {reason}."

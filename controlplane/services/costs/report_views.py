@@ -108,12 +108,11 @@ def costs_csv(report: Report) -> bytes:
         view = _line_view(report, line)
         has_id = report.by in (BY_TENANT, BY_VM)
         names = (view.tenant_name, view.name, view.key if has_id else "")
-        unpriced = "; ".join(sorted(map(item_name, line.unpriced))) if currency else ""
         rows.writerow(
             (
                 *(report.month, *map(_plain, names), _yes_or_no(view.is_deleted)),
                 *(f"{amount:.{_DIGITS}f}" for amount in astuple(view.held)),
-                *(view.cost, view.share, currency, _plain(unpriced), *state),
+                *(view.cost, view.share, currency, "; ".join(view.without_price), *state),
             )
         )
     return text.getvalue().encode()
@@ -138,6 +137,7 @@ def _in_order(report: Report, lines: list[CostLine]) -> list[CostLine]:
 def _line_view(report: Report, line: CostLine) -> CostLineView:
     tenant_name = report.tenants.get(line.tenant, line.tenant)
     is_tenant = report.by == BY_TENANT and bool(line.tenant)
+    unpriced = () if report.tariff.price_list is None else line.unpriced
     return CostLineView(
         key=line.key,
         name=tenant_name if is_tenant else line.name,
@@ -147,6 +147,7 @@ def _line_view(report: Report, line: CostLine) -> CostLineView:
         held=_held_view(report, line.held),
         cost=report.money(line.cents),
         share=None if report.bill is None else report.money(line.share),
+        without_price=tuple(sorted(map(item_name, unpriced))),
     )
 
 

@@ -71,6 +71,7 @@ class CostLineView(Struct, frozen=True, kw_only=True):
     label. Lines of tenants, VMs and volumes have a ``tenant``, whose ``tenant_name`` is the id once
     it is deleted. ``is_deleted``: the tenant is gone by now, the VM or volume by the report's end.
     ``cost`` is null without a price list. ``share`` is its part of the bill of ``split``.
+    ``without_price`` names the charges that it has used and that its ``cost`` lacks.
     """
 
     key: str
@@ -81,6 +82,7 @@ class CostLineView(Struct, frozen=True, kw_only=True):
     held: HeldView
     cost: str | None
     share: str | None = None
+    without_price: tuple[str, ...] = ()
 
 
 class CostItemView(Struct, frozen=True, kw_only=True):

@@ -1014,7 +1014,8 @@ export interface CostItemView {
  * the same as `name`; both are empty for what lacks a flavor or the label. Lines of tenants, VMs
  * and volumes have a `tenant`, whose `tenant_name` is the id once it is deleted. `is_deleted`:
  * the tenant is gone by now, the VM or volume by the report's end. `cost` is null without a
- * price list. `share` is its part of the bill of `split`.
+ * price list. `share` is its part of the bill of `split`. `without_price` names the charges that
+ * it has used and that its `cost` lacks.
  */
 export interface CostLineView {
   key: string;
@@ -1025,6 +1026,7 @@ export interface CostLineView {
   held: HeldView;
   cost: string | null;
   share: string | null;
+  without_price: string[];
 }
 
 /**
