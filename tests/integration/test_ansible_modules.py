@@ -144,6 +144,25 @@ async def test_a_vm_is_made_of_a_template_with_a_flavor(world: World, ansible: A
     assert "a different flavor, which cannot change" in other["msg"]
 
 
+@pytest.mark.long
+async def test_a_vm_gets_the_size_of_its_task_at_its_next_start(
+    world: World, ansible: Ansible
+) -> None:
+    await world.api.post(FlavorView, "/flavors", {"name": "large", "vcpus": 2, "memory_mib": 512})
+    await world.api.done(await world.api.create("web"))
+    task = {"name": "web", "next_start": True}
+    for size, memory_mib in (({"flavor": "large"}, 512), ({"spec": {"memory_mib": 384}}, 384)):
+        changed = await ansible.run("novacron_vm", task | size)
+        assert changed["vm"]["next_size"]["memory_mib"] == memory_mib
+        assert not (await ansible.run("novacron_vm", task | size))["changed"]
+
+    both = task | {"flavor": "large", "spec": {"memory_mib": 384}}
+    await ansible.run("novacron_vm", both | {"state": "stopped", "shutdown_s": 0})
+    started = (await ansible.run("novacron_vm", both))["vm"]
+    assert (started["spec"]["memory_mib"], started["next_size"]) == (384, None)
+    assert not (await ansible.run("novacron_vm", both))["changed"]
+
+
 async def test_invalid_vm_task_fails_with_the_reason_and_changes_nothing(
     world: World, ansible: Ansible
 ) -> None:

@@ -30,12 +30,19 @@ options:
       - The VM's spec as in the API (C(vcpus), C(memory_mib), C(boot), C(disks), C(nics),
           C(placement), C(ha), C(migration)). Required to create a VM without a C(template).
       - For an existing VM, only C(placement), C(ha) and C(migration) can change. If another field
-          differs, the task fails and changes nothing.
+          differs, the task fails and changes nothing; but see C(next_start).
     type: dict
   flavor:
-    description: The flavor for a new VM. An existing VM cannot change its flavor.
+    description: The flavor for a new VM. An existing VM changes it only with C(next_start).
     type: str
     version_added: 0.4.0
+  next_start:
+    description:
+      - An existing VM with other C(vcpus), C(memory_mib) or another C(flavor) gets those of the
+          task at its next start. The task does not restart it.
+    type: bool
+    default: false
+    version_added: 0.6.0
   template:
     description: The template for a new VM; ignored for an existing one.
     type: str
@@ -104,6 +111,8 @@ from ansible_collections.novacron.cluster.plugins.module_utils.api import (
 
 # Fields of a VM's spec that can be changed.
 CHANGEABLE = ("placement", "ha", "migration")
+# Fields of a VM's spec that can be changed for its next start.
+SIZES = ("vcpus", "memory_mib")
 # Parameters that are used only to create a VM.
 CREATE_ONLY = ("flavor", "template")
 # (wanted power, current power): action
@@ -187,8 +196,15 @@ class VmTask:
             gone = {key: None for key in vm["labels"] if key not in labels}
             patch["labels"] = {**gone, **labels}
             self.before["labels"], self.after["labels"] = vm["labels"], labels
+        next_start = self.module.params["next_start"]
+        if next_start:
+            patch.update(self._next_size(vm))
         for key, value in (self.module.params["spec"] or {}).items():
-            if key == "power" or _covers(vm["spec"].get(key), value):
+            if (
+                key == "power"
+                or (next_start and key in SIZES)
+                or _covers(vm["spec"].get(key), value)
+            ):
                 continue
             self.before[key], self.after[key] = vm["spec"].get(key), value
             if key in CHANGEABLE:
@@ -196,14 +212,35 @@ class VmTask:
             else:
                 fixed.append(key)
         flavor = self.module.params["flavor"]
-        if flavor is not None and flavor != vm["flavor"]:
+        if flavor is not None and flavor != vm["flavor"] and not next_start:
             fixed.append("flavor")
         if fixed:
+            is_size = set(fixed) <= {*SIZES, "flavor"}
+            remedy = "set next_start" if is_size else "delete the VM and create it again"
             raise ApiError(
                 f"{vm['name']!r} has a different {', '.join(sorted(fixed))}, which cannot change: "
-                "delete the VM and create it again, or correct the task"
+                f"{remedy}, or correct the task"
             )
         return patch
+
+    def _next_size(self, vm):
+        """Return the patch for the task's size; empty if the VM's next start has it anyway."""
+        spec, flavor = self.module.params["spec"] or {}, self.module.params["flavor"]
+        wanted = {key: spec[key] for key in SIZES if key in spec}
+        coming = vm.get("next_size") or {**vm["spec"], "flavor": vm["flavor"]}
+        compared = wanted
+        if flavor is not None:
+            # With other numbers than its flavor's, a next size does not have that name.
+            named = self.api.find("flavors", flavor) or {}
+            compared = {key: wanted.get(key, named.get(key)) for key in SIZES}
+            if not named or all(compared[key] == named[key] for key in SIZES):
+                compared = {**wanted, "flavor": flavor}
+            wanted = {**wanted, "flavor": flavor}
+        if _covers(coming, compared):
+            return {}
+        self.before["next_size"] = {key: coming[key] for key in compared}
+        self.after["next_size"] = compared
+        return {"next_size": wanted}
 
     def _write(self, method, path, body=None, plans=False):
         self.changed = True
@@ -243,6 +280,7 @@ def main():
             },
             "spec": {"type": "dict"},
             "flavor": {"type": "str"},
+            "next_start": {"type": "bool", "default": False},
             "template": {"type": "str"},
             "labels": {"type": "dict"},
             "shutdown_s": {"type": "int", "default": 60},
