@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import date, datetime
+from datetime import date
 
 import click
 
@@ -29,7 +29,6 @@ CPU = ("NODES", "HOURS WITH FIGURES", "MEAN", "BUSIEST QUARTER HOURS (UTC)")
 @click.option("--flavor", metavar="NAME", help="The flavor of the VMs of --add.")
 @click.option(
     "--on",
-    type=click.DateTime(["%Y-%m-%d"]),
     metavar="DATE",
     help="The day on which they come, such as 2027-02-01; without it, at once.",
 )
@@ -40,7 +39,7 @@ def forecast(
     by: str | None,
     add: int | None,
     flavor: str | None,
-    on: datetime | None,
+    on: str | None,
     form: str | None,
 ) -> None:
     """Show when memory, vCPUs and each pool will be full, and by when to order more.
@@ -49,7 +48,7 @@ def forecast(
     the last four weeks, and is not forecast.
     """
     output = invocation.output(form)
-    options = {"by": by, "add": add, "flavor": flavor, "on": on and on.date()}
+    options = {"by": by, "add": add, "flavor": flavor, "on": on}
     query = [(name, str(value)) for name, value in options.items() if value is not None]
     try:
         answer = invocation.client.get(path_of("forecasts"), query)

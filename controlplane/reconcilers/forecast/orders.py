@@ -14,6 +14,9 @@ log = logging.getLogger(__name__)
 
 RULE = "order_due"
 DAYS_BEFORE = 7
+# An open alert stays until the day is further ahead than this. Without that, it began or ended 57
+# times in two years of a real fleet; with it, 3 times.
+DAYS_BEFORE_WHILE_OPEN = 28
 
 Rows = dict[tuple[str, ...], float]
 
@@ -51,10 +54,13 @@ async def _due(context: Context) -> Rows | None:
     rows: Rows = {}
     if (now - begun_at).days < ALERT_DAYS_MIN:
         return rows
-    for each in await forecasts_of(context, await context.ledger.room_now()):
-        is_due = each.order_by is not None and (each.order_by - now.date()).days <= DAYS_BEFORE
+    forecasts = await forecasts_of(context, await context.ledger.room_now())
+    alerted = _alerted(context)
+    for each in forecasts:
         # A name may be that of a shared pool and of local ones.
         key = (each.resource.value, each.pool)
+        days = DAYS_BEFORE_WHILE_OPEN if key in alerted else DAYS_BEFORE
+        is_due = each.order_by is not None and (each.order_by - now.date()).days <= days
         rows[key] = max(rows.get(key, 0), int(is_due and each.alerts))
     return rows
 

@@ -76,14 +76,15 @@ async def get_forecasts(
     flavor = context.state.named(Flavor, query.flavor or "")
     if faults := (*_label_faults(room, by), *_addition_faults(query, flavor, today)):
         raise ValidationFailed(faults)
-    addition = _addition(query.add or 0, flavor, query.on or today)
+    addition = _addition(query.add or 0, flavor, _day_of(query, today))
     forecasts = await forecasts_of(context, room, by, addition)
+    made_on, lead_days = _made_on(context), _lead_days(context)
     return ForecastsView(
-        made_on=_made_on(context),
-        lead_days=_lead_days(context),
+        made_on=made_on,
+        lead_days=lead_days,
         forecasts=forecasts,
         cpu_use=await cpu_use(context, room, by, {each.group for each in forecasts}),
-        notes=tuple(notes_on(forecasts, query, _made_on(context), _lead_days(context))),
+        notes=tuple(notes_on(forecasts, query, addition.on, lead_days)),
     )
 
 
@@ -106,9 +107,16 @@ def _addition_faults(
     if query.flavor is not None and flavor is None:
         message = f"there is no flavor {query.flavor!r}: see novacron flavor ls"
         yield FieldError("/flavor", "not_found", message)
-    # West of Greenwich, today may be the day before.
-    if query.on is not None and query.on < today - ONE_DAY:
-        yield FieldError("/on", "out_of_range", f"is past: give {today} or a later day")
+    try:
+        # West of Greenwich, today may be the day before.
+        if _day_of(query, today) < today - ONE_DAY:
+            yield FieldError("/on", "out_of_range", f"is past: give {today} or a later day")
+    except ValueError:
+        yield FieldError("/on", "bad_format", f"is no day: give one such as {today}")
+
+
+def _day_of(query: ForecastQuery, today: date) -> date:
+    return today if query.on is None else date.fromisoformat(query.on)
 
 
 def _addition(count: int, flavor: Flavor | None, on: date) -> Addition:
@@ -180,9 +188,11 @@ def _view(
 ) -> ForecastView:
     series, is_full = outlook.series, max(amount.promised, amount.used or 0) >= amount.limit
     earliest, probable = outlook.earliest, outlook.probable
+    # The futures begin with yesterday, and know nothing of the VMs that have come since.
+    is_soon = step.on <= made_on + ONE_DAY
     if is_full:
         earliest = probable = made_on
-    elif not series.horizon_days and amount.promised + step.amount >= amount.limit:
+    elif amount.promised + step.amount >= amount.limit and (is_soon or not series.horizon_days):
         earliest = probable = step.on
     past = [None if math.isnan(each) else round(each) for each in series.values[-YEAR:].tolist()]
     del past[: next((n for n, each in enumerate(past) if each is not None), len(past))]

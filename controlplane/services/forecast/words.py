@@ -30,7 +30,7 @@ def _span(days: int) -> str:
 
 
 def notes_on(
-    forecasts: Sequence[ForecastView], query: ForecastQuery, made_on: date, lead_days: int
+    forecasts: Sequence[ForecastView], query: ForecastQuery, added_on: date, lead_days: int
 ) -> Iterator[str]:
     """Yield what a reader has to know of these forecasts."""
     if not forecasts:
@@ -44,7 +44,7 @@ def notes_on(
         where = "of each group " if query.by else ""
         yield f"The largest node {where}is kept spare, and is in no limit (scheduler.spare_nodes)."
     if query.add is not None:
-        yield from _on_addition(forecasts, query, made_on, oldest.horizon_days)
+        yield from _on_addition(forecasts, query, added_on)
     elif oldest.horizon_days:
         yield "The dates hold without new projects: add the VMs of those that you know of."
 
@@ -68,14 +68,13 @@ def _on_ledger(oldest: ForecastView, lead_days: int) -> Iterator[str]:
 
 
 def _on_addition(
-    forecasts: Sequence[ForecastView], query: ForecastQuery, made_on: date, horizon_days: int
+    forecasts: Sequence[ForecastView], query: ForecastQuery, on: date
 ) -> Iterator[str]:
-    when = "now" if query.on is None else query.on
     where = ", in each group" if query.by else ""
-    yield f"Counted on top from {when} on{where}: {query.add} of flavor {query.flavor}."
+    yield f"Counted on top from {on}{where}: {query.add} of flavor {query.flavor}."
     if any(each.pool and each.added for each in forecasts):
         yield f"Their first disks count in the pool {DEFAULT_POOL}."
     else:
         yield f"Their disks are not counted: that takes a flavor's size and a pool {DEFAULT_POOL}."
-    if query.on is not None and 0 < horizon_days <= (query.on - made_on).days:
-        yield f"{query.on} is further ahead than the forecast looks, so they change no date."
+    if on > max((each.ahead[-1].day for each in forecasts if each.ahead), default=on):
+        yield f"{on} is further ahead than the forecast looks, so they change no date."

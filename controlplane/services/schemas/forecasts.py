@@ -13,6 +13,8 @@ from controlplane.forecast.futures import Accuracy
 from controlplane.forecast.outlook import RangePoint
 
 _Word = Annotated[str, Meta(min_length=1, max_length=320)]
+# Text, so that a day that does not exist is named together with all other faults.
+_Day = Annotated[str, Meta(max_length=32, description="a day, such as 2027-02-01")]
 
 
 class ForecastQuery(Struct, frozen=True, kw_only=True):
@@ -24,7 +26,7 @@ class ForecastQuery(Struct, frozen=True, kw_only=True):
     by: _Word | None = None
     add: Annotated[int, Meta(ge=1, le=1_000_000)] | None = None
     flavor: _Word | None = None
-    on: date | None = None
+    on: _Day | None = None
 
 
 class ForecastView(Struct, frozen=True, kw_only=True):
