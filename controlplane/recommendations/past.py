@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import date
+from datetime import date, datetime
 
 from msgspec import Struct
 
 from controlplane.telemetry.vm_days import DAYS
-from shared.ledger import DAY_S, ONE_DAY, Day, start_of
+from shared.ledger import DAY_S, ONE_DAY, Day, seconds_of, start_of
 
 
 class ObjectPast(Struct, gc=False):
@@ -51,10 +51,10 @@ def first_day(today: date) -> date:
     return today - DAYS * ONE_DAY
 
 
-def past_of(days: Iterable[Day], today: date) -> Past:
+def past_of(days: Iterable[Day], now: datetime) -> Past:
     """Return what the days from ``first_day`` on say."""
     objects: dict[str, ObjectPast] = {}
-    known_s, end_s = 0, start_of(today)
+    known_s, end_s = 0, seconds_of(now)
     for day in days:
         end_s = max(end_s, day.end_s)
         if day.is_missing:
@@ -73,5 +73,5 @@ def past_of(days: Iterable[Day], today: date) -> Past:
             is_used = holding.attached or line.runs
             used_s = line.held_s if holding.attached else line.run_s + line.lost_s
             found.used_s += max(used_s, is_used)
-    length_s = end_s - start_of(first_day(today))
+    length_s = end_s - start_of(first_day(now.date()))
     return Past(length_s=length_s, unknown_s=max(0, length_s - known_s), objects=objects)

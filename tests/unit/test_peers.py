@@ -75,14 +75,14 @@ class Replica:
 
     answers = PeerAnswers
 
-    def __init__(self, name: str, *, leads: bool = False) -> None:
+    def __init__(self, name: str, *, leads: bool = False, windows: Windows | None = None) -> None:
         self.name = name
         self.core = CoreWorld()
         self.state = self.core.state
         self.leads = leads
         self.can_write = True
         self.history = History(None, inline)
-        self.windows = Windows()
+        self.windows = Windows() if windows is None else windows
         self.progress = ProgressBoard(HandClock())
         self.images = ImageDisk()
         self.tickets = ConsoleTickets()
@@ -113,6 +113,7 @@ class Replica:
             self.alert_watch,
             lambda: self.can_write,
             self.cpu_week,
+            lambda _day: asyncio.sleep(0, b""),
         )
         self.reads = PeerReads(
             self.windows, self.metrics_history, lambda: tuple(self.peers), self.call

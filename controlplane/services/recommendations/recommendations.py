@@ -48,6 +48,7 @@ from controlplane.services.schemas.views import operation_view
 from controlplane.services.scope import authorize, needs, needs_either, scope_mark, shown
 from controlplane.services.spec.vm_changes import check_change
 from controlplane.state import ClusterState
+from controlplane.telemetry.vm_days import DAYS
 from shared.errors import DeletedSince, NotFound, StateConflict
 from shared.flavors import Flavor
 from shared.ledger import DAY_S
@@ -334,7 +335,7 @@ def _notes(principal: Principal, made: Survey) -> Iterator[str]:
         yield f"{vms} more than a day of figures, and cannot be judged by use."
     if made.unknown_s:
         days = math.ceil(made.unknown_s / DAY_S)
-        time = "less than a day" if made.unknown_s < DAY_S else f"{min(days, 30)} days"
+        time = "less than a day" if made.unknown_s < DAY_S else f"{min(days, DAYS)}"
         sizes = ", nor which VMs have kept their size" if made.unknown_s > DAY_S else ""
         yield (
             f"The ledger lacks {time} of the last 30 days, so it cannot say which VMs were off and "

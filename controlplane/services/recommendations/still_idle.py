@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import numpy as np
-
 from controlplane.recommendations.sizes import is_quiet
 from controlplane.services.context import Context
 from controlplane.telemetry.points import MINUTE_S, Points
@@ -12,8 +10,8 @@ from shared.errors import StateConflict
 from shared.ledger import DAY_S
 from shared.model import Vm
 
-# A recommendation's figures end at most 13 hours ago: two passes over the files, and its own hour.
-LOOKED_BACK_S = 14 * 3600
+# A recommendation's figures are usually some hours old, and may lack the whole last day.
+LOOKED_BACK_S = DAY_S
 MISSING_QUARTERS_MAX = 4
 SAMPLE_AGE_MAX_S = 180.0
 # A last sample above this is work that has just begun; a guest's timers stay below it.
@@ -28,7 +26,7 @@ async def check_still_idle(context: Context, vm: Vm) -> None:
     anyway = f"to shut it down all the same, run novacron vm shutdown {vm.name}"
     usage = usage_in(_at_least_a_minute(quarters), vm.spec.vcpus, int(now_s // DAY_S))
     if not is_quiet(usage) or (latest is not None and latest.cpu_percent > BEGUN_CPU_PERCENT):
-        raise StateConflict(f"{vm.name!r} has been busy in the last hours: {anyway}")
+        raise StateConflict(f"{vm.name!r} has been busy in the last 24 hours: {anyway}")
     missing = LOOKED_BACK_S // (QUARTER_MIN * MINUTE_S) - usage.quarters
     if missing > MISSING_QUARTERS_MAX or latest is None or now_s - latest.at > SAMPLE_AGE_MAX_S:
         raise StateConflict(
@@ -39,4 +37,4 @@ async def check_still_idle(context: Context, vm: Vm) -> None:
 
 def _at_least_a_minute(quarters: Points) -> Points:
     """Leave out a quarter hour that has just begun: the mean of some seconds says little."""
-    return quarters.where(np.asarray(quarters.covered_s >= MINUTE_S))
+    return quarters.where(quarters.covered_s >= MINUTE_S)

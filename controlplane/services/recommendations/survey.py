@@ -30,7 +30,7 @@ from shared.volumes import Volume
 
 # Replicas renew their figures every six hours.
 KEPT = timedelta(hours=1)
-# One for which a replica did not answer is made again sooner, in a twentieth of the time at most.
+# A survey that lacks a replica is repeated sooner, but takes at most a twentieth of the time.
 INCOMPLETE_KEPT_S = 60.0
 COST_FACTOR = 20.0
 
@@ -76,7 +76,7 @@ async def _make(context: Context) -> Survey:
     volumes = [each.record for each in state.all_of(Volume)]
     flavors = {tenant: _flavors_of(state, tenant) for tenant in {vm.tenant for vm in vms}}
     today = now.date()
-    past = await context.ledger.read(first_day(today), today, partial(past_of, today=today))
+    past = await context.ledger.read(first_day(today), today, partial(past_of, now=now))
     rows = await context.vm_days([vm.id for vm in vms])
     return await context.offload(partial(_judge, vms, volumes, flavors, past, rows, now))
 
