@@ -22,6 +22,7 @@ from controlplane.alerts.port import NoReceivers, Receivers
 from controlplane.app import ControlPlane
 from controlplane.election import ElectionSettings
 from controlplane.leader import Bootstrap
+from controlplane.ledger.times import LedgerTimes
 from controlplane.ovn.simulated import OvnTimes, SimulatedOvn
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.sessions import follower_sync
@@ -113,6 +114,7 @@ class ClusterSettings(Struct, frozen=True, kw_only=True):
     election: ElectionSettings = ElectionSettings()
     sessions: AgentSessionSettings = AgentSessionSettings()
     store: Limits = Limits()
+    ledger: LedgerTimes = LedgerTimes()
     exchange_period_s: float = follower_sync.PERIOD_S
     comparison_period_s: float = comparison.PERIOD_S
 
@@ -213,6 +215,11 @@ class SimCluster:
         loop = asyncio.get_running_loop()
         assert isinstance(loop, VirtualLoop), "real clocks are as they are"
         loop.change_rate(self.host_clock(host), rate)
+
+    def skip(self, seconds: float) -> None:
+        """Put the date of every machine forward."""
+        for host in ("", *self.replicas, *self.nodes):
+            self.host_clock(host).date_off_s += seconds
 
     def right_clocks(self) -> None:
         for host, clock in self._host_clocks.items():

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from controlplane.store import keys
 from shared.codec import unpack
-from shared.coordination import LeaderKey
+from shared.coordination import Applied, LeaderKey
+from shared.ids import created_at_of, looks_like_id
 from shared.model import HistoryEntry, Record
 from tests.sim.replay import Committed
 
@@ -17,9 +18,13 @@ def committed(
     records: list[tuple[type[Record], str, Record | None]] = []
     history: list[HistoryEntry] = []
     trimmed: list[int] = []
+    date_s = 0
     for key, value in changes:
         if key == keys.LEADER:
             leader = None if value is None else unpack(value, LeaderKey)
+        elif key == keys.MARK and value is not None:
+            group = unpack(value, Applied).group
+            date_s = int(created_at_of(group).timestamp()) if looks_like_id(group) else 0
         elif key.startswith(keys.HISTORY):
             if value is None:
                 trimmed.append(keys.history_seq(key))
@@ -30,5 +35,5 @@ def committed(
             records.append((kind, record_id, None if value is None else unpack(value, kind)))
     history.sort(key=lambda entry: entry.seq)
     return Committed(
-        revision, writer, leader, tuple(records), tuple(history), tuple(trimmed), time_s
+        revision, writer, leader, tuple(records), tuple(history), tuple(trimmed), time_s, date_s
     )

@@ -14,6 +14,7 @@ from controlplane.services.schemas.views import RestoreView
 from controlplane.services.vm.vms import delete_vm
 from controlplane.store.etcd_pool import EtcdStore
 from shared.ids import IdSource
+from shared.ledger import seconds_of
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.etcd_link import EtcdLink
 from tests.sim.process import Process
@@ -42,7 +43,7 @@ class Disaster:
         for replica in cluster.replicas.values():
             replica.crash()
         await cluster.etcd.lose_data()
-        cluster.observe(RecordsLost())
+        cluster.observe(RecordsLost(seconds_of(cluster.clock.now())))
 
     async def restore(self, backup: bytes, *, also_awaited: tuple[str, ...] = ()) -> Restoration:
         """Restore into the empty etcd; replicas are not started yet."""

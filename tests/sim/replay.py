@@ -30,6 +30,7 @@ from shared.model import (
 from shared.standbys import StandbySeries
 from shared.vm_properties import attempt_generation, files_of, is_deleted
 from shared.volumes import Volume
+from tests.sim.holding_replay import HoldingReplay
 from tests.sim.import_events import ImportEvent
 from tests.sim.overlay_events import OverlayEvent
 from tests.sim.rebalance_replay import RebalanceReplay
@@ -38,7 +39,10 @@ from tests.sim.team_replay import TeamReplay
 
 
 class Committed(Struct, frozen=True):
-    """One revision; a record of None was deleted. ``writer`` is a process's incarnation."""
+    """One revision; a record of None was deleted. ``writer`` is a process's incarnation.
+
+    ``date_s`` is what the leader's clock showed when it made the commit marker.
+    """
 
     revision: int
     writer: str
@@ -47,6 +51,7 @@ class Committed(Struct, frozen=True):
     history: tuple[HistoryEntry, ...] = ()
     trimmed: tuple[int, ...] = ()
     time_s: float = 0.0
+    date_s: int = 0
 
     @property
     def changes_state(self) -> bool:
@@ -215,6 +220,8 @@ class Measured(Struct, frozen=True):
 class RecordsLost(Struct, frozen=True):
     """etcd's data are gone, and with them every right that a record gave; guests and disks stay."""
 
+    date_s: int = 0
+
 
 class SaidOff(Struct, frozen=True):
     """A person or a power device says that a node's boot is over; ``is_lie``: it goes on."""
@@ -308,6 +315,7 @@ class Replay:
         self.series: dict[str, StandbySeries] = {}
         self.volumes: dict[str, Volume] = {}
         self.teams = TeamReplay()
+        self.holdings = HoldingReplay()
         self.rebalances = RebalanceReplay()
         self.nodes: dict[str, Node] = {}
         # The name of every node there ever was, by id: it outlives a loss of its record.
@@ -380,6 +388,7 @@ class Replay:
             self._hear_of_end(event)
         elif isinstance(event, RecordsLost):
             self._lose()
+            self.holdings.lose(event.date_s)
         elif isinstance(event, SignOnEvent):
             self.teams.sign_ons.take(event)
 
@@ -472,6 +481,8 @@ class Replay:
                     self.unseen.setdefault(record_id, commit.revision)
         self.teams.take(commit.records, commit.time_s)
         self.rebalances.take(commit.records, commit.time_s)
+        is_noted = any(getattr(entry, "ledger", b"") for entry in commit.history)
+        self.holdings.take(commit.records, commit.date_s, is_noted=is_noted)
         for entry in commit.history:
             self.last_seq = max(self.last_seq, entry.seq)
             if isinstance(entry, AuditRecord):

@@ -11,7 +11,6 @@ from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from controlplane.app import ControlPlane
-from controlplane.ledger.files import LedgerMemory
 from controlplane.replica_images import ReplicaImagePorts
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.authentication import Authenticator, authenticator_of
@@ -34,6 +33,7 @@ from shared.version import VERSION
 from tests.sim.encryptor import PlainEncryptor
 from tests.sim.etcd_link import EtcdLink
 from tests.sim.image_disk import ImageDisk
+from tests.sim.ledger_disk import LedgerDisk
 from tests.sim.network import Stream
 from tests.sim.peer_port import PeersOfProcess
 from tests.sim.power import PowerOfProcess
@@ -66,7 +66,7 @@ class SimReplica:
         self._disk = History(None, inline)
         self._points = PointMemory()
         self.cpu_week = PointMemory()
-        self.ledger_files = LedgerMemory()
+        self.ledger_files = LedgerDisk()
         self.images = ImageDisk()
         self.slow_disk_s: tuple[float, float] | None = None
         self._started = 0
@@ -100,6 +100,13 @@ class SimReplica:
         self._cluster.trace.note(f"kill {self.process.incarnation}")
         process, self.process, self.control_plane = self.process, None, None
         process.kill(power_loss=power_loss)
+
+    async def lose_disk(self) -> None:
+        """Die, and have neither history nor the ledger's files at the next start."""
+        self.crash(power_loss=True)
+        self._cluster.trace.note(f"{self.name} loses its disk")
+        lost, self._disk, self.ledger_files = self._disk, History(None, inline), LedgerDisk()
+        await lost.close()
 
     async def stop(self) -> None:
         """End as on SIGTERM."""
@@ -174,6 +181,7 @@ class SimReplica:
             sessions=cluster.settings.sessions,
             exchange_period_s=cluster.settings.exchange_period_s,
             comparison_period_s=cluster.settings.comparison_period_s,
+            ledger=cluster.settings.ledger,
         )
         control_plane = self.control_plane = ControlPlane(settings, ports)
         self.authenticator = authenticator_of(control_plane.context())

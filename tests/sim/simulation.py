@@ -19,6 +19,7 @@ from shared.tasks import until_one_ends
 from tests import previous_release
 from tests.sim.aim import Aim
 from tests.sim.backups import Backups
+from tests.sim.books import DiskTrouble, audit, before_midnight
 from tests.sim.clones import Clones
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.disk_moves import DiskMoves, MovedDisks
@@ -35,6 +36,7 @@ from tests.sim.invariants import (
     everything_settles,
     replicas_agree,
 )
+from tests.sim.invariants.ledger import LEDGER_CHECKS
 from tests.sim.invariants.settled import acknowledged_is_kept
 from tests.sim.losses import Losses, LossSettings
 from tests.sim.overlays import Overlays
@@ -84,6 +86,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     write. So do ``standbys``, and only in the seeds with one of these remainders of 3: they make a
     seed half as long again. So do imports, in one of ``imports_every`` seeds; with 0 in none.
     ``overlays_every`` says the same of overlay networks, and ``rebalances_every`` of rebalancing.
+    One of ``midnights_every`` seeds closes a day of the ledger, while replicas' disks fail.
     """
 
     operations: int = 60
@@ -97,6 +100,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     imports_every: int = 6
     overlays_every: int = 10
     rebalances_every: int = 0
+    midnights_every: int = 0
     stopped_moves: bool = True
     restarts: int = 3
     moves: bool = False
@@ -105,7 +109,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
 
 
 # What a seed has unless a test says otherwise. A quarter of those with rebalancing have an upgrade.
-EVERYTHING = SimulationSettings(rebalances_every=26)
+EVERYTHING = SimulationSettings(rebalances_every=26, midnights_every=3)
 
 
 class Outcome(Struct, frozen=True, kw_only=True):
@@ -148,6 +152,8 @@ class _Run:
         else:
             self._judge = Judge(each for each in INVARIANTS if each is only)
         self._must_settle = only in (None, everything_settles)
+        self._audits = [each for each in LEDGER_CHECKS if only in (None, each)]
+        self._has_midnight = settings.midnights_every > 0 and seed % settings.midnights_every == 0
         self._trace = Trace(tell)
         self._violation: Violation | None = None
         self._stopped = asyncio.Event()
@@ -171,8 +177,11 @@ class _Run:
         backups, every = self._settings.backups and not upgrades, self._settings.overlays_every
         ovn = backups and every > 0 and self._seed % every == 0
         balances = _has_rebalances(self._seed, self._settings.rebalances_every)
+        shape = _shape(rng, backups=backups, ovn=ovn, kvm=balances)
+        if self._has_midnight:
+            shape = before_midnight(shape, self._seed, self._settings.duration_s)
         cluster = SimCluster(
-            _shape(rng, backups=backups, ovn=ovn, kvm=balances),
+            shape,
             rng,
             trace=self._trace,
             observe=self._observe,
@@ -293,6 +302,8 @@ class _Run:
                 tasks.create_task(self._sign_ons.run(self._settings.duration_s))
             if self._rebalances is not None:
                 tasks.create_task(self._rebalances.run(self._settings.duration_s))
+            if self._has_midnight:
+                tasks.create_task(DiskTrouble(cluster, self._seed).run(self._settings.duration_s))
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
             elif self._settings.teams.tenants:  # until an upgrade's end there is one tenant
@@ -300,15 +311,20 @@ class _Run:
                 teams.outcomes = workload.client.outcomes
                 tasks.create_task(teams.run(self._settings.duration_s))
         measuring.cancel()
-        heal(cluster)
-        if self._must_settle:
-            await self._come_to_rest(cluster, workload, losses)
+        await self._come_to_rest(cluster, workload, losses)
 
     async def _come_to_rest(self, cluster: SimCluster, workload: Workload, losses: Losses) -> None:
-        pause_s = 0.0 if self._rebalances is None else REBALANCE_PAUSE_S
-        await self._settle(cluster, workload, SETTLE_LIMIT_S + pause_s)
-        if self._violation is None and await losses.lose_for_ever():
-            await self._settle(cluster, workload, RESTART_LIMIT_S)
+        heal(cluster)
+        if self._must_settle:
+            pause_s = 0.0 if self._rebalances is None else REBALANCE_PAUSE_S
+            await self._settle(cluster, workload, SETTLE_LIMIT_S + pause_s)
+            if self._violation is None and await losses.lose_for_ever():
+                await self._settle(cluster, workload, RESTART_LIMIT_S)
+        if self._violation is None and self._audits:
+            witness = self._judge.replay.holdings
+            if (violation := await audit(cluster, witness, self._audits)) is not None:
+                self._stop(violation)
+            workload.client.outcomes["ledger: day closed"] += len(witness.closed)
 
     async def _measure(self, cluster: SimCluster) -> None:
         while True:

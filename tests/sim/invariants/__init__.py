@@ -46,6 +46,7 @@ I31 identity providers    ended_sign_ons_are_refused, lies_are_refused, one_acco
 I32 rebalancing           moving_vm_fits_on_both, reserved_room_is_kept, balancer_leaves_alone,
                           no_move_begins_in_trouble, waiting_vm_is_not_locked, move_is_made_once,
                           one_run_at_a_time, queue_keeps_its_order; at rest: everything_settles
+I33 the ledger            at rest: ledger_is_what_was_committed, days_are_closed_alike
 """
 
 from __future__ import annotations
