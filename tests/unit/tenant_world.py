@@ -83,6 +83,8 @@ ALERT = Alert(
     labels={"node": "n1"},
 )
 OVN = OvnFacts(release="23.03.1", address="10.0.0.1", mtu=1442)
+# A snapshot from then has a recommendation.
+LONG_AGO = BORN - timedelta(days=40)
 MACS = {"red": "52:54:00:00:00:01", "blue": "52:54:00:00:00:02"}
 
 
@@ -204,8 +206,7 @@ class Cluster:
         vm_id = world.state.operations[world.apply(create)].record.target
         world.run(vm_id, self.nodes[0])
         vm = world.state.vms[vm_id].record
-        taken_at = BORN - timedelta(days=40)
-        snapshot = VmSnapshot(id="snapshot-1", name="first", created_at=taken_at, files=())
+        snapshot = VmSnapshot(id="snapshot-1", name="first", created_at=LONG_AGO, files=())
         disks = replace(vm.disks, snapshots=(snapshot,))
         world.state.put(replace(vm, disks=disks), world.state.revision)
         series = archive(world.vaults, vm, world.ids.new("backup"), {})
