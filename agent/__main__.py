@@ -68,7 +68,7 @@ def _doctor() -> VerbFunctions[AgentConfig]:
 
 
 def _after_stop() -> VerbFunctions[AgentConfig]:
-    from agent import after_stop
+    from agent.libvirt import after_stop
 
     return after_stop.add_arguments, after_stop.disarm_all
 

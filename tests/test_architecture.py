@@ -354,6 +354,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "agent/libvirt/connection_pool.py": "libvirt's calls block, and share connections",
         "agent/libvirt/networks.py": "one thread makes a network while another removes some",
         "agent/libvirt/file_fetch.py": "a copy that waits for its speed limit ends at once",
+        "agent/libvirt/reboot_ends.py": "a domain's note and its actions change together",
         "agent/libvirt/devices.py": "two threads must not give one device to two guests",
         "agent/libvirt/file_places.py": "a file whose server is away holds whoever looks at it",
         "agent/relay/serve_export.py": "QEMU connects anew while its last connection ends",

@@ -286,6 +286,7 @@ REPORT = protocol.VmReport(
     kept_files=("volume 'vm-1-root.qcow2' in pool 'default' stays: domain 'other' has it",),
     keeps_managed=True,
     missed_moves=(DISK_MOVE,),
+    rebooted=True,
 )
 _FIGURES = [field.name for field in fields(Sample) if field.name not in ("object", "at")]
 SAMPLE = Sample(
@@ -349,6 +350,7 @@ DESIRED = protocol.Desired(
     trace=TRACE,
     uefi_sum=3406482302,
     uefi_variables=b"entries",
+    ends_at_reboot=True,
     uefi_restored=True,
 )
 _RATES = [field.name for field in fields(Rates)]

@@ -12,7 +12,7 @@ import libvirt
 
 from agent.config import AgentConfig
 from agent.libvirt import reboot_ends
-from agent.vm.own_reboots import AT_ONCE_MAX
+from agent.libvirt.connection import CALLS_AT_ONCE_MAX
 from shared.errors import HypervisorError
 
 
@@ -36,7 +36,8 @@ def disarm_all(config: AgentConfig, _arguments: argparse.Namespace) -> None:
             return f"{name} ({error})"
         return ""
 
-    with ThreadPoolExecutor(AT_ONCE_MAX) as threads:
+    # A QEMU that hangs must not keep the other guests armed.
+    with ThreadPoolExecutor(CALLS_AT_ONCE_MAX) as threads:
         faults = [fault for fault in threads.map(disarm, names) if fault]
     connection.close()
     if faults:
