@@ -109,12 +109,18 @@ class Ledger:
         head = self._state.find(LedgerHead, LEDGER)
         return head if head is not None and head.begun_s else None
 
-    def kept_since(self, head: LedgerHead) -> date:
-        """Return the first day to keep; by the newest closed one, which no wrong clock moves."""
+    def expires_before(self, head: LedgerHead) -> date:
+        """Return the first day whose file may stay; by the newest closed one, not by the clock.
+
+        A backup from before the ledger's begin lets it begin anew, and the earlier files stay.
+        """
         cluster = self._state.cluster()
         settings = LedgerSettings() if cluster is None else cluster.ledger
         newest = head.day or first_day(head)
-        return max(first_day(head), newest - (settings.keep_days - 1) * ONE_DAY)
+        return newest - (settings.keep_days - 1) * ONE_DAY
+
+    def kept_since(self, head: LedgerHead) -> date:
+        return max(first_day(head), self.expires_before(head))
 
     def begun_at(self) -> datetime | None:
         head = self.head()

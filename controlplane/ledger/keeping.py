@@ -41,7 +41,7 @@ class KeepLedger:
         now_s = self._clock.boottime_s()
         is_due = now_s - self._checked_s >= (SEARCH_PERIOD_S if ledger.missing else CHECK_PERIOD_S)
         if is_due or head != self._checked:
-            await ledger.offload(partial(ledger.shelf.expire, ledger.kept_since(head)))
+            await ledger.offload(partial(ledger.shelf.expire, ledger.expires_before(head)))
             await self._check(head, None if is_due else self._checked)
             self._checked = head
             self._checked_s = now_s if is_due else self._checked_s

@@ -80,11 +80,20 @@ class Notes:
     async def _look_into_losses(self) -> None:
         """Go back to a hole of which some replica has entries after all."""
         for hole in self._holes:
-            if hole.backup_s is None and await self._next(hole.after, hole.seq):
+            if await self._can_be_filled(hole):
                 self.steps = [step for step in self.steps if step.seq <= hole.after]
                 self._holes = [step for step in self._holes if step.seq <= hole.after]
                 self.seen = hole.after
                 return
+
+    async def _can_be_filled(self, hole: Step) -> bool:
+        """After a restore, a replica that is started late may have entries since the backup."""
+        try:
+            return bool(await self._next(hole.after, hole.seq))
+        except Unavailable:
+            if hole.backup_s is None:
+                raise
+            return False
 
     async def _next(self, after: int, until: int) -> Sequence[HistoryEntry]:
         """Return the first entries in (``after``, ``until``] that anybody has, without a gap."""

@@ -179,6 +179,8 @@ async def test_a_file_that_a_restored_cluster_has_closed_again_is_set_aside(worl
     world.go_to(80)
     restore(world, backup_hours=1)
     await world.lead(world.b)
+    world.go_to(86)
+    await world.lead(world.b)
     assert await world.b.gaps() == [
         (at(h), at(e)) for h, e in ((1, 12), (12, 36), (36, 60), (60, 80))
     ]

@@ -96,6 +96,8 @@ class CloseDays:
             waits = part.is_partial or (doubt_s is not None and doubt_s < end_s)
             if age_s < (self._times.wait_max_s if waits else self._times.close_after_s):
                 return False
+            if self._is_just_restored():
+                return False
             sheet, file = await self._made(part)
         closing = Closing(day=file.day, digest=file.digest, seen=sheet.seen, room=file.packed_room)
         await self._term.applier.submit(
@@ -104,6 +106,14 @@ class CloseDays:
         await self._ledger.offload(partial(self._ledger.shelf.put, file))
         log.info("the ledger's day %s is closed", file.day)
         return True
+
+    def _is_just_restored(self) -> bool:
+        """Return whether replicas may still be started whose disks know more than the backup."""
+        cluster = self._term.state.cluster()
+        if cluster is None or cluster.restored is None:
+            return False
+        age_s = (self._term.clock.now() - cluster.restored.at).total_seconds()
+        return age_s < self._times.close_after_s
 
     def _doubt_since(self) -> int | None:
         """Return since when a node with VMs has been neither connected nor proven off."""
