@@ -5,7 +5,8 @@ from __future__ import annotations
 import itertools
 from contextlib import aclosing
 
-from controlplane.cluster_backup.format import BackupReader, Key, Summary
+from controlplane.app import ControlPlane
+from controlplane.cluster_backup.format import LEDGER_KEY, BackupReader, Key, Summary
 from controlplane.cluster_backup.into_etcd import look, refusals, write
 from controlplane.cluster_backup.restoration import Restoration, make_restoration, new_epoch
 from controlplane.cluster_backup.take import take
@@ -33,7 +34,10 @@ class Disaster:
         cluster = context.state.cluster()
         assert cluster is not None
         now = context.clock.now()
-        making = take(context.store, context.history, cluster, context.version, now)
+        leading = self._bench.cluster.leading()
+        # A replica of the previous release has no ledger.
+        files = leading.ledger.recent_files if isinstance(leading, ControlPlane) else None
+        making = take(context.store, context.history, cluster, context.version, now, files)
         async with aclosing(making) as pieces:
             return b"".join([piece async for piece in pieces])
 
@@ -114,4 +118,4 @@ def _read(backup: bytes) -> tuple[Summary, list[tuple[str, bytes]]]:
     reading = BackupReader()
     frames = list(reading.feed(backup))
     items = [(frame.key.decode(), frame.value) for frame in frames if isinstance(frame, Key)]
-    return reading.finished(), items
+    return reading.finished(), [each for each in items if not each[0].startswith(LEDGER_KEY)]

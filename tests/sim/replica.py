@@ -6,11 +6,14 @@ import asyncio
 import logging
 import random
 import sqlite3
+import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import aclosing
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from controlplane.app import ControlPlane
+from controlplane.cluster_backup.file import BackupFile
 from controlplane.replica_images import ReplicaImagePorts
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.authentication import Authenticator, authenticator_of
@@ -107,6 +110,16 @@ class SimReplica:
         self._cluster.trace.note(f"{self.name} loses its disk")
         lost, self._disk, self.ledger_files = self._disk, History(None, inline), LedgerDisk()
         await lost.close()
+
+    async def take_from(self, backup: bytes) -> None:
+        """Get history and the ledger's files, as the replica on which a backup is restored."""
+        with tempfile.NamedTemporaryFile() as file:
+            file.write(backup)
+            file.flush()
+            for entries in BackupFile(Path(file.name)).history():
+                await self._disk.append(entries)
+            for day, data in BackupFile(Path(file.name)).ledger_files():
+                self.ledger_files.files.setdefault(day, data)
 
     async def stop(self) -> None:
         """End as on SIGTERM."""

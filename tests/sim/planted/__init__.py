@@ -30,6 +30,7 @@ from tests.sim.invariants import (
     standbys,
     teams,
 )
+from tests.sim.invariants.ledger import ledger_is_what_was_committed
 from tests.sim.losses import LossSettings
 from tests.sim.planted import (
     agents,
@@ -38,6 +39,7 @@ from tests.sim.planted import (
     fencing,
     free_vms,
     importing,
+    ledger,
     migrations,
     moving_disks,
     overlay_networks,
@@ -127,6 +129,8 @@ RESTARTS = SimulationSettings(
 )
 CROWDED = replace(NO_LOSSES, crowded=True, faults=0, duration_s=200.0)
 REBALANCES = replace(NO_LOSSES, rebalances_every=1, operations=4, faults=0, duration_s=20.0)
+# Nodes that are lost around midnight.
+MIDNIGHTS = replace(SOUND_DEVICES, operations=16, midnights_every=1, duration_s=200.0)
 # Migrations, and what goes wrong while they switch.
 MOVES = SimulationSettings(
     operations=120,
@@ -305,6 +309,8 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(
         rebalancing.freed_room_is_for_anybody, rebalances.reserved_room_is_kept, among=REBALANCES
     ),
+    PlantedBug(ledger.change_has_no_entry, ledger_is_what_was_committed, among=MIDNIGHTS),
+    PlantedBug(ledger.day_is_closed_too_early, ledger_is_what_was_committed, among=MIDNIGHTS),
 )
 
 
