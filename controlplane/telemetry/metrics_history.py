@@ -52,7 +52,8 @@ PASS_S = 240.0
 PASSES_PER_COMBINATION = 90
 # What other files on this disk need more than graphs do.
 FREE_BYTES_MIN = GIB
-# Objects for which the thread, and with it Python's lock, is busy without a break: 10 ms.
+# Objects for which the thread, and with it Python's lock, is busy without a break: 10 ms, and
+# 60 ms to condense them.
 AT_ONCE = 50
 # Between such parts when a replica starts: other programs need the disk, too.
 PAUSE_S = 0.05
@@ -232,8 +233,7 @@ class MetricsHistory:
     def _condense(self, vm: tuple[str, int]) -> None:
         vm_id, vcpus = vm
         data, now_min = self._files.read(vm_id), self._now_min()
-        quarters = QUARTERS.read(data, now_min - KEPT_MIN, now_min)
-        self._day_rows[vm_id] = day_rows(combined(quarters, QUARTERS.period_min), vcpus)
+        self._day_rows[vm_id] = day_rows(QUARTERS.read(data, now_min - KEPT_MIN, now_min), vcpus)
 
     def _content(self, object_id: str) -> bytes:
         try:

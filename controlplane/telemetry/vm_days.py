@@ -65,16 +65,18 @@ class Usage(Struct, frozen=True, kw_only=True, gc=False):
 
 
 def day_rows(quarters: Points, vcpus: int) -> bytes:
-    """Return the rows of a VM's quarter hours, which are in order of time."""
+    """Return the rows of a VM's quarter hours, which may be in any order."""
     if not len(quarters):
         return b""
-    days = quarters.minutes // _DAY_MIN
+    order = np.argsort(quarters.minutes, kind="stable")
+    minutes, covered_s = quarters.minutes[order], quarters.covered_s[order]
+    days = minutes // _DAY_MIN
     starts = np.concatenate(([0], breaks(days, 0)))
     rows = np.zeros(len(starts), _ROW)
     rows["day"] = days[starts]
-    places = (np.searchsorted(days[starts], days), quarters.minutes % _DAY_MIN // QUARTER_MIN)
-    cpu, available = quarters.means[:, _CPU], quarters.means[:, _AVAILABLE]
-    known = quarters.covered_s >= KNOWN_S
+    places = (np.searchsorted(days[starts], days), minutes % _DAY_MIN // QUARTER_MIN)
+    cpu, available = quarters.means[order, _CPU], quarters.means[order, _AVAILABLE]
+    known = covered_s >= KNOWN_S
     hot = cpu > 100 * HOT_PART * vcpus
     for name, marked in (("known", known), ("hot", known & hot), ("reported", available > 0)):
         bits = np.zeros((len(rows), QUARTERS_A_DAY), np.bool_)
@@ -86,7 +88,7 @@ def day_rows(quarters: Points, vcpus: int) -> bytes:
         np.where(available > 0, available, np.inf), starts
     )
     for name, columns in (("network_bytes", _NETWORK), ("disk_bytes", _DISK)):
-        moved = quarters.means[:, columns].sum(axis=1) * quarters.covered_s
+        moved = sum(quarters.means[order, each] for each in columns) * covered_s
         rows[name] = np.minimum(np.add.reduceat(moved, starts), _BYTES_MAX)
     return rows.tobytes()
 
@@ -116,7 +118,7 @@ def usage_of(parts: Iterable[bytes], today: int) -> Usage:
 
 
 def usage_in(quarters: Points, vcpus: int, today: int) -> Usage:
-    """Return the usage in quarter hours that are in order of time."""
+    """Return the usage in quarter hours that all replicas have combined."""
     return usage_of((day_rows(quarters, vcpus),), today)
 
 
