@@ -17,6 +17,8 @@ from shared.names import Name
 PRICE_DECIMALS = 9
 # The most entries in each table of a list, so that its record stays far below etcd's limit.
 PRICES_MAX = 200
+# The part of a budget from which people are told.
+BUDGET_WARNING_PERCENT = 80
 
 Money = Annotated[
     str,

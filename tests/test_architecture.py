@@ -54,10 +54,15 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     # Pure: what will be full follows from the ledger's days alone.
     "controlplane/forecast": ("shared.ledger",),
+    # Pure: costs follow from the ledger's days and a price list.
+    "controlplane/costs": ("shared.ledger", "shared.price_lists"),
     # Health figures are made of the records.
     "controlplane/telemetry": (
         # Pure: which API keys end soon.
         "controlplane.commands.identity.key_ends",
+        # Pure: what tenants have spent of their budgets, by the ledger's days.
+        "controlplane.costs",
+        "controlplane.ledger.port",
         # Asks a Prometheus.
         "controlplane.http_client",
         "controlplane.state",
@@ -161,6 +166,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.images.sources",
         # The port and the adapter that signs what a use case has let in.
         "controlplane.issuer",
+        "controlplane.costs",
         "controlplane.forecast",
         "controlplane.ledger.port",
         "controlplane.recommendations",

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from controlplane.costs.budgets import WARNING_PERCENT
 from shared.alerts import Severity
+from shared.price_lists import BUDGET_WARNING_PERCENT
 from shared.units import GIB
 
 MINUTE_S = 60.0
@@ -380,7 +380,7 @@ RULES: tuple[AlertRule, ...] = (
         figure="novacron_budget_used_percent",
         by=("tenant",),
         # The figure is rounded down to a whole number.
-        above=WARNING_PERCENT - 1,
+        above=BUDGET_WARNING_PERCENT - 1,
         for_s=0,
         waits_for_figure=True,
         severity=Severity.WARNING,

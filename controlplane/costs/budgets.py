@@ -15,8 +15,6 @@ from controlplane.costs.month import BY_DAY, month_costs
 from controlplane.costs.prices import HOUR_S, Tariff
 from shared.ledger import DAY_S, ONE_DAY, Day, start_of
 
-# The part of a budget from which people are told.
-WARNING_PERCENT = 80
 # A whole week, so that nights and weekends do not let a warning come and go.
 MEAN_DAYS = 7
 # A ledger that has known less says nothing about the rest of the month.

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from controlplane.costs.budgets import WARNING_PERCENT
 from controlplane.services.checks.issue import NAME, Issue
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.schemas.finding_views import FindingCode
+from shared.price_lists import BUDGET_WARNING_PERCENT
 
 _REMEDY = (
     f"see what costs most (novacron --tenant {NAME} cost show --by vm), and stop or shrink VMs, or "
@@ -21,19 +21,21 @@ def check_budgets(context: Context, principal: Principal) -> Iterator[Issue]:
     for use in context.budgets() or ():
         if not principal.sees_cell and use.tenant != principal.scope.tenant:
             continue
-        if use.used_percent >= WARNING_PERCENT:
+        if use.used_percent >= BUDGET_WARNING_PERCENT:
             code, detail = FindingCode.BUDGET_USED, "has used most or all of this month's budget"
         elif use.expected_percent > 100:
             code, detail = FindingCode.BUDGET_AT_RISK, "will exceed this month's budget"
         else:
             continue
+        own = f": {use.spent} of {use.budget} {use.currency} so far"
+        if use.expected != use.spent:
+            own += f", and {use.expected} by the month's end if it goes on like this"
         yield Issue(
             code=code,
             kind="tenant",
             id=use.tenant,
             name=use.tenant_name,
             detail=detail,
-            own=f": {use.spent} of {use.budget} {use.currency} so far, and {use.expected} by the "
-            "month's end if it goes on like this",
+            own=own,
             remedy=_REMEDY,
         )
