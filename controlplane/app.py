@@ -39,7 +39,7 @@ from controlplane.replica_images import ImageDependencies, ReplicaImages
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.console_tickets import ConsoleTickets
 from controlplane.services.context import Consoles, Context, Leadership
-from controlplane.services.forecast.kept import KeptForecasts
+from controlplane.services.kept_forecasts import KeptForecasts
 from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.node import admission

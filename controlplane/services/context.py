@@ -22,7 +22,7 @@ from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
 from controlplane.services.console_tickets import ConsoleTickets
 from controlplane.services.costs.turns import ReportTurns
-from controlplane.services.forecast.kept import KeptForecasts
+from controlplane.services.kept_forecasts import KeptForecasts
 from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.passwords import Passwords
