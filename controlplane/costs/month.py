@@ -12,7 +12,7 @@ from datetime import date
 from typing import NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from controlplane.costs.coverage import Coverage, NotCounted
 from controlplane.costs.prices import Item, ItemKind, Tariff
@@ -199,8 +199,18 @@ class _Size(Struct, gc=False):
     run_s: int = 0
 
 
+class _Count(Struct, gc=False):
+    """The seconds of one size that are not in their line yet. The key of a day's is empty."""
+
+    size: _Size
+    key: str
+    held_s: int = 0
+    run_s: int = 0
+    lost_s: int = 0
+
+
 class _Sums:
-    """Adds up the lines of days. A month has 31 for each VM, so little is done for each."""
+    """Adds up the lines of days. A month has 31 for each VM, so only their seconds are added."""
 
     def __init__(self, tariff: Tariff, by: str, tenant: str | None) -> None:
         self._tariff = tariff
@@ -209,49 +219,45 @@ class _Sums:
         self._key_of = _key_of(by)
         self._priced_labels = {tuple(item.name.split("=", 1)) for item in tariff.prices}
         self._sizes: dict[tuple[object, ...], _Size] = {}
+        self._counts: dict[tuple[tuple[object, ...], str], _Count] = {}
         self._lines: dict[tuple[str, str], CostLine] = {}
-        # By id: the last holding, with its size and its line; a line of a day is looked up daily.
-        self._last: dict[str, tuple[Holding, _Size, CostLine | None]] = {}
+        # The last holding of each VM and volume, and where it counts.
+        self._last: dict[str, tuple[Holding, _Count]] = {}
         self._lasting: set[str] = set()
 
     def add(self, day: Day) -> None:
-        tenant, last, today = self._tenant, self._last, day.day.isoformat()
-        for each in day.lines:
+        lines, last = day.lines, self._last
+        if self._tenant is not None:
+            lines = tuple(each for each in lines if each.holding.tenant == self._tenant)
+        for each in lines:
             holding = each.holding
-            if tenant is not None and holding.tenant != tenant:
-                continue
             known = last.get(holding.id)
             if known is None or known[0] != holding:
-                known = last[holding.id] = self._look_up(holding)
-            _, size, line = known
-            if line is None:
-                line = self._line(holding.tenant, today, size)
-            held_s, run_s, held = each.held_s, each.run_s, line.held
-            size.held_s += held_s
-            size.run_s += run_s
-            line.ticks += size.held_rate * held_s + size.run_rate * run_s
-            held.run_s += run_s
-            held.lost_s += each.lost_s
-            held.vcpu_s += holding.vcpus * run_s
-            held.memory_mib_s += holding.memory_mib * run_s
-            held.device_s += size.devices * run_s
-            held.disk_gib_s += size.disk_gib * held_s
-            held.snapshot_gib_s += size.snapshot_gib * held_s
-            held.address_s += holding.addresses * held_s
-        if self._by == BY_VM:
+                known = last[holding.id] = holding, self._count_of(holding, known)
+            count = known[1]
+            count.held_s += each.held_s
+            count.run_s += each.run_s
+            count.lost_s += each.lost_s
+        if self._by == BY_DAY:
+            self._empty_counts(day.day.isoformat())
+        elif self._by == BY_VM:
             self._note_lasting(day)
 
     def lines(self) -> list[CostLine]:
+        self._empty_counts()
         lines = [self._lines[key] for key in sorted(self._lines)]
         for line in lines:
-            line.is_deleted = self._by == BY_VM and line.key not in self._lasting
+            if self._by == BY_VM:
+                line.name = self._last[line.key][0].name
+                line.is_deleted = line.key not in self._lasting
             if line.unpriced and not line.held.run_s:
                 line.unpriced = frozenset(e for e in line.unpriced if not e.kind.is_hourly)
         return lines
 
     def holdings(self) -> list[tuple[Holding, int, int]]:
         """Return a holding of each size, with the ``held_s`` and ``run_s`` of them all."""
-        return [(size.holding, size.held_s, size.run_s) for size in self._sizes.values()]
+        sizes = self._sizes.values()
+        return [(size.holding, size.held_s, size.run_s) for size in sizes if size.held_s]
 
     def _note_lasting(self, day: Day) -> None:
         if any(gap.end_s >= day.end_s for gap in day.gaps):
@@ -260,26 +266,37 @@ class _Sums:
         else:
             self._lasting = {each.holding.id for each in day.lines if each.lasts}
 
-    def _look_up(self, holding: Holding) -> tuple[Holding, _Size, CostLine | None]:
-        size = self._size(holding)
-        if self._key_of is None:
-            return holding, size, None
-        line = self._line(holding.tenant, self._key_of(holding), size)
-        if self._by == BY_VM:
-            line.name = holding.name
-        return holding, size, line
+    def _empty_counts(self, day: str = "") -> None:
+        """Move the seconds so far to their lines; what was held for no second has no line."""
+        for count in self._counts.values():
+            size, held_s, run_s, lost_s = count.size, count.held_s, count.run_s, count.lost_s
+            if not (held_s or lost_s):
+                continue
+            count.held_s = count.run_s = count.lost_s = 0
+            holding, key = size.holding, day or count.key
+            line = self._lines.get((holding.tenant, key))
+            if line is None:
+                line = CostLine(tenant=holding.tenant, key=key, name=key, held=Held())
+                self._lines[holding.tenant, key] = line
+            if size.unpriced:
+                line.unpriced |= size.unpriced
+            size.held_s += held_s
+            size.run_s += run_s
+            line.ticks += size.held_rate * held_s + size.run_rate * run_s
+            held = line.held
+            held.run_s += run_s
+            held.lost_s += lost_s
+            held.vcpu_s += holding.vcpus * run_s
+            held.memory_mib_s += holding.memory_mib * run_s
+            held.device_s += size.devices * run_s
+            held.disk_gib_s += size.disk_gib * held_s
+            held.snapshot_gib_s += size.snapshot_gib * held_s
+            held.address_s += holding.addresses * held_s
 
-    def _line(self, tenant: str, key: str, size: _Size) -> CostLine:
-        line = self._lines.get((tenant, key))
-        if line is None:
-            line = CostLine(tenant=tenant, key=key, name=key, held=Held())
-            self._lines[tenant, key] = line
-        if not size.unpriced <= line.unpriced:
-            line.unpriced |= size.unpriced
-        return line
-
-    def _size(self, holding: Holding) -> _Size:
-        key = (
+    def _count_of(self, holding: Holding, before: tuple[Holding, _Count] | None) -> _Count:
+        if before is not None and replace(before[0], node=holding.node) == holding:
+            return before[1]
+        size_key = (
             holding.tenant,
             holding.flavor,
             holding.vcpus,
@@ -290,29 +307,33 @@ class _Sums:
             tuple(holding.snapshot_gib.items()),
             frozenset(holding.labels.items() & self._priced_labels),
         )
-        size = self._sizes.get(key)
-        if size is None:
-            charges = self._tariff.charges(holding, 1, 1)
-            size = self._sizes[key] = _Size(
-                holding,
-                *self._tariff.rates(holding),
-                devices=sum(holding.devices.values()),
-                disk_gib=sum(holding.disk_gib.values()),
-                snapshot_gib=sum(holding.snapshot_gib.values()),
-                unpriced=frozenset(each.item for each in charges if each.ticks is None),
-            )
-        return size
+        if size_key not in self._sizes:
+            self._sizes[size_key] = _size_of(self._tariff, holding)
+        key = self._key_of(holding)
+        return self._counts.setdefault((size_key, key), _Count(self._sizes[size_key], key))
 
 
-def _key_of(by: str) -> Callable[[Holding], str] | None:
-    """Return what gives the key of a holding's line; None if that is the day."""
+def _size_of(tariff: Tariff, holding: Holding) -> _Size:
+    charges = tariff.charges(holding, 1, 1)
+    return _Size(
+        holding,
+        *tariff.rates(holding),
+        devices=sum(holding.devices.values()),
+        disk_gib=sum(holding.disk_gib.values()),
+        snapshot_gib=sum(holding.snapshot_gib.values()),
+        unpriced=frozenset(each.item for each in charges if each.ticks is None),
+    )
+
+
+def _key_of(by: str) -> Callable[[Holding], str]:
+    """Return what gives the key of a holding's line."""
     if by.startswith(BY_LABEL):
         label = by.removeprefix(BY_LABEL)
         return lambda holding: holding.labels.get(label, "")
-    keys: dict[str, Callable[[Holding], str] | None] = {
+    keys: dict[str, Callable[[Holding], str]] = {
         BY_TENANT: lambda holding: holding.tenant,
         BY_VM: lambda holding: holding.id,
         BY_FLAVOR: lambda holding: holding.flavor,
-        BY_DAY: None,
+        BY_DAY: lambda _: "",
     }
     return keys[by]

@@ -169,6 +169,7 @@ def test_export_replaces_a_file_only_with_force(admin, tmp_path):
     file.write_text("mine")
     assert "--force" in admin.fails(1, "cost export --month 2026-11", str(file))
     admin.fails(1, "cost export --force --month 2027-01", str(file))
+    assert "no folder" in admin.fails(1, "cost export", str(tmp_path / "none" / "costs.csv"))
     assert file.read_text() == "mine"
     admin.does("cost export --force --month 2026-11", str(file))
     assert len(rows_of(file.read_text())) == 4

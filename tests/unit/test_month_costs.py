@@ -93,7 +93,7 @@ def some_days(draw):
 @given(some_days(), st.integers(0, 10**9))
 def test_every_view_has_the_exact_total_rounded_once(days, bill):
     tariff, exact = Tariff(PRICES, NOVEMBER), Counter()
-    for line in (line for day in days for line in day.lines):
+    for line in (line for day in days for line in day.lines if line.held_s):
         charges = tariff.charges(line.holding, line.held_s, line.run_s)
         exact[line.holding.tenant] += sum(each.ticks or 0 for each in charges)
     totals = {tenant: tariff.cents(ticks) for tenant, ticks in exact.items()}

@@ -107,6 +107,8 @@ def export(invocation: Invocation, /, file: Path, force: bool, **asked: str | in
     path = f"{path_of('costs', 'export')}?{urlencode(_query(asked))}"
     is_shown = str(file) == STANDARD_OUTPUT
     check_free(file, force=force or is_shown)
+    if not file.parent.is_dir():
+        raise CliError(f"there is no folder {file.parent}", "create it, or choose another FILE")
     with _asking(invocation), invocation.client.download(path, "text/csv") as pieces:
         if is_shown:
             for piece in pieces:
