@@ -49,7 +49,7 @@ def forecast(
     """
     output = invocation.output(form)
     options = {"by": by, "add": add, "flavor": flavor, "on": on}
-    query = [(name, str(value)) for name, value in options.items() if value is not None]
+    query = tuple((name, str(value)) for name, value in options.items() if value is not None)
     try:
         answer = invocation.client.get(path_of("forecasts"), query)
     except ApiProblem as error:
