@@ -84,7 +84,7 @@ def spending_by_tenant(days: Iterable[Day], tariff: Tariff, today: date) -> dict
     found = {}
     for tenant in {*earlier, *week, *of_today}:
         rate = Fraction(week[tenant], week_s) if week_s >= KNOWN_MIN_S else Fraction()
-        rest = max(of_today[tenant], rate * whole_today_s) + rate * later_s
+        rest = max(Fraction(of_today[tenant]), rate * whole_today_s) + rate * later_s
         found[tenant] = Spending(
             tariff.cents(earlier[tenant] + of_today[tenant]),
             tariff.cents(earlier[tenant] + int(rest)),

@@ -39,6 +39,7 @@ NAMES = {
     "pool": "default",
     "name": "n1",
     "plan": "nightly",
+    "resource": "memory",
     "tenant": "red",
     "standby": "db",
     "import": "web",

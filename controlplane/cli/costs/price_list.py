@@ -80,6 +80,7 @@ def _price_options(command: Callable[..., None]) -> Callable[..., None]:
 @pass_invocation
 def create_price_list(
     invocation: Invocation,
+    /,
     name: str,
     first_month: str,
     currency: str,
