@@ -26,7 +26,7 @@ TERMINAL = "term.html"
 TERMINAL_PATH = "/console/term"
 SECTIONS = (
     *("login", "overview", "vms", "nodes", "balance", "backups", "standbys", "imports"),
-    *("activity", "library", "cluster", "access"),
+    *("activity", "library", "cluster", "access", "forecast", "recommendations", "costs"),
 )
 READS = ("GET", "HEAD")
 

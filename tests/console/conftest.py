@@ -18,6 +18,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.console.browser import Faults, chromium, log_in
 from tests.console.sample_cell import fill
+from tests.console.sample_ledger import age
 from tests.console.sample_providers import add_providers, add_signing_key
 from tests.console.served_world import ServedWorld, furnished, key_pin_of
 from tests.lab.own_network import own_network
@@ -108,6 +109,13 @@ def cell(certificate: Path) -> Iterator[ServedWorld]:
 
 
 @pytest.fixture
+def aged(cell: ServedWorld) -> ServedWorld:
+    """Return a cell for one test that has a ledger of more than a year, and a price list."""
+    age(cell)
+    return cell
+
+
+@pytest.fixture
 def site(certificate: Path, expected: list[str]) -> Iterator[ServedWorld]:
     """Return a cell for one test that has nothing but identity providers."""
     # Without a cookie the console asks who is there.
@@ -123,6 +131,7 @@ def sights(certificate: Path) -> Iterator[ServedWorld]:
     """Return a cell that tests only look at."""
     with furnished(certificate, partial(fill, vms=40, nodes=4)) as served:
         add_providers(served)
+        age(served)
         yield served
 
 

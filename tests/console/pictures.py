@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.console.browser import chromium, log_in, settle
-from tests.console.sample_cell import fill
+from tests.console.sample_ledger import fill_with_past
 from tests.console.served_world import served_world
 from tests.source_tree import ROOT
 
@@ -22,6 +22,8 @@ PICTURES: dict[str, tuple[str, ...]] = {
     "silent-node": ("/nodes/n3",),
     "overview": ("/",),
     "backups": ("/backups",),
+    "forecast": ("/forecast",),
+    "costs": ("/costs",),
 }
 
 
@@ -29,7 +31,7 @@ def main(_: list[str]) -> int:
     folder = ROOT / "docs" / "images"
     folder.mkdir(exist_ok=True)
     with (
-        served_world(partial(fill, vms=60, nodes=4)) as served,
+        served_world(partial(fill_with_past, vms=60, nodes=4)) as served,
         chromium(served.key_pin) as browser,
         tempfile.TemporaryDirectory() as scratch,
     ):

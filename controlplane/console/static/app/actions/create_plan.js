@@ -1,13 +1,15 @@
 /** Shows where a new VM would go, what it would have, and the command that makes it. */
 
 import { h } from "../../vendor/ui.js";
+import { monthName } from "../core/calendar.js";
 import { counted, gib, mib } from "../core/format.js";
+import { money } from "../core/money.js";
 import { Copy } from "../parts/button.js";
 import { Band, Loading } from "../parts/page.js";
 import { commandOf } from "./create_command.js";
 import { Candidates } from "./plan.js";
 
-/** @import { PlannedSpec, PlannedVm, VmOrderInput } from "../api" */
+/** @import { MonthPriceView, PlannedSpec, PlannedVm, VmOrderInput } from "../api" */
 
 /**
  * @param {{answer: import("./plan.js").Answer, order: VmOrderInput | null, names: string[]}} props
@@ -23,6 +25,7 @@ export function CreatePlan({ answer, order, names }) {
     !planned && answer.problem && h("p", { class: "quiet" }, "Correct the form first."),
     !planned && !answer.problem && order && h(Loading, { rows: 3 }),
     planned?.made_as && h(MadeAs, { made: planned.made_as }),
+    planned?.price && h(Price, { price: planned.price, count: names.length }),
     order && h(Command, { order, names }),
   );
 }
@@ -76,6 +79,30 @@ function MadeAs({ made }) {
       "ul",
       { key: "lines", class: "made-as" },
       lines.filter(Boolean).map((line) => h("li", null, line)),
+    ),
+  ];
+}
+
+/** @param {{price: MonthPriceView, count: number}} props */
+function Price({ price, count }) {
+  const { running, stopped, currency, unpriced } = price;
+  return [
+    h(
+      "h3",
+      { key: "title" },
+      count > 1 ? "What each costs in a month" : "What it costs in a month",
+    ),
+    h(
+      "p",
+      { key: "price" },
+      h("strong", null, money(running, currency)),
+      ` if it always runs, ${money(stopped, currency)} if it is off.`,
+    ),
+    h(
+      "p",
+      { key: "list", class: "quiet" },
+      `For all of ${monthName(price.month)}, by the price list ${price.price_list}.`,
+      unpriced.length > 0 && ` It has no price for ${unpriced.join(", ")}.`,
     ),
   ];
 }

@@ -6,7 +6,7 @@ import { counted, gib, mib } from "../core/format.js";
 import { useKeys } from "../core/keys.js";
 import { nodePath, place, setQuery } from "../core/router.js";
 import { filter, labelTexts } from "../core/search.js";
-import { forbidden } from "../core/session.js";
+import { forbidden, may } from "../core/session.js";
 import { table } from "../core/store.js";
 import { Labels, NodeState } from "../parts/badge.js";
 import { Button } from "../parts/button.js";
@@ -14,6 +14,7 @@ import { grid, ListTools, sorted } from "../parts/grid.js";
 import { Icon } from "../parts/icon.js";
 import { openMenu } from "../parts/overlay.js";
 import { Empty, Facts, Loading, Meter, PageHead, ProblemBand } from "../parts/page.js";
+import { NextFull } from "./forecast/next_full.js";
 import { powerWord, roomOf, roomText, stateWord, whyText } from "./node/words.js";
 
 /** @import { NodeRow } from "../api" */
@@ -144,6 +145,7 @@ export default function Nodes() {
     "div",
     { class: "list-page nodes" },
     h(PageHead, { title: "Nodes", command: "novacron node ls", actions: all.length > 0 && join }),
+    all.length > 0 && may("nodes:read") && h(NextFull, {}),
     all.length > 0 &&
       h(ListTools, {
         value: search,

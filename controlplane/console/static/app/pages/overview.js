@@ -273,6 +273,7 @@ const LISTS = /** @type {Record<string, string>} */ ({
   cluster: "/cluster",
   image: "/library?tab=image",
   import: "/imports",
+  tenant: "/costs?of=all",
   "identity-provider": "/access?tab=providers",
   "api-key": "/access?tab=keys",
 });
@@ -369,7 +370,10 @@ function Room({ room }) {
   const { vcpus, memory_mib: memory, pools } = room;
   return h(
     Card,
-    { title: "Room" },
+    {
+      title: "Room",
+      actions: may("nodes:read") && h("a", { href: "/forecast" }, "When is it full?"),
+    },
     h(RoomLine, {
       name: "CPU",
       value: vcpus.allocated,

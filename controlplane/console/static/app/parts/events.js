@@ -2,7 +2,7 @@
 
 import { h } from "../../vendor/ui.js";
 import { segment } from "../core/api.js";
-import { counted, fullTime, time } from "../core/format.js";
+import { counted, fullTime, mib, time } from "../core/format.js";
 import { useRead } from "../core/read.js";
 import { may, me } from "../core/session.js";
 import { table, tableOf } from "../core/store.js";
@@ -52,6 +52,7 @@ const VMS = {
   paused: () => "is paused",
   stopped: (data) => `stopped${because(data.detail)}`,
   shut_off: () => "shut down",
+  restarting: () => "reboots, and starts with its next size",
   cloned: (data) => `was cloned from ${data.original_name}`,
   backed_up: () => "was backed up",
   backup_failed: (data) => `was not backed up${because(data.detail)}`,
@@ -71,6 +72,9 @@ const VMS = {
   started_from_standby: (data) =>
     `starts from its copy on ${nodeName(data.new_node_name, data.new_node)}${because(data.detail)}`,
   changed: (data) => `was changed: ${[data.changed].flat().join(", ")}`,
+  resized: (data) => `has its new size: ${size(data)}`,
+  resize_postponed: (data) =>
+    `keeps its size, since ${data.reason === "no_room" ? "its node lacks the room for" : "it did not start with"} ${size(data)}`,
   nic_added: (data) => `got a NIC in ${data.network} (${data.mac})`,
   nic_removed: (data) => `lost its NIC in ${data.network} (${data.mac})`,
   adopted: (data) => `was adopted${on(data.node)}`,
@@ -182,6 +186,11 @@ const OTHERS = {
   "image.failed": (data) => `was not read${because(data.detail ?? data.why)}`,
 };
 
+/** @param {Data} data */
+function size(data) {
+  return `${data.vcpus} vCPU and ${mib(data.memory_mib)}`;
+}
+
 /** @param {unknown} why */
 function because(why) {
   return why ? `: ${why}` : "";
@@ -258,6 +267,7 @@ const PATHS = {
   node: (name) => `/nodes/${segment(name)}`,
   cluster: () => "/cluster",
   standby: () => "/standbys",
+  "price-list": () => "/costs?tab=prices",
   "identity-provider": (name) => `/access?tab=providers&provider=${segment(name)}`,
   user: () => "/access?tab=users",
   "service-account": () => (may("service-accounts:read") ? "/access?tab=service-accounts" : ""),
@@ -341,7 +351,7 @@ export function LatestEvents({ object, last = 50, skip = () => false }) {
   );
 }
 
-/** Return the name of a network's tenant; empty for one of the cluster. @param {import("../api").NetworkView} network */
+/** Return the name of an object's tenant; empty for one of the cluster. @param {{tenant: string}} object */
 export function tenantOf({ tenant }) {
   const known = table("tenant").find(tenant) ?? me.value?.tenants.find(({ id }) => id === tenant);
   return known?.name ?? tenant;

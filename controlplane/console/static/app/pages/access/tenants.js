@@ -1,8 +1,10 @@
 /** Tenants: what they use, and what they may. */
 
 import { h } from "../../../vendor/ui.js";
+import { setBudget } from "../../actions/budget.js";
 import { segment, send } from "../../core/api.js";
 import { gib, mib } from "../../core/format.js";
+import { money } from "../../core/money.js";
 import { useRead } from "../../core/read.js";
 import { forbidden } from "../../core/session.js";
 import { table } from "../../core/store.js";
@@ -44,7 +46,7 @@ export function Tenants() {
     listing({
       answer,
       label: "Tenants",
-      head: ["Name", "Uses", ""],
+      head: ["Name", "Uses", "Budget a month", ""],
       empty: h(
         Empty,
         null,
@@ -53,11 +55,13 @@ export function Tenants() {
       row: (tenant) => [
         h("span", null, tenant.name, h("small", { class: "quiet" }, ` ${tenant.description}`)),
         usage(tenant),
+        money(tenant.budget),
         h(
           "span",
           { class: "buttons" },
           h(Button, { not: notSee, onClick: () => showMembers(tenant) }, "Members"),
           h(Button, { not, onClick: () => setLimits(tenant) }, "Limits"),
+          h(Button, { not, onClick: () => setBudget(tenant) }, "Budget"),
           h(
             Button,
             {

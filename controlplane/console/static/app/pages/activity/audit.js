@@ -1,7 +1,7 @@
 /** Audit records: who changed what, from where, and which attempts were refused. */
 
 import { h, useEffect, useMemo, useRef, useState } from "../../../vendor/ui.js";
-import { address, answered, get, headers, isAborted } from "../../core/api.js";
+import { get, isAborted } from "../../core/api.js";
 import { counted, fullTime, time } from "../../core/format.js";
 import { place, setQuery } from "../../core/router.js";
 import { filter } from "../../core/search.js";
@@ -9,6 +9,7 @@ import { forbidden } from "../../core/session.js";
 import { events } from "../../core/stream.js";
 import { Badge } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
+import { download } from "../../parts/download.js";
 import { ListTools } from "../../parts/grid.js";
 import { attempt } from "../../parts/notices.js";
 import { Band, Empty, Facts, Loading, ProblemBand } from "../../parts/page.js";
@@ -255,14 +256,8 @@ function useRecords(search) {
   return { listed: known.wanted ? known.items : null, problem, reload: () => setAgain(again + 1) };
 }
 
-/** Save all records as a file, one JSON object a line. A plain link could not name the tenant. */
-async function exportRecords() {
-  const response = await answered(address("/audit-records/export"), {
-    headers: { ...headers(), Accept: "*/*" },
-  });
-  const link = document.createElement("a");
-  link.href = URL.createObjectURL(await response.blob());
-  link.download = `novacron-audit-${new Date().toISOString().slice(0, 10)}.jsonl`;
-  link.click();
-  URL.revokeObjectURL(link.href);
+/** Save all records as a file, one JSON object a line. */
+function exportRecords() {
+  const today = new Date().toISOString().slice(0, 10);
+  return download(`novacron-audit-${today}.jsonl`, "/audit-records/export");
 }

@@ -13,6 +13,7 @@ import { CheckField, errorAt, otherFaults, TextField } from "../../parts/fields.
 import { Dialog } from "../../parts/overlay.js";
 import { Band, Loading, ProblemBand } from "../../parts/page.js";
 import { ownDevices } from "./hardware.js";
+import { sizeText } from "./next_size.js";
 
 /** @import { VmPatchInput, VmView } from "../../api" */
 
@@ -24,27 +25,28 @@ import { ownDevices } from "./hardware.js";
 /** @typedef {keyof Values} Name */
 /** @typedef {{data: VmView, etag: string}} Base */
 
-/** The label and the JSON pointer of each value. @type {Record<Name, [string, string]>} */
+/** The label and the JSON pointers of each value. @type {Record<Name, [string, ...string[]]>} */
 const FIELDS = {
   name: ["Name", "/name"],
   description: ["Description", "/description"],
   labels: ["Labels", "/labels"],
-  vcpus: ["vCPUs", "/spec/vcpus"],
-  memory: ["Memory in GiB", "/spec/memory_mib"],
+  vcpus: ["vCPUs", "/spec/vcpus", "/next_size/vcpus"],
+  memory: ["Memory in GiB", "/spec/memory_mib", "/next_size/memory_mib"],
   virtio: ["Faster devices (virtio)", "/spec/hardware/virtio"],
   protected: ["Protected from deletion", "/protected"],
 };
 
 const NAMES = /** @type {Name[]} */ (Object.keys(FIELDS));
 
-/** @param {VmView} vm @returns {Values} */
-function valuesOf(vm) {
+/** @param {VmView} vm @param {boolean} isLater the size is that of its next start @returns {Values} */
+function valuesOf(vm, isLater) {
+  const size = (isLater && vm.next_size) || vm.spec;
   return {
     name: vm.name,
     description: vm.description,
     labels: labelTexts(vm.labels).join("\n"),
-    vcpus: `${vm.spec.vcpus}`,
-    memory: `${vm.spec.memory_mib / 1024}`,
+    vcpus: `${size.vcpus}`,
+    memory: `${size.memory_mib / 1024}`,
     virtio: vm.spec.hardware.virtio,
     protected: vm.protected,
   };
@@ -65,14 +67,15 @@ function labelsOf(text) {
  * Return the merge patch for what differs.
  * @param {Values} before
  * @param {Values} after
+ * @param {boolean} [isLater] a new size holds from the next start on
  * @returns {VmPatchInput}
  */
-export function patchOf(before, after) {
+export function patchOf(before, after, isLater = false) {
   /** @template {Name} N @param {N} name @returns {Values[N] | undefined} */
   const changed = (name) => (after[name] === before[name] ? undefined : after[name]);
+  const size = { vcpus: number(changed("vcpus")), memory_mib: number(changed("memory"), 1024) };
   const spec = {
-    vcpus: number(changed("vcpus")),
-    memory_mib: number(changed("memory"), 1024),
+    ...(isLater ? {} : size),
     hardware: changed("virtio") === undefined ? undefined : { virtio: after.virtio },
   };
   const labels = changed("labels") === undefined ? {} : labelPatch(before.labels, after.labels);
@@ -81,8 +84,14 @@ export function patchOf(before, after) {
     description: changed("description"),
     protected: changed("protected"),
     labels: Object.keys(labels).length ? labels : undefined,
-    spec: Object.values(spec).some((each) => each !== undefined) ? spec : undefined,
+    spec: unlessEmpty(spec),
+    next_size: isLater ? unlessEmpty(size) : undefined,
   };
+}
+
+/** @template {object} Part @param {Part} part */
+function unlessEmpty(part) {
+  return Object.values(part).some((each) => each !== undefined) ? part : undefined;
 }
 
 /** @param {string} before @param {string} after @returns {Record<string, string | null>} */
@@ -138,23 +147,29 @@ export function ChangeDialog({ id, close }) {
 
 /** @param {{id: string, base: Base, close: () => void}} props */
 function Form({ id, base, close }) {
-  const [before, setBefore] = useState(() => valuesOf(base.data));
+  const { spec, status, adoption, next_size: next } = base.data;
+  const isStopped = status.phase === "Stopped";
+  // A replica of 0.5 knows no next size.
+  const isLater = isStopped ? !!next : next !== undefined && !adoption;
+  const [before, setBefore] = useState(() => valuesOf(base.data, isLater));
   const [values, setValues] = useState(before);
   const [etag, setEtag] = useState(base.etag);
   const [theirs, setTheirs] = useState(/** @type {Values | null} */ (null));
   const [problem, setProblem] = useState(/** @type {ApiProblem | null} */ (null));
   const conflicts = theirs ? conflictsOf(before, values, theirs) : [];
-  const isStopped = base.data.status.phase === "Stopped";
 
   /** Send what was changed here, on top of the state with an ETag. @param {string} ifMatch */
   const save = async (ifMatch) => {
     try {
-      await send("PATCH", `/vms/${id}`, patchOf(before, values), { key: newKey(), ifMatch });
+      await send("PATCH", `/vms/${id}`, patchOf(before, values, isLater), {
+        key: newKey(),
+        ifMatch,
+      });
       close();
     } catch (error) {
       if (!(error instanceof ApiProblem) || error.code !== "precondition_failed") throw error;
       const answer = await read(`/vms/${id}`);
-      const now = valuesOf(answer.data);
+      const now = valuesOf(answer.data, isLater);
       setEtag(answer.etag);
       setTheirs(now);
       // Others have changed something else: that stays, and this is saved on top of it.
@@ -184,7 +199,7 @@ function Form({ id, base, close }) {
     h(TextField, {
       label: FIELDS[name][0],
       value: values[name],
-      error: errorAt(problem, FIELDS[name][1]),
+      error: errorAt(problem, ...FIELDS[name].slice(1)),
       onChange: (value) => setValues({ ...values, [name]: value }),
       ...more,
     });
@@ -208,7 +223,7 @@ function Form({ id, base, close }) {
     h(ProblemBand, {
       problem: otherFaults(
         problem,
-        Object.values(FIELDS).map(([, pointer]) => pointer),
+        Object.values(FIELDS).flatMap(([, ...pointers]) => pointers),
       ),
     }),
     h(
@@ -217,7 +232,7 @@ function Form({ id, base, close }) {
       field("name", { autofocus: true }),
       field("description", { placeholder: "What it is for" }),
       field("labels", { rows: 3, hint: "One in a line, as key=value." }),
-      isStopped
+      isStopped || isLater
         ? h(
             "div",
             { class: "form-row" },
@@ -229,8 +244,14 @@ function Form({ id, base, close }) {
             { class: "quiet vm-hint" },
             "Its CPUs and memory can be changed while it is stopped.",
           ),
+      isLater &&
+        h(
+          "p",
+          { class: "quiet vm-hint" },
+          `A new size holds from its next start on. Until then it has ${sizeText(spec)}.`,
+        ),
       isStopped &&
-        ownDevices(base.data.spec.hardware) &&
+        ownDevices(spec.hardware) &&
         h(CheckField, {
           label: FIELDS.virtio[0],
           hint: "The guest needs their drivers. If it does not boot, switch back.",

@@ -14,6 +14,7 @@ import { UsageCard } from "../../parts/usage.js";
 import { ChangeDialog } from "./change.js";
 import { AddDisk } from "./disks.js";
 import { hardwareWords } from "./hardware.js";
+import { NextSize } from "./next_size.js";
 import { Picture } from "./picture.js";
 
 /** @import { VmRow, VmView } from "../../api" */
@@ -64,6 +65,7 @@ export function SummaryTab({ vm, row }) {
               "Size",
               [`${spec.vcpus} vCPU · ${mib(spec.memory_mib)}`, vm.flavor && ` · ${vm.flavor}`],
             ],
+            ["Next size", vm.next_size && h(NextSize, { vm, size: vm.next_size })],
             ["Disks", h(Disks, { vm, path })],
             ["Hardware", hardwareWords(spec.hardware)],
             ["Description", vm.description],

@@ -1,0 +1,12 @@
+/** Writes amounts of money. They are decimal texts, and no float ever rounds them. */
+
+/**
+ * Return an amount with its thousands apart, such as "4,200.50 EUR"; a dash if there is none.
+ * @param {string | null | undefined} amount
+ * @param {string | null} [currency]
+ */
+export function money(amount, currency) {
+  if (amount === null || amount === undefined) return "–";
+  const grouped = amount.replace(/\d+/, (whole) => whole.replace(/\B(?=(\d{3})+$)/g, ","));
+  return currency ? `${grouped}\u00a0${currency}` : grouped;
+}

@@ -1,0 +1,188 @@
+/** Lists, creates and deletes price lists. */
+
+import { h } from "../../../vendor/ui.js";
+import { segment, send } from "../../core/api.js";
+import { monthName, thisMonth } from "../../core/calendar.js";
+import { quoted } from "../../core/format.js";
+import { money } from "../../core/money.js";
+import { useRead } from "../../core/read.js";
+import { forbidden } from "../../core/session.js";
+import { events } from "../../core/stream.js";
+import { Badge } from "../../parts/badge.js";
+import { Button } from "../../parts/button.js";
+import { openForm } from "../../parts/form.js";
+import { ask } from "../../parts/overlay.js";
+import { Card, Empty, Loading } from "../../parts/page.js";
+import { Table } from "../../parts/table.js";
+import { Unanswered } from "../../parts/unanswered.js";
+
+/** @import { NewPriceListInput, PriceListView } from "../../api" */
+/** @typedef {import("../../parts/form.js").Values} Values */
+
+const LISTS_SHOWN = 500;
+
+/** The prices that are one number: field, what is charged, and for how long. */
+const SINGLE = /** @type {const} */ ([
+  ["vcpu_hour", "A vCPU", "an hour"],
+  ["memory_gib_hour", "A GiB of memory", "an hour"],
+  ["address_month", "An address", "a month"],
+]);
+/** The prices by name: field, what is charged, for how long, and an example. */
+const NAMED = /** @type {const} */ ([
+  ["disk_gib_month", "A GiB of disk in pool", "a month", "default=0.05 fast=0.12"],
+  ["snapshot_gib_month", "A GiB of snapshots in pool", "a month", "default=0.02"],
+  ["flavor_hour", "A VM of flavor", "an hour", "m.large=0.06; replaces vCPUs and memory"],
+  ["device_hour", "A device", "an hour", "gpu=0.90"],
+  ["label_hour", "Surcharge for label", "an hour", "os=windows=0.02"],
+  ["label_month", "Surcharge for label", "a month", "support=gold=15"],
+]);
+
+/** Return a value that changes whenever somebody adds or deletes a price list. */
+export function priceListChange() {
+  return events.value.find((each) => each.object_kind === "price-list")?.seq;
+}
+
+export function PriceLists() {
+  const query = { limit: LISTS_SHOWN };
+  const { data, problem, reload } = useRead("/price-lists", [priceListChange()], { query });
+  if (!data) return problem ? h(Unanswered, { problem, retry: reload }) : h(Loading, {});
+  if (!data.items.length) {
+    return h(
+      Empty,
+      null,
+      "A price list says what VMs and volumes cost from a month on. Without one, reports show what was held, but no costs.",
+    );
+  }
+  const lists = data.items.toSorted((one, other) => (one.first_month < other.first_month ? 1 : -1));
+  const current = lists.find((each) => each.first_month <= thisMonth());
+  return h(
+    "div",
+    { class: "columns" },
+    lists.map((list) => h(List, { key: list.id, list, isCurrent: list === current, reload })),
+  );
+}
+
+/** @param {{list: PriceListView, isCurrent: boolean, reload: () => void}} props */
+function List({ list, isCurrent, reload }) {
+  const not =
+    forbidden("price-lists:write") ||
+    (list.first_month < thisMonth() ? "its first month is over, and reports rest on it" : "");
+  const prices = [
+    ...SINGLE.map(([name, what, time]) => [what, list[name], time]),
+    ...NAMED.flatMap(([name, what, time]) =>
+      Object.entries(list[name]).map(([key, price]) => [`${what} ${key}`, price, time]),
+    ),
+  ].filter(([, price]) => price !== null);
+  const label = `Delete ${list.name}`;
+  return h(
+    Card,
+    {
+      title: [list.name, " ", isCurrent && h(Badge, { look: "good", icon: "check" }, "Counts now")],
+      actions: h(
+        Button,
+        { look: "danger", not, label, onClick: () => remove(list, reload) },
+        "Delete",
+      ),
+    },
+    h("p", { class: "quiet" }, `From ${monthName(list.first_month)}. ${list.description}`),
+    h(
+      Table,
+      { label: `Prices of ${list.name}`, titles: ["What", list.currency, "For"], figures: [1] },
+      prices.map(([what, price, time]) =>
+        h(
+          "tr",
+          null,
+          h("td", null, what),
+          h("td", { class: "figure" }, money(price)),
+          h("td", null, time),
+        ),
+      ),
+    ),
+  );
+}
+
+/** @param {PriceListView} list @param {() => void} reload */
+function remove(list, reload) {
+  ask({
+    title: `Delete the price list ${list.name}?`,
+    text: `From ${monthName(list.first_month)} on, the list before it counts again, if there is one.`,
+    verb: "Delete",
+    run: () => send("DELETE", `/price-lists/${segment(list.id)}`).then(reload),
+  });
+}
+
+export function AddPriceList() {
+  const not = forbidden("price-lists:write");
+  return h(Button, { look: "primary", icon: "plus", not, onClick: create }, "Add price list");
+}
+
+function create() {
+  openForm({
+    title: "Add price list",
+    verb: "Add",
+    text: "A list never changes. Prices by the hour count while a VM runs, those by the month always. Leave out what is free.",
+    values: { first_month: thisMonth() },
+    fields: [
+      { name: "name", label: "Name", required: true, codes: ["name_taken"] },
+      {
+        name: "first_month",
+        label: "From",
+        hint: "this month or a later one, as 2027-01",
+        required: true,
+      },
+      { name: "currency", label: "Currency", hint: "such as EUR", required: true },
+      ...SINGLE.map(([name, what, time]) => ({ name, label: `${what}, ${time}` })),
+      ...NAMED.map(([name, what, time, example]) => ({
+        name,
+        label: `${what}, ${time}`,
+        hint: `such as ${example}`,
+      })),
+      { name: "description", label: "Description" },
+    ],
+    command: commandOf,
+    send: (values, key) => send("POST", "/price-lists", orderOf(values), { key }),
+  });
+}
+
+/** @param {Values} values @returns {NewPriceListInput} */
+function orderOf(values) {
+  /** @param {string} name */
+  const text = (name) => `${values[name] ?? ""}`.trim();
+  return {
+    name: text("name"),
+    first_month: text("first_month"),
+    currency: text("currency").toUpperCase(),
+    description: text("description"),
+    ...Object.fromEntries(SINGLE.map(([name]) => [name, text(name) || null])),
+    ...Object.fromEntries(NAMED.map(([name]) => [name, pricesOf(text(name))])),
+  };
+}
+
+/** Return the prices in words such as fast=0.12 or os=windows=0.02. @param {string} text */
+function pricesOf(text) {
+  // Only blanks part them: "0,12" is to be refused, and not to be read as 0.
+  const words = text.split(/,?\s+/).filter(Boolean);
+  return Object.fromEntries(
+    words.map((word) => {
+      const at = word.lastIndexOf("=");
+      return at < 0 ? [word, ""] : [word.slice(0, at), word.slice(at + 1)];
+    }),
+  );
+}
+
+/** @param {Values} values */
+function commandOf(values) {
+  const order = orderOf(values);
+  /** @param {string} name @param {string | null | undefined} value */
+  const option = (name, value) => (value ? ` --${name.replaceAll("_", "-")} ${quoted(value)}` : "");
+  return [
+    `novacron price-list create ${quoted(order.name || "NAME")}`,
+    option("from", order.first_month),
+    option("currency", order.currency),
+    ...SINGLE.map(([name]) => option(name, order[name])),
+    ...NAMED.flatMap(([name]) =>
+      Object.entries(order[name] ?? {}).map((pair) => option(name, pair.join("="))),
+    ),
+    option("description", order.description),
+  ].join("");
+}

@@ -1,0 +1,13 @@
+/** Says why a page has no answer, also where the replica is too old to know the question. */
+
+import { h } from "../../vendor/ui.js";
+import { Band, ProblemBand } from "./page.js";
+
+/** @param {{problem: import("../core/api.js").ApiProblem | null, retry: () => unknown}} props */
+export function Unanswered({ problem, retry }) {
+  if (problem?.status === 404 && problem.message.includes("no such path")) {
+    const text = "The replica that answered does not offer this yet. It comes with the upgrade.";
+    return h(Band, { look: "info" }, text);
+  }
+  return h(ProblemBand, { problem, retry });
+}
