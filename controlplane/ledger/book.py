@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from controlplane.ledger.closed_days import ClosedDays, PeerDays, first_day
 from controlplane.ledger.day_file import DayFile
-from controlplane.ledger.files import LedgerFiles, Shelf
+from controlplane.ledger.files import LedgerFiles, OwnFiles
 from controlplane.ledger.notes import Notes, PeerHistory
 from controlplane.ledger.port import LedgerFaults
 from controlplane.ledger.replay import Sheet, Step, replay, unknown_after
@@ -99,8 +99,8 @@ class Ledger:
         self._turn = asyncio.Lock()
         self.rooms = rooms
         self.offload = offload
-        self.shelf = Shelf(files)
-        self.closed = ClosedDays(state, self.shelf, self._notes_after, peers, offload)
+        self.own_files = OwnFiles(files)
+        self.closed = ClosedDays(state, self.own_files, self._notes_after, peers, offload)
         # The closed days that no replica had when it was last asked.
         self.missing: set[date] = set()
 
@@ -157,7 +157,7 @@ class Ledger:
         return await self.rooms.now()
 
     def faults(self) -> LedgerFaults:
-        return LedgerFaults(self.shelf.fault, tuple(sorted(self.missing)))
+        return LedgerFaults(self.own_files.fault, tuple(sorted(self.missing)))
 
     async def recent_files(self) -> AsyncIterator[tuple[date, bytes]]:
         head = self.head()
@@ -171,7 +171,7 @@ class Ledger:
         """Return this replica's file of a day; nothing if it has no intact one."""
 
         def read() -> bytes:
-            file = self.shelf.get(day)
+            file = self.own_files.get(day)
             return b"" if file is None else file.encoded()
 
         return await self.offload(read)
@@ -219,11 +219,13 @@ class Ledger:
         return {day: await self.rooms.of(day) for day in days_from(first, today)}
 
     async def _gather(self, head: LedgerHead, first: date, last: date) -> dict[date, bool]:
-        """Get the closed days between two onto the shelf; return of each whether it is there."""
+        """Get the closed days between two to this replica; return of each whether it is there."""
         if head.day is None:
             return {}
         days = days_from(max(first, self.kept_since(head)), min(last, head.day))
-        there = await self.offload(lambda: {day: self.shelf.get(day) is not None for day in days})
+        there = await self.offload(
+            lambda: {day: self.own_files.get(day) is not None for day in days}
+        )
         for day in days:
             if not there[day] and day not in self.missing:
                 there[day] = await self.obtain(head, day, None) is not None
@@ -243,7 +245,7 @@ class Ledger:
         )
 
     def _file(self, day: date) -> DayFile:
-        file = self.shelf.get(day)
+        file = self.own_files.get(day)
         if file is None:
             raise Unavailable(f"the ledger's file of {day} has just been lost: try again")
         return file

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Protocol
 
 from controlplane.ledger.day_file import DayFile, decoded, file_of
-from controlplane.ledger.files import Shelf
+from controlplane.ledger.files import OwnFiles
 from controlplane.ledger.notes import Notes
 from controlplane.ledger.replay import Sheet, Step, replay, unknown_after
 from controlplane.state import ClusterState
@@ -57,19 +57,19 @@ class ClosedDays:
     def __init__(
         self,
         state: ClusterState,
-        shelf: Shelf,
+        own_files: OwnFiles,
         notes_after: Callable[[int], Notes],
         peers: PeerDays,
         offload: Offload,
     ) -> None:
         self._state = state
-        self._shelf = shelf
+        self._own_files = own_files
         self._notes_after = notes_after
         self._peers = peers
         self._offload = offload
 
     async def obtain(self, head: LedgerHead, day: date, fits: Fits) -> DayFile | None:
-        """Return a day's file, which is on the shelf then; None if no replica has one that fits.
+        """Return a day's file, which this replica has then; None if no replica has one that fits.
 
         Raises Unavailable if one that could not be asked may have it.
         """
@@ -87,10 +87,10 @@ class ClosedDays:
         return None
 
     async def _own(self, _head: LedgerHead, day: date, _fits: Fits) -> DayFile | None:
-        return await self._offload(partial(self._shelf.get, day))
+        return await self._offload(partial(self._own_files.get, day))
 
     async def _computed(self, head: LedgerHead, day: date, _fits: Fits) -> DayFile | None:
-        """Make the days since the last one on the shelf as the leader has made them."""
+        """Make the days since the last one that is here as the leader has made them."""
         file = await self._offload(partial(self._last_before, head, day))
         before = unknown_after(head.first_seq) if file is None else await self._offload(file.sheet)
         notes = self._notes_after(before.carry.seq)
@@ -107,12 +107,14 @@ class ClosedDays:
             if file.digest != closing.digest:
                 log.info("this replica's history does not give the ledger's day %s", each)
                 return None
-            await self._offload(partial(self._shelf.put, file))
+            await self._offload(partial(self._own_files.put, file))
         return file
 
     def _last_before(self, head: LedgerHead, day: date) -> DayFile | None:
-        earlier = (each for each in reversed(self._shelf.days()) if first_day(head) <= each < day)
-        return next(filter(None, map(self._shelf.get, earlier)), None)
+        earlier = (
+            each for each in reversed(self._own_files.days()) if first_day(head) <= each < day
+        )
+        return next(filter(None, map(self._own_files.get, earlier)), None)
 
     async def _fetched(self, _head: LedgerHead, day: date, fits: Fits) -> DayFile | None:
         silent: NovacronError | None = None
@@ -124,7 +126,7 @@ class ClosedDays:
                 continue
             file = await self._offload(partial(_checked, day, data))
             if file is not None and fits(file):
-                await self._offload(partial(self._shelf.put, file))
+                await self._offload(partial(self._own_files.put, file))
                 return file
         if silent is not None:
             raise Unavailable(f"a replica did not say whether it has the file: {silent}")

@@ -95,7 +95,7 @@ class LedgerMemory:
         self.files.pop(day, None)
 
 
-class Shelf:
+class OwnFiles:
     """A replica's intact files. Those that its disk does not take wait in memory.
 
     ``fault`` says why; it is empty while all are written.

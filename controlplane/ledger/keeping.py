@@ -36,12 +36,12 @@ class KeepLedger:
         ledger, head = self._ledger, self._ledger.head()
         if head is None or head.day is None:
             return
-        if ledger.shelf.fault:
-            await ledger.offload(ledger.shelf.flush)
+        if ledger.own_files.fault:
+            await ledger.offload(ledger.own_files.flush)
         now_s = self._clock.boottime_s()
         is_due = now_s - self._checked_s >= (SEARCH_PERIOD_S if ledger.missing else CHECK_PERIOD_S)
         if is_due or head != self._checked:
-            await ledger.offload(partial(ledger.shelf.expire, ledger.expires_before(head)))
+            await ledger.offload(partial(ledger.own_files.expire, ledger.expires_before(head)))
             await self._check(head, None if is_due else self._checked)
             self._checked = head
             self._checked_s = now_s if is_due else self._checked_s
@@ -54,7 +54,7 @@ class KeepLedger:
         with contextlib.suppress(Unavailable):
             await self.reconcile()
         checked = self._checked
-        return head.first_seq if checked is None or self._ledger.shelf.fault else checked.seq
+        return head.first_seq if checked is None or self._ledger.own_files.fault else checked.seq
 
     async def _check(self, head: LedgerHead, checked: LedgerHead | None) -> None:
         """Follow the digests back from the newest day, to one that was ``checked`` before."""

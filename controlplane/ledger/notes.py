@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from datetime import datetime
 from itertools import takewhile
@@ -75,7 +74,6 @@ class Notes:
                 if not isinstance(entry, AuditRecord) and entry.ledger
             ]
             self.seen = entries[-1].seq
-            await asyncio.sleep(0)
 
     async def _look_into_losses(self) -> None:
         """Go back to a hole of which some replica has entries after all."""

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from controlplane.ledger.book import Ledger
 from controlplane.ledger.closed_days import whole_day
 from controlplane.ledger.day_file import file_of, packed_room
-from controlplane.ledger.files import LedgerFolder, Shelf
+from controlplane.ledger.files import LedgerFolder, OwnFiles
 from controlplane.ledger.replay import Step, unknown_after
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.costs.reports import export_costs, get_costs
@@ -66,7 +66,7 @@ ADMIN = Principal("admin", frozenset(Permission), Scope(every=True))
 def run() -> list[BenchResult]:
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        head = _write_month(Shelf(LedgerFolder(folder)))
+        head = _write_month(OwnFiles(LedgerFolder(folder)))
         day_bytes = sum(path.stat().st_size for path in folder.iterdir()) / len(DAYS)
         return [
             at_most("ledger.year", day_bytes * 365 / 1e6, "MB", YEAR_MB_MAX),
@@ -78,7 +78,7 @@ async def _reports(files: LedgerFolder, head: LedgerHead) -> list[BenchResult]:
     thread = ThreadOffload("ledger")
     context = _context(files, head, thread)
     asks: dict[str, Callable[[], Awaitable[Any]]] = {
-        "bare": partial(thread, partial(_bare_loop, Shelf(files))),
+        "bare": partial(thread, partial(_bare_loop, OwnFiles(files))),
         "export": partial(export_costs, context, ADMIN, CostExportQuery(month=MONTH)),
     }
     for by in VIEWS:
@@ -110,7 +110,7 @@ async def _reports(files: LedgerFolder, head: LedgerHead) -> list[BenchResult]:
 
 
 async def _timed(ask: Callable[[], Awaitable[Any]]) -> tuple[Any, float, float]:
-    """Return an answer, its CPU time, and the most of it that passed while the event loop waited."""
+    """Return an answer, its CPU time, and the most of it in one wait of the event loop."""
     began_s, longest_s = time.process_time(), 0.0
     task = asyncio.ensure_future(ask())
     while not task.done():
@@ -120,9 +120,9 @@ async def _timed(ask: Callable[[], Awaitable[Any]]) -> tuple[Any, float, float]:
     return task.result(), time.process_time() - began_s, longest_s
 
 
-def _bare_loop(shelf: Shelf) -> int:
+def _bare_loop(own_files: OwnFiles) -> int:
     """Return the month's seconds of vCPUs."""
-    files = filter(None, map(shelf.get, DAYS))
+    files = filter(None, map(own_files.get, DAYS))
     return sum(line.holding.vcpus * line.run_s for file in files for line in file.sheet().day.lines)
 
 
@@ -137,7 +137,7 @@ def _context(files: LedgerFolder, head: LedgerHead, thread: ThreadOffload) -> Co
     return replace(world.context, ledger=ledger)
 
 
-def _write_month(shelf: Shelf) -> LedgerHead:
+def _write_month(own_files: OwnFiles) -> LedgerHead:
     rng = random.Random(1)
     clock = SteppedClock()
     ids = IdSource(CELL, clock, rng)
@@ -162,7 +162,7 @@ def _write_month(shelf: Shelf) -> LedgerHead:
         sheet, notes = whole_day(head, sheet, steps, steps[-1].seq, day), []
         room = tuple(_node(rng, number, node) for number, node in enumerate(nodes))
         file = file_of(sheet, packed_room(room), digest)
-        shelf.put(file)
+        own_files.put(file)
         digest = file.digest
     return replace(head, day=DAYS[-1], digest=digest, seq=sheet.carry.seq)
 

@@ -6,12 +6,29 @@ from datetime import timedelta
 
 from msgspec import Struct
 
-from shared import coordination, migration, model
+from controlplane.sessions import peer_messages
+from shared import coordination, ledger, migration, model
 from shared.audit import ChainEnd, FieldChange
+from shared.ledger_head import LedgerHead
 from tests.unit.library_samples import AT, PROBLEM, TRACE
 
 VM_ID = "vm-k3f9q2000000000000000000aa"
 FIGURES = migration.MigrationFigures(total_ms=772, downtime_ms=156, transferred_bytes=169_869_312)
+HOLDING = ledger.Holding(
+    id=VM_ID,
+    tenant="acme",
+    name="web-1",
+    labels={"app": "shop"},
+    flavor="small",
+    node="node-1",
+    vcpus=2,
+    memory_mib=1024,
+    devices={"gpu": 1000},
+    disk_gib={"default": 10},
+    snapshot_gib={"default": 1},
+    addresses=1,
+    attached=True,
+)
 OPERATION = model.Operation(
     id="op-k3f9q2000000000000000000cc",
     kind="vm.create",
@@ -55,6 +72,7 @@ HISTORY: tuple[Struct, ...] = (
         by="agent:kvm1",
         data={"generation": 7},
         name="web-1",
+        ledger=b"note",
     ),
     model.AuditRecord(
         seq=919,
@@ -76,7 +94,22 @@ HISTORY: tuple[Struct, ...] = (
         link=b"\x02" * 32,
         name="web-1",
     ),
-    model.FinishedOperation(seq=920, operation=OPERATION),
+    model.FinishedOperation(seq=920, operation=OPERATION, ledger=b"note"),
+    ledger.LedgerEntry(seq=921, id="note-1", at=AT, ledger=b"note"),
+    ledger.Note(
+        at_s=1_793_534_400,
+        begins=True,
+        lost={"node-1": 1_793_534_000},
+        back=("node-2",),
+        running=(HOLDING,),
+        resting=(HOLDING,),
+        gone=("volume-1",),
+        completes=True,
+        closing=ledger.Closing(day=AT.date(), digest=b"digest", seen=900, room=b"room"),
+    ),
+    LedgerHead(id="other", first_seq=1, begun_s=2, epoch=3, day=AT.date(), digest=b"digest", seq=4),
+    peer_messages.ReadLedger(day=AT.date(), offset=1),
+    peer_messages.LedgerPart(data=b"part"),
     coordination.Applied(
         group="group-1", seq=920, audit=ChainEnd(seq=919, number=8, link=b"\x02" * 32)
     ),

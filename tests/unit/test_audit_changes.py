@@ -43,6 +43,8 @@ HARMLESS |= {"uefi_variables"}
 HARMLESS |= {"host_key"}
 # The public keys of an issuer, and two limits.
 HARMLESS |= {"keys", "key_days", "wrong_passwords"}
+# That of the ledger's newest file.
+HARMLESS |= {"digest"}
 # Here any text may be a secret, so each field is either listed as one or here.
 CREDENTIALS = (ApiKey, JoinToken, Admission, User, ServiceAccount, Session, LoginLink, SigningKey)
 OPEN = frozenset(

@@ -24,6 +24,7 @@ from shared.identity import (
 )
 from shared.images import Image
 from shared.imports import Import, ImportSource
+from shared.ledger_head import LedgerHead
 from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.networks import Network
 from shared.placement_rules import PlacementRule
@@ -77,7 +78,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     known = [*state, *library, *alerts, *backups, *accounts, Import, ImportSource]
     known += [Dismissals]
     known += [IdentityProvider, Guesses, LogOut]
-    known += [PriceList]
+    known += [PriceList, LedgerHead]
     assert not set(below) - set(known), "add the new kind to this test"
     assert sorted(below, key=repr) == sorted(known, key=repr)
 

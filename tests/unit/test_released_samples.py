@@ -14,7 +14,17 @@ from msgspec.structs import fields
 
 from controlplane.record_kinds import RESOURCES
 from controlplane.sessions import peer_messages
-from shared import consoles, coordination, guests, idempotency, model, protocol
+from shared import (
+    consoles,
+    coordination,
+    guests,
+    idempotency,
+    ledger,
+    ledger_head,
+    model,
+    protocol,
+    recommendations,
+)
 from shared.codec import pack, unpack
 from tests.unit.samples import SAMPLES
 
@@ -33,9 +43,11 @@ INSIDE_OTHERS = frozenset(
     | {"Totp", "Account", "ConsolePass"}
     | {"ProviderLogin", "SignedOn", "Trust", "Directory", "GroupRole", "Person"}
     | {"Backup", "BackupFailure", "Verification", "Keep", "Schedule"}
+    | {"Holding", "PoolRoom", "NodeRoom", "Line", "Gap", "Day", "Closing", "Dismissal"}
 )
 MODULES = (
     *(model, idempotency, coordination, protocol, consoles, guests, peer_messages),
+    *(ledger, ledger_head, recommendations),
     *{sys.modules[kind.__module__] for kind in RESOURCES},
 )
 KINDS = {type(sample).__name__: type(sample) for sample in SAMPLES}

@@ -103,7 +103,7 @@ class CloseDays:
         await self._term.applier.submit(
             CloseDay(closing=closing, previous=file.previous, seq=sheet.carry.seq)
         )
-        await self._ledger.offload(partial(self._ledger.shelf.put, file))
+        await self._ledger.offload(partial(self._ledger.own_files.put, file))
         log.info("the ledger's day %s is closed", file.day)
         return True
 
