@@ -291,7 +291,8 @@ class Libvirtd:
             if generation in (running.get(vm_id), still.get(vm_id)):
                 continue
             by_agent = vm_id in self._ending_by_agent
-            self._observe(Ended(self.node, vm_id, generation, by_agent))
+            rebooted = vm_id in ours and ours[vm_id].rebooted
+            self._observe(Ended(self.node, vm_id, generation, by_agent, rebooted))
         for vm_id, generation in still.items():
             if stood_still.get(vm_id) != generation:
                 self._observe(Left(self.node, vm_id, generation))
@@ -304,8 +305,9 @@ class Libvirtd:
                 if resumed_by_libvirt:
                     self._attend(ours[vm_id].name, vm_id, generation, 0.0)
             else:
-                paused = ours[vm_id].power is ObservedPower.PAUSED
-                self._observe(Started(self.node, self.boot_id, vm_id, generation, paused))
+                paused, spec = ours[vm_id].power is ObservedPower.PAUSED, ours[vm_id].spec
+                size = None if spec is None else (spec.vcpus, spec.memory_mib)
+                self._observe(Started(self.node, self.boot_id, vm_id, generation, paused, size))
 
     def _see_arrivals(self, arrived: dict[str, int]) -> None:
         known, self._arrived = self._arrived, arrived

@@ -62,6 +62,7 @@ class Started(Struct, frozen=True):
     """A guest of this VM and generation began to run; told by the hypervisor's model.
 
     ``paused``: it has come as a user has paused it, and has not run one instruction here.
+    ``size`` are its vCPUs and its memory.
     """
 
     node: str
@@ -69,6 +70,7 @@ class Started(Struct, frozen=True):
     vm_id: str
     generation: int
     paused: bool = False
+    size: tuple[int, int] | None = None
 
 
 class Left(Struct, frozen=True):
@@ -114,12 +116,13 @@ class Resumed(Struct, frozen=True):
 
 
 class Ended(Struct, frozen=True):
-    """A guest runs no more; ``by_agent``: because an agent asked for its end."""
+    """A guest runs no more; ``by_agent``: at an agent's word; ``rebooted``: by its reboot."""
 
     node: str
     vm_id: str
     generation: int
     by_agent: bool
+    rebooted: bool = False
 
 
 class Erased(Struct, frozen=True):
@@ -329,6 +332,8 @@ class Replay:
         # A VM, and the node's id on which something of it may go; empty: on every node.
         self.removable: dict[tuple[str, str], None] = {}
         self.started: dict[Attempts, str] = {}
+        self.sizes: dict[Attempts, tuple[int, int] | None] = {}
+        self.rebooted: set[Attempts] = set()
         # Where a generation's guest has been, whether it ran or only stood still there.
         self.seen: dict[Attempts, str] = {}
         self.ran: dict[Attempts, None] = {}
@@ -456,7 +461,9 @@ class Replay:
         else:
             self.running.pop((event.node, event.vm_id), None)
         if isinstance(event, Started):
-            self.started[attempt] = event.node
+            self.started[attempt], self.sizes[attempt] = event.node, event.size
+        elif isinstance(event, Ended) and event.rebooted:
+            self.rebooted.add(attempt)
         if isinstance(event, Started | Left | Ended):
             self.seen[attempt] = event.node
         if isinstance(event, Started) and not event.paused:

@@ -39,6 +39,7 @@ from tests.sim.invariants import (
 from tests.sim.invariants.ledger import LEDGER_CHECKS
 from tests.sim.invariants.settled import acknowledged_is_kept
 from tests.sim.losses import Losses, LossSettings
+from tests.sim.next_sizes import NextSizes
 from tests.sim.overlays import Overlays
 from tests.sim.process import adopt_by_context
 from tests.sim.rebalances import VMS_MAX, Rebalances
@@ -103,13 +104,14 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     midnights_every: int = 0
     stopped_moves: bool = True
     restarts: int = 3
+    next_sizes: bool = False
     moves: bool = False
     crowded: bool = False
     duration_s: float = 600.0
 
 
 # What a seed has unless a test says otherwise. A quarter of those with rebalancing have an upgrade.
-EVERYTHING = SimulationSettings(rebalances_every=26, midnights_every=3)
+EVERYTHING = SimulationSettings(rebalances_every=26, midnights_every=3, next_sizes=True)
 
 
 class Outcome(Struct, frozen=True, kw_only=True):
@@ -302,8 +304,9 @@ class _Run:
                 tasks.create_task(self._sign_ons.run(self._settings.duration_s))
             if self._rebalances is not None:
                 tasks.create_task(self._rebalances.run(self._settings.duration_s))
-            if self._has_midnight:
-                tasks.create_task(DiskTrouble(cluster, self._seed).run(self._settings.duration_s))
+            tasks.create_task(
+                self._ledger_and_sizes(cluster, workload, upgrades=upgrade is not None)
+            )
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
             elif self._settings.teams.tenants:  # until an upgrade's end there is one tenant
@@ -312,6 +315,17 @@ class _Run:
                 tasks.create_task(teams.run(self._settings.duration_s))
         measuring.cancel()
         await self._come_to_rest(cluster, workload, losses)
+
+    async def _ledger_and_sizes(
+        self, cluster: SimCluster, workload: Workload, *, upgrades: bool
+    ) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            if self._has_midnight:
+                tasks.create_task(DiskTrouble(cluster, self._seed).run(self._settings.duration_s))
+            if self._settings.next_sizes and not upgrades:
+                next_sizes = NextSizes(cluster, self._judge.replay, self._seed)
+                next_sizes.client.outcomes = workload.client.outcomes
+                tasks.create_task(next_sizes.run(self._settings.duration_s))
 
     async def _come_to_rest(self, cluster: SimCluster, workload: Workload, losses: Losses) -> None:
         heal(cluster)

@@ -13,7 +13,7 @@ from shared.model import ApiKey, Cluster, Record, Vm
 from shared.networks import Network
 from shared.quotas import Quota
 from shared.standbys import StandbySeries
-from shared.vm_properties import is_deleted
+from shared.vm_properties import fallback_size, is_deleted
 from shared.volumes import Volume
 from tests.sim.sign_on_replay import SignOnReplay
 
@@ -104,8 +104,10 @@ def amounts_of(record: Record) -> Iterator[tuple[str, int]]:
     """Count what one record uses of each measure of a quota."""
     if isinstance(record, Vm) and not is_deleted(record):
         yield "vms", 1
-        yield "vcpus", record.spec.vcpus
-        yield "memory_mib", record.spec.memory_mib
+        # A size that waits counts, and so does the one that a failed start would go back to.
+        shapes = [each for each in (record.spec, record.next_size, fallback_size(record)) if each]
+        yield "vcpus", max(each.vcpus for each in shapes)
+        yield "memory_mib", max(each.memory_mib for each in shapes)
         # While a node may still refuse a change of the disks, the larger of both states counts.
         states = [(record.spec.disks, record.disks)]
         if record.disks_before is not None:

@@ -130,6 +130,11 @@ RUNS = Started("a", "boot-1", "vm-a", 1)
 LEADS = Committed(1, "one", LeaderKey(replica="r", incarnation="one"))
 
 
+def with_attempt(state: AttemptState, power: Power = Power.RUNNING) -> Vm:
+    status = replace(VM.status, attempt=replace(ATTEMPT, state=state))
+    return replace(VM, spec=replace(SPEC, power=power), status=status)
+
+
 def commit(revision: int, *records: Record, seqs: tuple[int, ...] = ()) -> Committed:
     return Committed(
         revision,
@@ -334,6 +339,14 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
     "sign_on_awaits_the_upgrade": (
         (commit(3, USER),),
         commit(4, replace(USER, logins=(ProviderLogin(provider="company", subject="ada"),))),
+    ),
+    "record_has_the_size_of_the_guest": (
+        (Ended("a", "vm-a", 1, by_agent=False), replace(RUNS, size=(2, 1024))),
+        commit(3, with_attempt(AttemptState.RUNNING)),
+    ),
+    "reboot_is_no_power_off": (
+        (Ended("a", "vm-a", 1, by_agent=False, rebooted=True),),
+        commit(3, with_attempt(AttemptState.ENDED, Power.STOPPED)),
     ),
     "no_process_dies_by_itself": ((), Died("one", "KeyError()")),
 }

@@ -47,6 +47,7 @@ I32 rebalancing           moving_vm_fits_on_both, reserved_room_is_kept, balance
                           no_move_begins_in_trouble, waiting_vm_is_not_locked, move_is_made_once,
                           one_run_at_a_time, queue_keeps_its_order; at rest: everything_settles
 I33 the ledger            at rest: ledger_is_what_was_committed, days_are_closed_alike
+I34 next sizes            record_has_the_size_of_the_guest, reboot_is_no_power_off
 """
 
 from __future__ import annotations
@@ -61,6 +62,7 @@ from tests.sim.invariants import (
     imports,
     losses,
     moves,
+    next_sizes,
     overlays,
     rebalances,
     records,
@@ -152,6 +154,8 @@ INVARIANTS: tuple[Invariant, ...] = (
     sign_ons.directory_locks_nobody,
     sign_ons.logins_need_no_provider,
     sign_ons.sign_on_awaits_the_upgrade,
+    next_sizes.record_has_the_size_of_the_guest,
+    next_sizes.reboot_is_no_power_off,
     records.within_capacity,
     rebalances.moving_vm_fits_on_both,
     rebalances.reserved_room_is_kept,
