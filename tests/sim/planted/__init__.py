@@ -309,7 +309,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(
         rebalancing.freed_room_is_for_anybody, rebalances.reserved_room_is_kept, among=REBALANCES
     ),
-    PlantedBug(ledger.change_has_no_entry, ledger_is_what_was_committed, among=MIDNIGHTS),
+    PlantedBug(ledger.change_has_no_entry, ledger_is_what_was_committed, first=1, among=MIDNIGHTS),
     PlantedBug(ledger.day_is_closed_too_early, ledger_is_what_was_committed, among=MIDNIGHTS),
 )
 

@@ -6,24 +6,23 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest.mock import patch
 
-from controlplane.commands.transaction import Transaction
+from controlplane.commands import transaction
+from controlplane.commands.holdings import Changed, NoteOrder, note_of
 from controlplane.reconcilers.cluster.ledger import CloseDays
-from shared.ledger import LedgerEntry
-from shared.ledger_head import LedgerHead
-from shared.model import HistoryEntry
+from shared.ledger import Note
+from shared.model import Vm
 
 
 def change_has_no_entry() -> AbstractContextManager[Any]:
-    """A change of a VM is not noted if its transaction has no entry that could carry the note."""
-    with_note = Transaction._with_note
+    """A transaction that gives a VM another node is not noted."""
 
-    def thrifty(transaction: Transaction) -> list[HistoryEntry]:
-        entries = with_note(transaction)
-        if any(transaction.changes_of(LedgerHead)):
-            return entries
-        return [each for each in entries if not isinstance(each, LedgerEntry)]
+    def forgetful(changed: Changed, order: NoteOrder) -> Note | None:
+        for before, after in changed.changes_of(Vm):
+            if before and after and before.status.node not in (None, after.status.node):
+                return None
+        return note_of(changed, order)
 
-    return patch.object(Transaction, "_with_note", thrifty)
+    return patch.object(transaction, "note_of", forgetful)
 
 
 def day_is_closed_too_early() -> AbstractContextManager[Any]:
