@@ -43,7 +43,8 @@ INSIDE_OTHERS = frozenset(
     | {"Totp", "Account", "ConsolePass"}
     | {"ProviderLogin", "SignedOn", "Trust", "Directory", "GroupRole", "Person"}
     | {"Backup", "BackupFailure", "Verification", "Keep", "Schedule"}
-    | {"Holding", "PoolRoom", "NodeRoom", "Line", "Gap", "Day", "Closing", "Dismissal"}
+    | {"Holding", "PoolRoom", "NodeRoom", "Line", "Gap", "Day", "Closing"}
+    | {"Dismissal", "Premise"}
 )
 MODULES = (
     *(model, idempotency, coordination, protocol, consoles, guests, peer_messages),
