@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import date
 from typing import NamedTuple
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 from msgspec.structs import astuple, replace
 
 from controlplane.costs.coverage import Coverage, NotCounted
@@ -21,6 +21,7 @@ from controlplane.costs.unused import UnusedRoom
 from shared.ledger import Day, Holding
 
 BY_TENANT, BY_VM, BY_FLAVOR, BY_DAY, BY_LABEL = "tenant", "vm", "flavor", "day", "label:"
+_pack = msgpack.Encoder().encode
 
 
 class Held(Struct, gc=False):
@@ -221,8 +222,10 @@ class _Sums:
         self._sizes: dict[tuple[object, ...], _Size] = {}
         self._counts: dict[tuple[tuple[object, ...], str], _Count] = {}
         self._lines: dict[tuple[str, str], CostLine] = {}
-        # The last holding of each VM and volume, and where it counts.
-        self._last: dict[str, tuple[Holding, _Count]] = {}
+        # The last holding of each VM and volume, packed, and where it counts.
+        self._last: dict[str, tuple[bytes, _Count]] = {}
+        # By packed holdings without their nodes, since a move changes no costs.
+        self._known: dict[bytes, _Count] = {}
         self._lasting: set[str] = set()
 
     def add(self, day: Day) -> None:
@@ -231,9 +234,9 @@ class _Sums:
             lines = tuple(each for each in lines if each.holding.tenant == self._tenant)
         for each in lines:
             holding = each.holding
-            known = last.get(holding.id)
-            if known is None or known[0] != holding:
-                known = last[holding.id] = holding, self._count_of(holding, known)
+            known, packed = last.get(holding.id), _pack(holding)
+            if known is None or known[0] != packed:
+                known = last[holding.id] = packed, self._count_of(holding)
             count = known[1]
             count.held_s += each.held_s
             count.run_s += each.run_s
@@ -248,7 +251,7 @@ class _Sums:
         lines = [self._lines[key] for key in sorted(self._lines)]
         for line in lines:
             if self._by == BY_VM:
-                line.name = self._last[line.key][0].name
+                line.name = msgpack.decode(self._last[line.key][0], type=Holding).name
                 line.is_deleted = line.key not in self._lasting
             if line.unpriced and not line.held.run_s:
                 line.unpriced = frozenset(e for e in line.unpriced if not e.kind.is_hourly)
@@ -293,9 +296,13 @@ class _Sums:
             held.snapshot_gib_s += size.snapshot_gib * held_s
             held.address_s += holding.addresses * held_s
 
-    def _count_of(self, holding: Holding, before: tuple[Holding, _Count] | None) -> _Count:
-        if before is not None and replace(before[0], node=holding.node) == holding:
-            return before[1]
+    def _count_of(self, holding: Holding) -> _Count:
+        packed = _pack(replace(holding, node=""))
+        if packed not in self._known:
+            self._known[packed] = self._count_of_size(holding)
+        return self._known[packed]
+
+    def _count_of_size(self, holding: Holding) -> _Count:
         size_key = (
             holding.tenant,
             holding.flavor,
