@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from shared.model import Vm, VmPhase
 from shared.states import vm_phase
 from tests.sim.bench import Bench
+from tests.sim.books import audit, before_midnight
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.disaster import Disaster
 from tests.sim.invariants import Violation, everything_settles
@@ -27,6 +28,8 @@ from tests.sim.virtual_loop import run_virtual
 from tests.sim.workload import Workload
 
 SEEDS_ALWAYS, SEEDS_LONG = 15, 200
+# For so long users work before etcd is lost, at most; in every other seed midnight comes then.
+USED_S = 120
 # Left to an operator: domains and volumes without a record.
 STRAYS = ("stray domain", "stray volume")
 
@@ -124,7 +127,7 @@ S = TypeVar("S", bound=Storm)
 async def story(it: Storm) -> None:
     await it.cluster.start()
     await it.cluster.until_ready()
-    users = asyncio.create_task(it.use(30, 120))
+    users = asyncio.create_task(it.use(30, USED_S))
     await asyncio.sleep(5)
     await it.pause(50)
     backup = await it.backed_up()
@@ -147,6 +150,8 @@ async def story(it: Storm) -> None:
     check(it, before)
     await it.use(12, 60)
     await it.until(lambda: not unsettled(it), 900, look_s=5)
+    if (violation := await audit(it.cluster, it.judge.replay.holdings)) is not None:
+        it.violations.append(str(violation))
 
 
 def check(it: Storm, before: dict[str, dict[str, int]]) -> None:
@@ -202,7 +207,8 @@ def is_beyond_help(vm: Vm) -> bool:
     ],
 )
 def test_no_guest_is_lost_or_doubled_by_a_restore(seed: int) -> None:
-    play(lambda: Storm(seed), story)
+    shape = before_midnight(ClusterSettings(), seed, USED_S) if seed % 2 else ClusterSettings()
+    play(lambda: Storm(seed, birth=shape.birth, ledger=shape.ledger), story)
 
 
 def play(make: Callable[[], S], story: Callable[[S], Awaitable[None]]) -> None:
