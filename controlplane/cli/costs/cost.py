@@ -189,7 +189,7 @@ def _name(line: CostLineView) -> str:
 
 def _items(title: str, items: Sequence[CostItemView], total: str | None) -> Table:
     lacking = out.NOTHING if total is None else "no price"
-    rows = [(i.name, f"{_number(i.quantity)} {i.unit}", i.cost or lacking) for i in items]
+    rows = [(i.name, f"{_number(i.quantity or 0)} {i.unit}", i.cost or lacking) for i in items]
     if total is not None:
         rows.append(("total", "", total))
     return Table((title, "QUANTITY", "COST"), tuple(rows), states=())
