@@ -44,6 +44,8 @@ def main(_: list[str]) -> int:
             for selector in clicks:
                 page.locator(selector).first.click()
                 settle(page, 700)
+            page.wait_for_selector(".chart-frame:empty", state="detached")
+            settle(page, 700)
             file = Path(scratch) / f"{name}.png"
             page.screenshot(path=file)
             (folder / f"console-{name}.png").write_bytes(file.read_bytes())

@@ -44,7 +44,7 @@ every_page = pytest.mark.parametrize("path", PAGES)
 
 
 def test_no_page_is_left_out() -> None:
-    listed = re.findall(r"path: /(.+?)/, load", text("controlplane/console/static/app/pages.js"))
+    listed = re.findall(r"path: /(.+?)/,\s+load", text("controlplane/console/static/app/pages.js"))
     patterns = [re.compile(each.replace("(?<", "(?P<").replace(r"\/", "/")) for each in listed]
     paths = [each.partition("?")[0] for each in PAGES]
 
