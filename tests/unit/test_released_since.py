@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
-from controlplane.commands.cluster.recovery import SettleVm
+from controlplane.commands.cluster.recovery import EndRecovery, RecordNodeReport, SettleVm
 from controlplane.commands.vm.adoption import ManageVm
 from controlplane.commands.vm.locate_vm import ReleasedDomain
 from controlplane.commands.vm.releases import ReleaseVm
 from shared.adoption import AdoptionStage
 from shared.model import ObservedPower, Vm, VmPhase
+from shared.next_size import NextSize
 from shared.protocol import OtherDomain
 from shared.states import vm_phase
 from tests.unit.core_world import LEADER, USER
@@ -60,6 +62,24 @@ def test_vm_released_since_the_backup_can_be_managed_and_released_again() -> Non
     world.apply(ReleaseVm(vm_id=vm_id, by=USER))
     world.report(vm_id, ObservedPower.ABSENT, removed=True)
     assert vm_id not in world.state.vms
+
+
+def test_a_released_domain_keeps_its_size_at_its_next_start() -> None:
+    world = RestoredWorld()
+    vm_id = world.running()
+    spec = world.vm(vm_id).spec
+    larger = NextSize(vcpus=spec.vcpus, memory_mib=2 * spec.memory_mib)
+    world.put(replace(world.vm(vm_id), next_size=larger))
+    world.restore()
+    settled(world, vm_id, ("n1", ON))
+    world.apply(ManageVm(vm_id=vm_id, by=USER))
+    world.report(vm_id, ON)
+    for node_id in (world.node_id, world.two):
+        world.apply(RecordNodeReport(node_id=node_id, unrecorded=(), by=LEADER))
+    world.apply(EndRecovery(by=LEADER))
+    world.report(vm_id, ObservedPower.CRASHED)
+    world.permit(vm_id)
+    assert (world.vm(vm_id).spec, world.vm(vm_id).next_size) == (spec, None)
 
 
 def test_vm_released_since_the_backup_that_runs_twice_is_unproven() -> None:

@@ -68,6 +68,7 @@ def watch_released(
             vm,
             adoption=replace(adoption, stage=AdoptionStage.WATCHED, created=False),
             deleting=False,
+            next_size=None,  # Its domain keeps its definition.
             spec=replace(vm.spec, power=power),
             status=with_condition(status, noted),
         ),
