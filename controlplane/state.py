@@ -177,6 +177,7 @@ class ClusterState:
         self._sagas: set[str] = set()
         self._claimed: set[str] = set()
         self._unproven: set[str] = set()
+        self._with_next_size: dict[str, None] = {}
         self._series_of: dict[str, set[str]] = {}
 
     def id_by_name(self, kind: type[Record], name: str, tenant: str = "") -> str | None:
@@ -266,6 +267,10 @@ class ClusterState:
     def unproven_vm_ids(self) -> list[str]:
         """Return the VMs of which only a restored backup says where they are, oldest first."""
         return sorted(self._unproven)
+
+    def vm_ids_with_next_size(self) -> Iterable[str]:
+        """Return the VMs that wait for another size, the one that changed last at the end."""
+        return self._with_next_size
 
     def standby_series_of(self, vm_id: str) -> list[StandbySeries]:
         """Return the series of copies that nodes keep of a VM, oldest first."""
@@ -480,6 +485,8 @@ class ClusterState:
             self._claimed.add(vm.id)
         if unproven:
             self._unproven.add(vm.id)
+        if vm.next_size is not None:
+            self._with_next_size[vm.id] = None
         held = (
             vm.status.migration is not None or may_run_elsewhere(vm) or unproven or is_watched(vm)
         )
@@ -525,6 +532,7 @@ class ClusterState:
             self._to_start.discard(record.id)
             self._claimed.discard(record.id)
             self._unproven.discard(record.id)
+            self._with_next_size.pop(record.id, None)
             for node_id in nodes_of(record):
                 _discard(self._vms_on, node_id, record.id)
             if record.status.attempt is not None:

@@ -15,6 +15,7 @@ from controlplane.commands.vm.attempts import PermitStart
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
 from shared.errors import NovacronError
+from shared.free_vms import tie_by_data
 from shared.guest_requests import RequestKind
 from shared.model import AttemptState, Node, Vm
 from shared.next_size import Postponed
@@ -41,7 +42,7 @@ class ArmReboots:
         vms, is_refused = self._term.state.vms, self._term.applier.is_refused
         is_urgent, self._was_refused = is_refused and not self._was_refused, is_refused
         if is_urgent or not self._turns:
-            self._turns = deque(vm_id for vm_id, each in vms.items() if each.record.next_size)
+            self._turns = deque(self._term.state.vm_ids_with_next_size())
         due = len(self._turns) if is_urgent else min(len(self._turns), TRIALS_AT_ONCE_MAX)
         for _ in range(due):
             if (stored := vms.get(self._turns.popleft())) is not None:
@@ -53,6 +54,8 @@ class ArmReboots:
         if size is None or size.postponed is Postponed.START_FAILED or term.applier.is_refused:
             return False
         if attempt is None or attempt.state is not AttemptState.RUNNING or _is_busy(vm):
+            return False
+        if tie_by_data(vm):  # Its start may wait for a person, or undo what others have changed.
             return False
         node = term.state.find(Node, attempt.node)
         if node is None or node.faults or node.boot_id != attempt.boot_id:
@@ -70,7 +73,7 @@ class ArmReboots:
 def _is_busy(vm: Vm) -> bool:
     """Return whether the end of a guest would break work off, or its domain is not ours."""
     has_claim = vm.status.migration is not None or vm.status.backup is not None
-    has_disk_work = disks_change(vm) or bool(vm.disks.lazy) or vm.disks.move is not None
+    has_disk_work = disks_change(vm) or vm.disks.move is not None
     is_open = vm.request_number > vm.status.answered_request
     merges = is_open and vm.request is not None and vm.request.kind is RequestKind.MERGE
     return has_claim or has_disk_work or merges or vm.adoption is not None
