@@ -35,6 +35,7 @@ class OwnReboots:
         self._armed: dict[str, int] = {}
         self._is_stopping = False
         self._due = asyncio.Event()
+        self._again: asyncio.TimerHandle | None = None
         self._turns = asyncio.Semaphore(AT_ONCE_MAX)
         self._disarming: dict[str, asyncio.Task[None]] = {}
         hypervisor.listen(self._domain_changed)
@@ -136,4 +137,6 @@ class OwnReboots:
             self._armed.pop(name, None)
 
     def _again_soon(self) -> None:
-        asyncio.get_running_loop().call_later(AGAIN_S, self._due.set)
+        if self._again is not None:
+            self._again.cancel()
+        self._again = asyncio.get_running_loop().call_later(AGAIN_S, self._due.set)
