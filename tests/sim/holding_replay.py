@@ -239,8 +239,8 @@ class HoldingReplay:
 
 def had_of(holding: Holding) -> Had:
     """Return a holding of the ledger as a key."""
-    fields = {name: getattr(holding, name) for name in Had._fields}
-    return Had(**{n: _pairs(v) if isinstance(v, dict) else v for n, v in fields.items()})  # type: ignore[arg-type]
+    fields = (getattr(holding, name) for name in Had._fields)
+    return Had._make(_pairs(each) if isinstance(each, dict) else each for each in fields)
 
 
 def _had(record: Vm | Volume) -> Had | None:

@@ -1,4 +1,4 @@
-"""What must hold of the ledger, at any moment at which the replicas have caught up."""
+"""Invariants of the ledger, which hold whenever the replicas have caught up."""
 
 from __future__ import annotations
 
