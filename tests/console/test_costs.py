@@ -70,6 +70,7 @@ def test_member_sees_the_own_costs_and_budget_only(aged: ServedWorld, open_page:
     expect(page.get_by_text(re.compile(r"Budget of shop: [\d.]+ of 500\sEUR"))).to_be_visible()
 
 
+@pytest.mark.long
 def test_price_list_is_corrected_added_and_deleted(
     cell: ServedWorld, open_page: Open, expected: list[str]
 ) -> None:
