@@ -69,7 +69,7 @@ def _about_use(
     vm: Vm, past: Past, usage: Usage, flavors: Sequence[Flavor]
 ) -> Iterator[Recommendation]:
     held, spec = holding_of(vm), vm.spec
-    if is_quiet(usage):
+    if is_quiet(usage) and _is_all_measured(vm):
         premise = premise_of(RecommendationKind.IDLE, vm)
         yield Recommendation(premise=premise, before=held, after=held, usage=usage)
     if vm.adoption is not None or not past.kept_size(vm.id, spec.vcpus, spec.memory_mib):
@@ -83,6 +83,11 @@ def _about_use(
     kind = RecommendationKind.TOO_SMALL if grows else RecommendationKind.TOO_LARGE
     after = replace(held, vcpus=new.vcpus, memory_mib=new.memory_mib, flavor=new.flavor or "")
     yield Recommendation(premise=premise_of(kind, vm), before=held, after=after, usage=usage)
+
+
+def _is_all_measured(vm: Vm) -> bool:
+    """Return whether figures show all of a VM's work: that of its own GPU or NIC is in none."""
+    return not vm.spec.devices and not (vm.adoption is not None and vm.adoption.ties)
 
 
 def _about_disks(vm: Vm, past: Past, now: datetime) -> Iterator[Recommendation]:

@@ -12,12 +12,14 @@ from controlplane.commands.recommendations.recommendations import ApplyRecommend
 from controlplane.commands.vm.next_size import NextSizePatch
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import ActOnVm
+from controlplane.services.recommendations import survey
 from shared.adoption import Adoption
 from shared.attachments import DiskState, VmSnapshot
 from shared.errors import StateConflict
 from shared.identity import Role, Tenant
 from shared.model import AuditRecord, Power
 from shared.recommendations import Dismissals, RecommendationKind, premise_of
+from shared.spec_parts import DeviceSpec
 from shared.states import VmAction
 from tests.unit.advised_world import NOW, Advised
 from tests.unit.api_world import BORN, SYSTEM, World
@@ -45,7 +47,8 @@ def snapshot(name, at, **fields):
     return VmSnapshot(id=name, name=name, created_at=at, files=(), **fields)
 
 
-async def test_each_kind_is_found_and_listed_in_pages(cell):
+async def test_each_kind_is_found_and_listed_in_pages(cell, monkeypatch):
+    monkeypatch.setattr(survey, "VMS_AT_ONCE", 2)
     cell.vm("large", cpu_percent=50)
     cell.vm("small", 2, cpu_percent=199)
     cell.vm("right", 2, cpu_percent=120)
@@ -90,6 +93,17 @@ async def test_each_kind_is_found_and_listed_in_pages(cell):
     assert page["notes"] == [
         "1 VM that ran all the time lacks more than a day of figures, and cannot be judged by use."
     ]
+
+
+async def test_a_vm_whose_devices_no_figure_shows_is_not_idle(cell):
+    gpu = cell.vm("gpu", 1, 512, cpu_percent=1)
+    spec = cell.world.state.vms[gpu].record.spec
+    cell.change(gpu, spec=replace(spec, devices=(DeviceSpec(name="gpu"),)))
+    cell.change(cell.vm("tied", cpu_percent=1), adoption=Adoption(ties=("it has a PCI device",)))
+    cell.change(cell.vm("adopted", cpu_percent=1), adoption=Adoption())
+    cell.pass_month()
+    async with cell.world.client() as client:
+        assert await listed(client) == [("idle", "adopted")]
 
 
 async def test_a_changed_size_in_the_ledger_prevents_another(cell):

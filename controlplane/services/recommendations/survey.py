@@ -6,6 +6,7 @@ kind and object, so nothing is stored and a new leader has nothing to take over.
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime, timedelta
@@ -33,6 +34,8 @@ KEPT = timedelta(hours=1)
 # A survey that lacks a replica is repeated sooner, but takes at most a twentieth of the time.
 INCOMPLETE_KEPT_S = 60.0
 COST_FACTOR = 20.0
+# About 0.1 s in the thread in which VMs that wait for a node are placed, too.
+VMS_AT_ONCE = 500
 
 
 class Survey(Struct, frozen=True, kw_only=True):
@@ -74,11 +77,27 @@ async def _make(context: Context) -> Survey:
     # Before the ledger is read: a change in between outdates a recommendation.
     vms = [each.record for each in state.vms.values()]
     volumes = [each.record for each in state.all_of(Volume)]
-    flavors = {tenant: _flavors_of(state, tenant) for tenant in {vm.tenant for vm in vms}}
+    flavors: dict[str, list[Flavor]] = {}
+    for tenant in sorted({vm.tenant for vm in vms}):
+        flavors[tenant] = _flavors_of(state, tenant)
+        await asyncio.sleep(0)
     today = now.date()
     past = await context.ledger.read(first_day(today), today, partial(past_of, now=now))
     rows = await context.vm_days([vm.id for vm in vms])
-    return await context.offload(partial(_judge, vms, volumes, flavors, past, rows, now))
+    found = await context.offload(lambda: [x for each in volumes for x in for_volume(each, past)])
+    without_figures = Counter[str]()
+    for start in range(0, len(vms), VMS_AT_ONCE):
+        part = vms[start : start + VMS_AT_ONCE]
+        more, tenants = await context.offload(partial(_judge, part, flavors, past, rows, now))
+        found += more
+        without_figures.update(tenants)
+    return Survey(
+        as_of=now,
+        found=await context.offload(partial(_by_id, found)),
+        without_figures=without_figures,
+        unanswered=rows.unanswered,
+        unknown_s=past.unknown_s,
+    )
 
 
 def _flavors_of(state: ClusterState, tenant: str) -> list[Flavor]:
@@ -88,25 +107,23 @@ def _flavors_of(state: ClusterState, tenant: str) -> list[Flavor]:
 
 def _judge(
     vms: Sequence[Vm],
-    volumes: Sequence[Volume],
     flavors: dict[str, list[Flavor]],
     past: Past,
     gathered: GatheredRows,
     now: datetime,
-) -> Survey:
-    found = [each for volume in volumes for each in for_volume(volume, past)]
-    without_figures = Counter[str]()
+) -> tuple[list[Recommendation], list[str]]:
+    """Return the recommendations of some VMs, and the tenant of each that lacks figures."""
+    found: list[Recommendation] = []
+    without_figures: list[str] = []
     for vm in vms:
         parts = gathered.rows.get(vm.id)
         usage = usage_of(parts, seconds_of(now) // DAY_S) if parts else None
         found += for_vm(vm, past, usage, flavors[vm.tenant], now)
         if past.ran_throughout(vm.id) and (usage is None or not has_enough_figures(usage)):
-            without_figures[vm.tenant] += 1
+            without_figures.append(vm.tenant)
+    return found, without_figures
+
+
+def _by_id(found: Sequence[Recommendation]) -> dict[str, Recommendation]:
     by_id = {each.premise.id: each for each in found}
-    return Survey(
-        as_of=now,
-        found={each: by_id[each] for each in sorted(by_id)},
-        without_figures=without_figures,
-        unanswered=gathered.unanswered,
-        unknown_s=past.unknown_s,
-    )
+    return {each: by_id[each] for each in sorted(by_id)}
