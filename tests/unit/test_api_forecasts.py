@@ -300,3 +300,10 @@ def test_command_names_wrong_options_and_an_older_release(cli: Cli) -> None:
     assert "correct --flavor" in cli.stderr
     assert cli.run("forecast") == Exit.ERROR
     assert "release before 0.6" in cli.stderr
+
+
+async def test_command_waits_longer_than_others(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("controlplane.cli.core.client.ANSWER_TIMEOUT_S", 0.0)
+    cli.api.on("GET", "forecasts", await growing(0).forecasts("by=rack"))
+
+    assert cli.run("forecast", "--by", "rack") == 0

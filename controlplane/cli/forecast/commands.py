@@ -16,6 +16,9 @@ from controlplane.cli.core.output import Format, Table
 
 Row = tuple[str, ...]
 
+# The first answer for 50 groups of nodes whose dates are near takes about a minute.
+EXTRA_TIMEOUT_S = 150.0
+
 DATES = ("WHAT", "PROMISED", "LIMIT", "PROBABLY FULL", "EARLIEST (1 IN 10)", "ORDER BY")
 ACCURACY = ("WHAT", "DAYS AHEAD", "FORECASTS", "OFF BY", '"STAYS AS IT IS"', "IN THE 80 % RANGE")
 CPU = ("NODES", "HOURS WITH FIGURES", "MEAN", "BUSIEST QUARTER HOURS (UTC)")
@@ -51,7 +54,7 @@ def forecast(
     options = {"by": by, "add": add, "flavor": flavor, "on": on}
     query = tuple((name, str(value)) for name, value in options.items() if value is not None)
     try:
-        answer = invocation.client.get(path_of("forecasts"), query)
+        answer = invocation.client.get(path_of("forecasts"), query, EXTRA_TIMEOUT_S)
     except ApiProblem as error:
         if error.exit_with() is Exit.NOT_FOUND:
             raise CliError(

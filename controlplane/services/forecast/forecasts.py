@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 from datetime import date, timedelta
+from functools import partial
 
 from msgspec import Struct
 
@@ -173,12 +174,13 @@ async def _outlooks(
 
     async def draw() -> dict[Subject, Outlook]:
         pasts = await kept.pasts.get((hour, by, frozenset(limits)), read)
-        return await context.offload(
-            lambda: {
-                each: outlook_of(pasts[each], limit, addition.step(each))
-                for each, limit in limits.items()
-            }
-        )
+        # One at a time: VMs that wait for a node are placed in the same thread.
+        return {
+            each: await context.offload(
+                partial(outlook_of, pasts[each], limit, addition.step(each))
+            )
+            for each, limit in limits.items()
+        }
 
     return await kept.outlooks.get((hour, by, frozenset(limits.items()), addition), draw)
 
