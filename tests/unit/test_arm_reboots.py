@@ -1,4 +1,4 @@
-"""Which guests the leader has armed, and what it costs to find them."""
+"""Tests which guests the leader has armed, and what it costs to find them."""
 
 from __future__ import annotations
 
