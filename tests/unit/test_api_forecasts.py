@@ -303,7 +303,8 @@ def test_command_names_wrong_options_and_an_older_release(cli: Cli) -> None:
 
 
 async def test_command_waits_longer_than_others(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("controlplane.cli.core.client.ANSWER_TIMEOUT_S", 0.0)
+    # No socket takes this time, unless the command adds its own.
+    monkeypatch.setattr("controlplane.cli.core.client.ANSWER_TIMEOUT_S", -1.0)
     cli.api.on("GET", "forecasts", await growing(0).forecasts("by=rack"))
 
     assert cli.run("forecast", "--by", "rack") == 0
