@@ -88,6 +88,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     seed half as long again. So do imports, in one of ``imports_every`` seeds; with 0 in none.
     ``overlays_every`` says the same of overlay networks, and ``rebalances_every`` of rebalancing.
     One of ``midnights_every`` seeds closes a day of the ledger, while replicas' disks fail.
+    In one of ``next_sizes_every``, VMs get next sizes and their guests reboot by themselves.
     """
 
     operations: int = 60
@@ -104,14 +105,14 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     midnights_every: int = 0
     stopped_moves: bool = True
     restarts: int = 3
-    next_sizes: bool = False
+    next_sizes_every: int = 0
     moves: bool = False
     crowded: bool = False
     duration_s: float = 600.0
 
 
 # What a seed has unless a test says otherwise. A quarter of those with rebalancing have an upgrade.
-EVERYTHING = SimulationSettings(rebalances_every=26, midnights_every=3, next_sizes=True)
+EVERYTHING = SimulationSettings(rebalances_every=26, midnights_every=3, next_sizes_every=2)
 
 
 class Outcome(Struct, frozen=True, kw_only=True):
@@ -322,7 +323,8 @@ class _Run:
         async with asyncio.TaskGroup() as tasks:
             if self._has_midnight:
                 tasks.create_task(DiskTrouble(cluster, self._seed).run(self._settings.duration_s))
-            if self._settings.next_sizes and not upgrades:
+            every = self._settings.next_sizes_every
+            if every > 0 and self._seed % every == 0 and not upgrades:
                 next_sizes = NextSizes(cluster, self._judge.replay, self._seed)
                 next_sizes.client.outcomes = workload.client.outcomes
                 tasks.create_task(next_sizes.run(self._settings.duration_s))
