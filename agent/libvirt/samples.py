@@ -23,6 +23,8 @@ _FLAGS = (
     | libvirt.VIR_CONNECT_GET_ALL_DOMAINS_STATS_NOWAIT
 )
 _NANOSECONDS = 1e9
+# QEMU repeats a guest's last figures for ever, and recommendations would take memory away by them.
+GUEST_FIGURES_OLD_S = 600
 
 # libvirt numbers each start of a domain.
 _Start = tuple[str, int]
@@ -68,7 +70,7 @@ def _sample(vm_id: str, at: float, figures: Mapping[str, Any]) -> Sample:
         at=at,
         cpu_s_total=figures.get("cpu.time", 0) / _NANOSECONDS,
         memory_bytes=float(figures.get("balloon.rss", 0) * KIB),
-        memory_available_bytes=float(figures.get("balloon.usable", 0) * KIB),
+        memory_available_bytes=_available_bytes(at, figures),
         disk_read_bytes_total=_total(figures, "block", "rd.bytes"),
         disk_write_bytes_total=_total(figures, "block", "wr.bytes"),
         disk_read_requests_total=_total(figures, "block", "rd.reqs"),
@@ -76,6 +78,12 @@ def _sample(vm_id: str, at: float, figures: Mapping[str, Any]) -> Sample:
         network_receive_bytes_total=_total(figures, "net", "rx.bytes"),
         network_transmit_bytes_total=_total(figures, "net", "tx.bytes"),
     )
+
+
+def _available_bytes(at: float, figures: Mapping[str, Any]) -> float:
+    """Return the memory that a guest has left; 0, for unknown, if its driver does not report."""
+    is_stale = at - figures.get("balloon.last-update", at) > GUEST_FIGURES_OLD_S
+    return 0.0 if is_stale else float(figures.get("balloon.usable", 0) * KIB)
 
 
 def _total(figures: Mapping[str, Any], group: str, field: str) -> float:

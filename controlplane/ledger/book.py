@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from datetime import date, datetime
 from functools import partial
@@ -38,6 +39,8 @@ from shared.ledger import (
     start_of,
 )
 from shared.ledger_head import LEDGER, LedgerHead
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -129,6 +132,16 @@ class Ledger:
         return moment_of(max(head.begun_s, start_of(self.kept_since(head))))
 
     async def read(self, first: date, last: date, work: Callable[[Iterator[Day]], T]) -> T:
+        try:
+            return await self._read(first, last, work)
+        except Unavailable as error:
+            # The cause may name a replica or a path, and a tenant's users ask, too.
+            log.warning("the ledger cannot be read: %s", error)
+            raise Unavailable(
+                "a part of the ledger cannot be read now: try again; the replica's log says why"
+            ) from error
+
+    async def _read(self, first: date, last: date, work: Callable[[Iterator[Day]], T]) -> T:
         head, now_s = self.head(), seconds_of(self._clock.now())
         if head is None:
             return await self.offload(lambda: work(iter(())))

@@ -21,12 +21,12 @@ from controlplane.ledger.port import LedgerReader, NoLedger
 from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
 from controlplane.services.console_tickets import ConsoleTickets
-from controlplane.services.costs.turns import ReportTurns
 from controlplane.services.kept_forecasts import KeptForecasts
 from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.passwords import Passwords
 from controlplane.services.refusals import Refusals
+from controlplane.services.report_turns import ReportTurns
 from controlplane.services.untrusted_proxies import UntrustedProxies
 from controlplane.sign_on.providers import Providers
 from controlplane.state import ClusterState

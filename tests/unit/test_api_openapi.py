@@ -107,6 +107,17 @@ async def test_openapi_document_is_served_without_a_token(path: str) -> None:
         assert (await client.post(path)).status_code == 405
 
 
+PRICES = {"name": "2999", "first_month": "2999-01", "currency": "EUR", "vcpu_hour": "1"}
+
+
+def _recommendation(world: World) -> str:
+    """Give web-1 an old snapshot, and return the id of the recommendation about it."""
+    web = world.state.named(Vm, "web-1", "default")
+    old = VmSnapshot(id="s", name="old", created_at=BORN.replace(year=2025), files=())
+    world.state.put(replace(web, disks=DiskState(snapshots=(old,))), world.state.revision)
+    return web.id.replace("vm", "old-snapshots", 1)
+
+
 async def test_every_get_answer_matches_its_openapi_schema() -> None:
     """Ask every GET of a cell that has one of each, and check the answers against the document."""
     world, _ = world_with_vault()
@@ -122,10 +133,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             ("flavors", {"name": "large", "vcpus": 2, "memory_mib": 64}),
             ("templates", {"name": "web", "flavor": "large", "spec": {"display": False}}),
             ("placement-rules", {"name": "dmz", "expression": "true", "message": "no"}),
-            (
-                "price-lists",
-                {"name": "2999", "first_month": "2999-01", "currency": "EUR", "vcpu_hour": "1"},
-            ),
+            ("price-lists", PRICES),
             ("silences", {"name": "n1", "match": {"node": "n1"}, "lifetime_s": 60}),
             ("alert-routes", {"name": "ops", "mail": ["ada@example.com"]}),
             ("backup-targets", {"name": "nightly", "vault": "cellar", "url": "/backup"}),
@@ -145,21 +153,14 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             world.state.put(record, world.state.revision)
         await client.post("/api/v1/images", json={"name": "debian-12"})
         names = {"vm": "web-1", "node": "n1", "operation": moved["id"], "image": "debian-12"}
-        web = world.state.named(Vm, "web-1", "default")
-        old = VmSnapshot(id="s", name="old", created_at=BORN.replace(year=2025), files=())
-        world.state.put(replace(web, disks=DiskState(snapshots=(old,))), world.state.revision)
-        names["recommendation"] = web.id.replace("vm", "old-snapshots", 1)
+        names |= {"recommendation": _recommendation(world), "price_list": PRICES["name"]}
+        names |= {"silence": "n1", "alert_route": "ops", "volume": "data", "flavor": "large"}
         names["rebalance"] = (await client.post("/api/v1/rebalances", json={})).json()["id"]
         names |= {"user": "ada", "service_account": "ci", "identity_provider": "company"}
         names |= {"import_source": SOURCE.name, "import": COPIED.name} | {
             "network": "lan",
             "ssh_key": "ada",
-            "volume": "data",
-            "flavor": "large",
             "placement_rule": "dmz",
-            "price_list": "2999",
-            "silence": "n1",
-            "alert_route": "ops",
             "vault": "cellar",
             "backup_target": "nightly",
             "backup_plan": "gold",

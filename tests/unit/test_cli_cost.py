@@ -12,7 +12,7 @@ from decimal import Decimal
 import pytest
 from msgspec.structs import replace
 
-from controlplane.services.costs.turns import REPORTS_MAX, REPORTS_OF_ONE_MAX, ReportTurns
+from controlplane.services.report_turns import REPORTS_MAX, REPORTS_OF_ONE_MAX, ReportTurns
 from shared.errors import Overloaded
 from shared.identity import Tenant
 from shared.ledger import Holding, NodeRoom, PoolRoom, days_from

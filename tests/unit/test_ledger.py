@@ -1,4 +1,4 @@
-"""What the ledger counts, and when its days are closed."""
+"""The ledger counts what VMs hold to the second, and closes a day when all is known of it."""
 
 from pathlib import Path
 

@@ -68,8 +68,9 @@ async def test_a_day_is_missing_only_if_every_replica_has_said_that_it_lacks_it(
     await world.a.history.forget(moment_of(at(100)), below=world.a.ledger.head().seq + 1)
     kept = world.a.files.files.pop(day(0))
     world.c.answers = False
-    with pytest.raises(Unavailable, match="2026-11-01 cannot be had now"):
+    with pytest.raises(Unavailable, match="cannot be read now") as refusal:
         await world.a.days()
+    assert "c does not answer" not in str(refusal.value)
     assert findings(world.a) == []
 
     world.c.answers = True
