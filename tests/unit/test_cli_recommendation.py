@@ -141,7 +141,7 @@ def test_wrong_uses_say_what_to_do(admin):
     made.pass_month()
 
     assert "recommendation ls for their ids" in admin.fails(3, "recommendation show export")
-    assert "novacron volume rm export" in admin.fails(4, f"recommendation apply {unattached}")
+    assert "default volume rm export" in admin.fails(4, f"recommendation apply {unattached}")
     assert "exclude" in admin.fails(2, f"recommendation dismiss {unattached} --undo --reason x")
     admin.does(f"recommendation dismiss {unattached} --reason", "for the tax office")
     assert "by admin: for the tax office" in admin.does(f"recommendation show {unattached}")

@@ -81,7 +81,7 @@ async def test_each_kind_is_found_and_listed_in_pages(cell, monkeypatch):
         ("too_small", "small"),
         ("unattached", "data"),
     ]
-    assert items[2]["commands"] == ["novacron vm snapshot rm kept old"]
+    assert items[2]["commands"] == ["novacron --tenant default vm snapshot rm kept old"]
     assert items[4]["frees"]["vcpus"] == -1
     assert page["frees"] == {
         "vcpus": 12,
@@ -161,7 +161,9 @@ async def test_apply_sets_a_flavor_once_and_never_deletes(cell):
     vm = cell.world.state.vms[vm_id].record
     assert (vm.spec.vcpus, vm.spec.power, vm.next_size.flavor) == (8, Power.RUNNING, "half")
     assert refused.status_code == 409
-    assert refused.json()["detail"].endswith("novacron vm unprotect off; novacron vm rm off")
+    assert refused.json()["detail"].endswith(
+        "vm unprotect off; novacron --tenant default vm rm off"
+    )
     assert not cell.world.state.vms[off].record.deleting
 
 

@@ -147,7 +147,7 @@ async def apply_recommendation(
     found, record = current.found, current.record
     action = views.action_of(found.premise.kind)
     if action is RecommendedAction.NONE or not isinstance(record, Vm):
-        commands = "; ".join(views.commands_for(found, record))
+        commands = "; ".join(views.commands_for(context.state, found, record))
         raise StateConflict(f"apply never deletes: if nobody needs the data, run {commands}")
     if current.dismissed is not None:
         raise StateConflict(
@@ -307,7 +307,9 @@ def _gives_way(state: ClusterState, made: Survey, current: _Current) -> bool:
 
 
 def _view(current: _Current, made: Survey, tariff: Tariff | None) -> RecommendationView:
-    return views.view_of(current.found, current.record, current.dismissed, made, tariff)
+    return views.view_of(
+        context.state, current.found, current.record, current.dismissed, made, tariff
+    )
 
 
 def _tariff(context: Context, principal: Principal) -> Tariff | None:

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from controlplane.costs.prices import Tariff
 from controlplane.recommendations.rules import Recommendation
 from controlplane.recommendations.sizes import memory_used_mib
+from controlplane.services.authentication import tenant_name
 from controlplane.services.recommendations.survey import Survey
 from controlplane.services.schemas.recommendations import (
     FreedRoom,
@@ -18,6 +19,7 @@ from controlplane.services.schemas.recommendations import (
     RecommendedSize,
     UsageFigures,
 )
+from controlplane.state import ClusterState
 from controlplane.telemetry.vm_days import QUARTERS_A_DAY, Usage
 from shared.ledger import Holding
 from shared.model import Vm
@@ -30,6 +32,7 @@ _MIB_IN_GIB = 1024
 
 
 def view_of(
+    state: ClusterState,
     found: Recommendation,
     record: Vm | Volume,
     dismissed: Dismissal | None,
@@ -48,7 +51,7 @@ def view_of(
         reason=_disk_reason(found) if figures is None else _use_reason(found, figures),
         advice=_advice(found),
         action=action_of(kind),
-        commands=commands_for(found, record),
+        commands=commands_for(state, found, record),
         size=None if before.is_volume else _size(before),
         new_size=_size(found.after) if kind in SIZE_KINDS else None,
         figures=figures,
@@ -65,17 +68,23 @@ def action_of(kind: RecommendationKind) -> RecommendedAction:
     return RecommendedAction.SHUT_DOWN if kind is Kind.IDLE else RecommendedAction.NONE
 
 
-def commands_for(found: Recommendation, record: Vm | Volume) -> tuple[str, ...]:
-    """Return the commands that follow a recommendation."""
+def commands_for(
+    state: ClusterState, found: Recommendation, record: Vm | Volume
+) -> tuple[str, ...]:
+    """Return the commands that follow a recommendation.
+
+    They name the tenant: the one that a terminal has chosen may have a VM of the same name.
+    """
+    start = f"novacron --tenant {shlex.quote(tenant_name(state, record.tenant))}"
     name, kind = shlex.quote(record.name), found.premise.kind
     if action_of(kind) is not RecommendedAction.NONE:
-        return (f"novacron recommendation apply {found.premise.id}",)
+        return (f"{start} recommendation apply {found.premise.id}",)
     if kind is Kind.OLD_SNAPSHOTS:
         snapshots = (shlex.quote(each.name) for each in found.snapshots)
-        return tuple(f"novacron vm snapshot rm {name} {each}" for each in snapshots)
+        return tuple(f"{start} vm snapshot rm {name} {each}" for each in snapshots)
     word = "vm" if kind is Kind.OFF else "volume"
     verbs = ("unprotect", "rm") if record.protected else ("rm",)
-    return tuple(f"novacron {word} {verb} {name}" for verb in verbs)
+    return tuple(f"{start} {word} {verb} {name}" for verb in verbs)
 
 
 def freed_by(found: Sequence[Recommendation]) -> FreedRoom:

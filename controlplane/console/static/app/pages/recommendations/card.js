@@ -2,7 +2,7 @@
 
 import { h, useState } from "../../../vendor/ui.js";
 import { segment, send, tenant } from "../../core/api.js";
-import { bytes, mib, quoted, sentence } from "../../core/format.js";
+import { bytes, mib, sentence } from "../../core/format.js";
 import { forbidden } from "../../core/session.js";
 import { Badge } from "../../parts/badge.js";
 import { Button, Copy } from "../../parts/button.js";
@@ -49,7 +49,7 @@ export function Recommendation({ item, onChange }) {
     ),
     gains && h("p", null, h("strong", null, sentence(gains))),
     item.action === "none" &&
-      commandsOf(item).map((text) =>
+      item.commands.map((text) =>
         h(
           "div",
           { class: "command-text" },
@@ -81,7 +81,7 @@ function Actions({ item, onChange }) {
       verb: `${verb}`,
       text: consequence(item),
       fields: [],
-      command: () => commandsOf(item).join("; "),
+      command: () => item.commands.join("; "),
       send: (_, key) =>
         send("POST", `${path}/apply`, { deadline_s: SHUTDOWN_MINUTES * 60 }, { key }),
       after: onChange,
@@ -109,16 +109,6 @@ function Actions({ item, onChange }) {
           h(Button, { not, onClick: dismiss }, "Dismiss…"),
         ],
   );
-}
-
-/**
- * Return the commands with their tenant: the one that a terminal has chosen may have a VM of the
- * same name.
- * @param {RecommendationView} item
- */
-function commandsOf(item) {
-  const start = `novacron --tenant ${quoted(tenantOf(item))} `;
-  return item.commands.map((text) => text.replace(/^novacron (?!--tenant)/, () => start));
 }
 
 /** @param {RecommendationView} item */
