@@ -113,7 +113,7 @@ async def list_recommendations(
         too_small = RecommendationKind.TOO_SMALL
         saving = [each.found for each in listed if each.found.premise.kind is not too_small]
         return RecommendationList(
-            items=tuple(_view(each, made, tariff) for each in page),
+            items=tuple(_view(context, each, made, tariff) for each in page),
             next_cursor=more,
             as_of=made.as_of,
             count=len(listed),
@@ -131,7 +131,7 @@ async def get_recommendation(
 ) -> RecommendationView:
     """Return a recommendation, also a dismissed one. Raises Forbidden, NotFound, Unavailable."""
     made, current = await _find(context, principal, reference)
-    return _view(current, made, _tariff(context, principal))
+    return _view(context, current, made, _tariff(context, principal))
 
 
 @needs(Permission.VMS_WRITE)
@@ -306,7 +306,9 @@ def _gives_way(state: ClusterState, made: Survey, current: _Current) -> bool:
     return shown_instead is not None and shown_instead.dismissed is None
 
 
-def _view(current: _Current, made: Survey, tariff: Tariff | None) -> RecommendationView:
+def _view(
+    context: Context, current: _Current, made: Survey, tariff: Tariff | None
+) -> RecommendationView:
     return views.view_of(
         context.state, current.found, current.record, current.dismissed, made, tariff
     )
