@@ -302,6 +302,7 @@ class ControlPlane:
             url=settings.url,
             alert_watch=self.alert_watch,
             ledger=self.ledger,
+            latest=self._reads.latest,
             ledger_times=settings.ledger,
             picture=lambda vm: take_picture(self.consoles.open, vm),
             vaults=ports.vaults,

@@ -61,7 +61,7 @@ from controlplane.reconcilers.cluster.compaction import CompactStore
 from controlplane.reconcilers.cluster.deadlines import ExpireOperations
 from controlplane.reconcilers.cluster.history import TrimCopiedHistory
 from controlplane.reconcilers.cluster.idempotency import ForgetOldKeys
-from controlplane.reconcilers.cluster.ledger import CloseDays, OpenLedger
+from controlplane.reconcilers.cluster.ledger import CloseDays, Latest, OpenLedger
 from controlplane.reconcilers.cluster.recovery import Recover
 from controlplane.reconcilers.identity.key_ends import WatchKeyEnds
 from controlplane.reconcilers.identity.logins import ForgetOldLogins, RotateSigningKeys
@@ -153,6 +153,7 @@ class LeaderDependencies(Struct, frozen=True):
     rng: random.Random
     alert_watch: AlertWatch
     ledger: Ledger
+    latest: Latest
     ledger_times: LedgerTimes = LedgerTimes()
     power: PowerSwitch = NoPowerDevices()
     boot_id: str = ""
@@ -310,7 +311,8 @@ class Leader:
     def _keep_ledger(self, tasks: asyncio.TaskGroup, term: TermParts) -> None:
         opening = OpenLedger(term)
         tasks.create_task(loop.run(opening, term.state.changes))
-        closing = CloseDays(term, self._parts.ledger, opening, self._parts.ledger_times)
+        parts = self._parts
+        closing = CloseDays(term, parts.ledger, opening, parts.ledger_times, parts.latest)
         tasks.create_task(loop.run_periodically(closing))
 
     def _serve_ovn(

@@ -118,15 +118,22 @@ class Day(Struct, frozen=True, kw_only=True):
     is_missing: bool = False
 
 
+class Seen(Struct, frozen=True, array_like=True, gc=False):
+    """The last entry of history that a reader has looked at, and when."""
+
+    seq: int
+    at_s: int
+
+
 class Closing(Struct, frozen=True, kw_only=True, gc=False):
     """The leader's word that a day is closed, with all that others need to make the same file.
 
-    ``seen`` is the last ``seq`` that it has looked at. ``room`` is packed and compressed.
+    ``room`` is packed and compressed.
     """
 
     day: date
     digest: bytes
-    seen: int
+    seen: Seen
     room: bytes
 
 

@@ -280,6 +280,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.store.port",
         # Only to count decisions.
         "controlplane.telemetry.exporter",
+        # The dates of nodes' figures, which confirm the leader's.
+        "controlplane.telemetry.windows",
         "shared",
     ),
     # Files for browsers, and nothing of the cluster.

@@ -32,6 +32,7 @@ from shared.ledger import (
     Day,
     Gap,
     Room,
+    Seen,
     day_of,
     days_from,
     moment_of,
@@ -77,7 +78,7 @@ class OpenPart(Struct, frozen=True, kw_only=True):
         for day in days_from(self.day, day_of(now_s)):
             start_s = max(start_of(day), self.head.begun_s)
             end_s = max(start_s, min(now_s, start_of(day) + DAY_S))
-            sheet = replay(sheet, self.steps, self.seen, day, start_s, end_s)
+            sheet = replay(sheet, self.steps, Seen(self.seen, now_s), day, start_s, end_s)
             yield sheet
 
 

@@ -21,7 +21,7 @@ from controlplane.state import ClusterState
 from shared.codec import unpack
 from shared.errors import NovacronError, RecordUnreadable, Unavailable
 from shared.executor import Offload
-from shared.ledger import DAY_S, ONE_DAY, Closing, Note, day_of, days_from, start_of
+from shared.ledger import DAY_S, ONE_DAY, Closing, Note, Seen, day_of, days_from, start_of
 from shared.ledger_head import LedgerHead
 
 log = logging.getLogger(__name__)
@@ -44,7 +44,7 @@ def first_day(head: LedgerHead) -> date:
 
 
 def whole_day(
-    head: LedgerHead, before: Sheet, steps: Sequence[Step], seen: int, day: date
+    head: LedgerHead, before: Sheet, steps: Sequence[Step], seen: Seen, day: date
 ) -> Sheet:
     """Return a day that is over."""
     start_s = start_of(day)

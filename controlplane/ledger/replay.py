@@ -3,7 +3,8 @@
 Every replica must come to the same result, so these rules are part of the files' format:
 
 - A note counts from the second of its commit, and never before the one before it: a new leader's
-  clock may be behind.
+  clock may be behind. A date that is still far ahead when the note is read counts as none, or all
+  later notes would wait for it.
 - A lost node's outage lasts from the moment it fell silent until it is back. That is known only
   later, so the notes after the day's end are read, too.
 - Where history has a hole, as after a restore, nothing is known until an opening balance that began
@@ -19,7 +20,10 @@ from datetime import date
 from msgspec import Struct
 
 from shared.codec import unpack
-from shared.ledger import DAY_S, Day, Gap, Holding, Line, Note, start_of
+from shared.ledger import DAY_S, Day, Gap, Holding, Line, Note, Seen, start_of
+
+# No clock that is merely inexact is so far ahead.
+AHEAD_MAX_S = DAY_S
 
 
 class Step(Struct, frozen=True, kw_only=True, gc=False):
@@ -47,11 +51,11 @@ class Carry(Struct, frozen=True, kw_only=True):
 
 
 class Sheet(Struct, frozen=True, kw_only=True):
-    """A day, made of the notes up to ``seen``."""
+    """A day, made of the notes that were ``seen``."""
 
     day: Day
     carry: Carry
-    seen: int
+    seen: Seen
 
 
 # A step with the time from which it counts; the note of a hole is None.
@@ -61,17 +65,17 @@ _Outages = dict[str, list[tuple[int, float]]]
 
 def unknown_after(seq: int) -> Sheet:
     """Return what stands in for the day before where there is none."""
-    return Sheet(day=Day(day=date.min, start_s=0, end_s=0), carry=Carry(seq=seq), seen=seq)
+    return Sheet(day=Day(day=date.min, start_s=0, end_s=0), carry=Carry(seq=seq), seen=Seen(seq, 0))
 
 
 def replay(
-    before: Sheet, steps: Iterable[Step], seen: int, day: date, start_s: int, end_s: int
+    before: Sheet, steps: Iterable[Step], seen: Seen, day: date, start_s: int, end_s: int
 ) -> Sheet:
     """Return a day from ``start_s`` to ``end_s``, which lie within it; it has no room yet."""
-    wanted = (step for step in steps if before.carry.seq < step.seq <= seen)
-    timed = list(_timed(wanted, start_s))
+    wanted = (step for step in steps if before.carry.seq < step.seq <= seen.seq)
+    timed = list(_timed(wanted, start_s, seen.at_s + AHEAD_MAX_S))
     tally = _Tally(before, start_s, _outages(timed, before.carry.out, start_s))
-    seq = max(seen, before.carry.seq)
+    seq = max(seen.seq, before.carry.seq)
     last_s = min(end_s, start_of(day) + DAY_S - 1)
     for at_s, step, note in timed:
         if at_s > last_s:
@@ -89,10 +93,12 @@ def replay(
     )
 
 
-def _timed(steps: Iterable[Step], clock_s: int) -> Iterator[_Timed]:
+def _timed(steps: Iterable[Step], clock_s: int, latest_s: int) -> Iterator[_Timed]:
     for step in steps:
         note = unpack(step.note, Note) if step.note else None
-        clock_s = max(clock_s, (step.backup_s or 0) if note is None else note.at_s)
+        dated_s = (step.backup_s or 0) if note is None else note.at_s
+        if dated_s <= latest_s:
+            clock_s = max(clock_s, dated_s)
         yield clock_s, step, note
 
 

@@ -29,7 +29,7 @@ from controlplane.services.schemas.cost_views import CostExportQuery, CostQuery
 from shared.codec import pack
 from shared.executor import ThreadOffload
 from shared.ids import IdSource
-from shared.ledger import Holding, NodeRoom, Note, PoolRoom, days_from, start_of
+from shared.ledger import DAY_S, Holding, NodeRoom, Note, PoolRoom, Seen, days_from, start_of
 from shared.ledger_head import LEDGER, LedgerHead
 from shared.price_lists import PriceList
 from tests.bench.result import BenchResult, at_most, figure, none
@@ -157,9 +157,12 @@ def _write_month(own_files: OwnFiles) -> LedgerHead:
         notes += sorted(_starts_and_stops(rng, vms, nodes, day), key=lambda note: note.at_s)
         steps = [
             Step(after=seq, seq=seq + 1, note=pack(note))
-            for seq, note in enumerate(notes, sheet.seen)
+            for seq, note in enumerate(notes, sheet.seen.seq)
         ]
-        sheet, notes = whole_day(head, sheet, steps, steps[-1].seq, day), []
+        sheet, notes = (
+            whole_day(head, sheet, steps, Seen(steps[-1].seq, start_of(day) + 2 * DAY_S), day),
+            [],
+        )
         room = tuple(_node(rng, number, node) for number, node in enumerate(nodes))
         file = file_of(sheet, packed_room(room), digest)
         own_files.put(file)

@@ -105,7 +105,9 @@ HISTORY: tuple[Struct, ...] = (
         resting=(HOLDING,),
         gone=("volume-1",),
         completes=True,
-        closing=ledger.Closing(day=AT.date(), digest=b"digest", seen=900, room=b"room"),
+        closing=ledger.Closing(
+            day=AT.date(), digest=b"digest", seen=ledger.Seen(900, 1), room=b"room"
+        ),
     ),
     LedgerHead(id="other", first_seq=1, begun_s=2, epoch=3, day=AT.date(), digest=b"digest", seq=4),
     peer_messages.ReadLedger(day=AT.date(), offset=1),

@@ -3,6 +3,7 @@
 import errno
 import random
 from datetime import date, timedelta
+from types import SimpleNamespace
 
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.ledger.book import Ledger
@@ -89,6 +90,9 @@ class Replica:
 
 
 class LedgerWorld(CoreWorld):
+    # The date of the nodes' figures: by default the leader's; 0 if there are none.
+    nodes_s = None
+
     def __init__(self, level=5):
         super().__init__()
         self.state.put(Cluster(id="cluster-1", cell=CELL, created_at=BORN, schema_level=level), 1)
@@ -101,12 +105,16 @@ class LedgerWorld(CoreWorld):
     async def submit(self, command):
         return self.apply(command)
 
+    async def latest(self, ids):
+        date_s = seconds_of(self.clock.now()) if self.nodes_s is None else self.nodes_s
+        return {each: SimpleNamespace(at=date_s) for each in ids if date_s}
+
     async def lead(self, replica):
         """Run one pass of a leader's loops."""
         term = TermParts(self, self.state, None, self.clock, self.ids, inline, random, None, None)
         opening = OpenLedger(term)
         await opening.reconcile()
-        await CloseDays(term, replica.ledger, opening, LedgerTimes()).reconcile()
+        await CloseDays(term, replica.ledger, opening, LedgerTimes(), self.latest).reconcile()
 
     async def copy_and_trim(self):
         """Let the replicas that are up copy history, and leave only its last entry in etcd."""

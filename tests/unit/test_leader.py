@@ -87,6 +87,7 @@ class Replica:
                 encryptor=None,
                 rng=random.Random(1),
                 alert_watch=AlertWatch(dict, tuple, self.clock, inline),
+                latest=None,
                 ledger=Ledger(
                     self.state, LedgerMemory(), self.history, None, rooms, self.clock, inline
                 ),

@@ -13,6 +13,7 @@ from controlplane.commands.upgrade import FinalizeUpgrade
 from controlplane.commands.vm.attempts import EndAttempt
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.ledger.day_file import decoded, file_of
+from shared.errors import Unavailable
 from shared.ledger import DAY_S, LedgerEntry
 from shared.ledger_head import LedgerHead
 from shared.model import AuditRecord, DiskSpec, ObservedPower
@@ -129,6 +130,27 @@ async def test_no_entry_is_older_than_the_one_before(world):
     world.go_to(3)
 
     assert await world.a.seconds(vm_id) == (HOUR, 0, 0)
+
+
+@pytest.mark.parametrize("nodes_s", [at(2), 0], ids=["nodes differ", "no node is heard"])
+async def test_a_leader_whose_date_is_years_ahead_closes_nothing_and_stops_nothing(world, nodes_s):
+    world.go_to(1)
+    first, second = world.running("first"), world.running("second")
+    world.nodes_s = nodes_s
+    world.go_to(11 * 365 * 24)
+    world.stop(first)
+    with pytest.raises(Unavailable, match=r"clocks of the nodes|no node confirms"):
+        await world.lead(world.a)
+    assert world.closed() is None
+
+    world.nodes_s = None
+    world.go_to(3)
+    world.stop(second)
+    world.go_to(18)
+    await world.lead(world.b)
+
+    assert world.closed() == day(0)
+    assert [(await world.c.seconds(each))[1] for each in (first, second)] == [0, 2 * HOUR]
 
 
 async def test_a_day_is_closed_six_hours_after_its_end_and_stays_as_it_was_shown(world):

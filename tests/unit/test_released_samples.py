@@ -44,7 +44,7 @@ INSIDE_OTHERS = frozenset(
     | {"ProviderLogin", "SignedOn", "Trust", "Directory", "GroupRole", "Person"}
     | {"Backup", "BackupFailure", "Verification", "Keep", "Schedule"}
     | {"Holding", "PoolRoom", "NodeRoom", "Line", "Gap", "Day", "Closing"}
-    | {"Dismissal", "Premise"}
+    | {"Seen", "Dismissal", "Premise"}
 )
 MODULES = (
     *(model, idempotency, coordination, protocol, consoles, guests, peer_messages),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 
 from controlplane.commands.cluster.ledger import BeginBalance, CloseDay, ContinueBalance
@@ -15,11 +16,17 @@ from controlplane.ledger.day_file import DayFile, file_of, packed_room
 from controlplane.ledger.replay import Sheet
 from controlplane.ledger.times import LedgerTimes
 from controlplane.reconcilers.term_parts import TermParts
-from shared.ledger import DAY_S, Closing, Gap, seconds_of, start_of
+from controlplane.telemetry.windows import Rates
+from shared.errors import Unavailable
+from shared.ledger import DAY_S, Closing, Gap, Seen, seconds_of, start_of
 from shared.ledger_head import LEDGER, LedgerHead
 from shared.model import NodeState
 
 log = logging.getLogger(__name__)
+
+# Returns the newest figures of some nodes, which have the dates of their own clocks.
+Latest = Callable[[Iterable[str]], Awaitable[Mapping[str, Rates]]]
+CLOCKS_ASKED_MAX = 25
 
 
 class OpenLedger:
@@ -55,8 +62,14 @@ class CloseDays:
     name = "ledger's closing"
 
     def __init__(
-        self, term: TermParts, ledger: Ledger, opening: OpenLedger, times: LedgerTimes
+        self,
+        term: TermParts,
+        ledger: Ledger,
+        opening: OpenLedger,
+        times: LedgerTimes,
+        latest: Latest,
     ) -> None:
+        self._latest = latest
         self._term = term
         self._ledger = ledger
         self._opening = opening
@@ -98,6 +111,7 @@ class CloseDays:
                 return False
             if self._is_just_restored():
                 return False
+            await self._check_date(end_s, age_s)
             sheet, file = await self._made(part)
         closing = Closing(day=file.day, digest=file.digest, seen=sheet.seen, room=file.packed_room)
         await self._term.applier.submit(
@@ -106,6 +120,20 @@ class CloseDays:
         await self._ledger.offload(partial(self._ledger.own_files.put, file))
         log.info("the ledger's day %s is closed", file.day)
         return True
+
+    async def _check_date(self, end_s: int, age_s: int) -> None:
+        """Raise Unavailable unless a day is over by the clocks of the nodes, too.
+
+        A leader whose date is years ahead would close these years for good, and let all earlier
+        files expire. Without any node's date, it may close what a week's wait explains.
+        """
+        nodes = [stored.record for stored in self._term.state.nodes.values()]
+        ready = [node.id for node in nodes if node.state is NodeState.READY][:CLOCKS_ASKED_MAX]
+        dates = sorted(rates.at for rates in (await self._latest(ready)).values())
+        if dates and dates[len(dates) // 2] < end_s:
+            raise Unavailable("the day is not over by the clocks of the nodes: check this one's")
+        if nodes and not dates and age_s > self._times.wait_max_s + DAY_S:
+            raise Unavailable("no node confirms this replica's date, which is long after the day")
 
     def _is_just_restored(self) -> bool:
         """Return whether replicas may still be started whose disks know more than the backup."""
@@ -134,9 +162,10 @@ class CloseDays:
 
     async def _made(self, part: OpenPart) -> tuple[Sheet, DayFile]:
         room = await self._ledger.rooms.of(part.day)
+        seen = Seen(part.seen, seconds_of(self._term.clock.now()))
 
         def make() -> tuple[Sheet, DayFile]:
-            sheet = whole_day(part.head, part.before, part.steps, part.seen, part.day)
+            sheet = whole_day(part.head, part.before, part.steps, seen, part.day)
             is_blank = sheet.day.gaps == (Gap(sheet.day.start_s, sheet.day.end_s),)
             return sheet, file_of(sheet, packed_room(() if is_blank else room), part.head.digest)
 
