@@ -46,6 +46,8 @@ def sample(schema: dict[str, Any], known: Fields) -> Any:
         return sample(schema["anyOf"][0], known)
     if "enum" in schema:
         return NEW_WORD if isinstance(schema["enum"][0], str) else 10**6
+    if schema.get("format") == "date":
+        return TEXT.partition("T")[0]
     match schema.get("type"):
         case "array":
             return [sample(schema["items"], known)]

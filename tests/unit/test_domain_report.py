@@ -42,7 +42,8 @@ async def domain_report(of: Node) -> list[Sighting]:
 
 def seen(generation: int, end: EndState, **changes: object) -> Sighting:
     power = ObservedPower.RUNNING if end is EndState.RUNNING else ObservedPower.PAUSED
-    return replace(Sighting(vm_id=VM, generation=generation, end=end, power=power), **changes)
+    found = Sighting(vm_id=VM, generation=generation, end=end, power=power, size=(1, 64))
+    return replace(found, **changes)
 
 
 async def test_a_survey_tells_what_runs_and_what_rests() -> None:
