@@ -52,7 +52,7 @@ async def test_a_survey_tells_what_runs_and_what_rests() -> None:
         await it.wants(term=LATER)
         assert await domain_report(it) == [seen(1, EndState.RUNNING)]
         await it.wants(term=LATER, intent=Intent.STOP, revision=11)
-        rests = seen(1, EndState.DOWN, power=ObservedPower.STOPPED)
+        rests = seen(1, EndState.DOWN, power=ObservedPower.STOPPED, size=None)
         assert await domain_report(it) == [rests]
 
 
