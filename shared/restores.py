@@ -10,6 +10,10 @@ from datetime import datetime
 
 from msgspec import Struct
 
+# A restored history goes on above its epoch times this. An epoch is the time of its restore in
+# seconds, and no second has so many entries: 28,000 puts were measured.
+ENTRIES_PER_S = 100_000
+
 
 class Restored(Struct, frozen=True, kw_only=True, gc=False):
     """The last restore of etcd, and the time of its backup.

@@ -203,6 +203,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.scheduler.snapshot",
         "controlplane.state",
         "controlplane.store.history",
+        "controlplane.store.history_reader",
         "shared",
     ),
     # The port to vaults, and its adapter.
@@ -277,6 +278,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.state",
         "controlplane.store.applier",
         "controlplane.store.history",
+        "controlplane.store.history_filter",
+        "controlplane.store.history_reader",
         "controlplane.store.port",
         # Only to count decisions.
         "controlplane.telemetry.exporter",

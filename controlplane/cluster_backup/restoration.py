@@ -47,7 +47,7 @@ from shared.model import (
 from shared.node_power import ended_boot
 from shared.problems import problem
 from shared.rebalancing import REBALANCE
-from shared.restores import NodeRecovery, Restored, Unproven
+from shared.restores import ENTRIES_PER_S, NodeRecovery, Restored, Unproven
 from shared.states import OPERATION_TRANSITIONS, OperationEvent, advance
 from shared.vm_properties import (
     is_watched,
@@ -60,10 +60,9 @@ from shared.vm_properties import (
 from shared.volumes import Volume
 
 # An epoch is the time of its restore, in seconds since 1970. In no second does a VM get more
-# generations or requests than this (each is a commit), nor history more entries (28,000 puts a
-# second were measured): so all numbers of an epoch stay below the floor of any later one.
+# generations or requests than this (each is a commit): so all numbers of an epoch stay below the
+# floor of any later one.
 NUMBERS_PER_S = 1_000
-ENTRIES_PER_S = 100_000
 # A release that only knows lower levels would ignore the recovery, and start VMs too early.
 RESTORED_LEVEL_MIN = 2
 

@@ -16,12 +16,13 @@ from msgspec.structs import replace
 from controlplane.ledger.closed_days import ClosedDays, PeerDays, first_day
 from controlplane.ledger.day_file import DayFile
 from controlplane.ledger.files import LedgerFiles, OwnFiles
-from controlplane.ledger.notes import Notes, PeerHistory
+from controlplane.ledger.notes import Notes
 from controlplane.ledger.port import LedgerFaults
 from controlplane.ledger.replay import Sheet, Step, replay, unknown_after
 from controlplane.ledger.rooms import Rooms
 from controlplane.state import ClusterState
 from controlplane.store.history import History
+from controlplane.store.history_reader import HistoryReader, PeerHistory
 from shared.clock import Clock
 from shared.cluster_settings import LedgerSettings
 from shared.errors import Unavailable
@@ -97,7 +98,7 @@ class Ledger:
     ) -> None:
         self._state = state
         self._clock = clock
-        self._notes_after = partial(Notes, state, history, peers)
+        self._notes_after = partial(Notes, HistoryReader(state, history, peers))
         self._notes: Notes | None = None
         self._newest: tuple[bytes, Sheet] | None = None
         self._turn = asyncio.Lock()

@@ -1,31 +1,15 @@
-"""Reads the ledger's notes from history: from memory, this replica's copy, or its peers."""
+"""Reads the ledger's notes from history, and finds its holes."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime
-from itertools import takewhile
-from typing import Protocol
 
 from controlplane.ledger.replay import Step
-from controlplane.state import ClusterState
-from controlplane.store.history import History
+from controlplane.store.history_reader import HistoryReader
 from shared.errors import Unavailable
 from shared.ledger import seconds_of
 from shared.model import AuditRecord, Event, HistoryEntry
-
-ENTRIES_AT_ONCE = 1000
-
-
-class PeerHistory(Protocol):
-    """History entries that other replicas have."""
-
-    async def segment(self, after: int, until: int) -> tuple[HistoryEntry, ...]:
-        """Return entries in (``after``, ``until``] without a gap, or none when no peer has any.
-
-        Raises Unavailable.
-        """
-        ...
 
 
 class Notes:
@@ -34,10 +18,8 @@ class Notes:
     A hole is where no replica has entries. Methods raise Unavailable if one could not be asked.
     """
 
-    def __init__(self, state: ClusterState, history: History, peers: PeerHistory, seq: int) -> None:
-        self._state = state
-        self._history = history
-        self._peers = peers
+    def __init__(self, reader: HistoryReader, seq: int) -> None:
+        self._reader = reader
         self._holes: list[Step] = []
         self.steps: list[Step] = []
         self.after = self.seen = seq
@@ -61,7 +43,7 @@ class Notes:
         """Read up to a ``seq`` that this replica has heard of, or else to the first loss."""
         await self._look_into_losses()
         while self.seen < until and (past_losses or self.first_loss() is None):
-            entries = await self._next(self.seen, until)
+            entries = await self._reader.next(self.seen, until)
             if not entries:
                 raise Unavailable("no replica has the newest entries of history: try again")
             if entries[0].seq > self.seen + 1:
@@ -87,36 +69,11 @@ class Notes:
     async def _can_be_filled(self, hole: Step) -> bool:
         """After a restore, a replica that is started late may have entries since the backup."""
         try:
-            return bool(await self._next(hole.after, hole.seq))
+            return bool(await self._reader.next(hole.after, hole.seq))
         except Unavailable:
             if hole.backup_s is None:
                 raise
             return False
-
-    async def _next(self, after: int, until: int) -> Sequence[HistoryEntry]:
-        """Return the first entries in (``after``, ``until``] that anybody has, without a gap."""
-        found = [self._in_memory(after + 1, until)]
-        if found[0]:
-            return found[0]
-        # Before the copies are read: what leaves the memory meanwhile is in them.
-        first = min((seq for seq in self._state.history if seq > after), default=until + 1)
-        found.append(self._in_memory(first, until))
-        failed: Unavailable | None = None
-        try:
-            found.append(await self._history.segment(after, until, ENTRIES_AT_ONCE))
-        except Unavailable as error:
-            failed = error
-        if not (found[-1] and found[-1][0].seq == after + 1):
-            found.append(await self._peers.segment(after, min(until, first - 1)))
-        best = min(filter(None, found), key=lambda entries: entries[0].seq, default=())
-        if failed is not None and not (best and best[0].seq == after + 1):
-            raise failed
-        return best
-
-    def _in_memory(self, first: int, until: int) -> Sequence[HistoryEntry]:
-        history = self._state.history
-        seqs = range(first, min(until + 1, first + ENTRIES_AT_ONCE))
-        return [history[seq] for seq in takewhile(history.__contains__, seqs)]
 
 
 def _backup_s(entries: Sequence[HistoryEntry]) -> int | None:

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from controlplane.cluster_backup.format import Header
 from controlplane.cluster_backup.restoration import (
-    ENTRIES_PER_S,
     NUMBERS_PER_S,
     Restoration,
     make_restoration,

@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from datetime import timedelta
 
 from controlplane.commands.cluster.cluster import TRIM_MAX, TrimHistory
-from controlplane.ledger.notes import PeerHistory
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
 from controlplane.store.history import FORGET_MAX, History
+from controlplane.store.history_reader import PeerHistory
 from shared.clock import Clock
 from shared.model import HistoryEntry
 
