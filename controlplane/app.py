@@ -34,6 +34,7 @@ from controlplane.reconcilers.identity.key_uses import RecordKeyUses
 from controlplane.reconcilers.identity.provider_checks import CheckProviders
 from controlplane.reconcilers.identity.refusals import WriteRefusals
 from controlplane.reconcilers.node.power_checks import CheckPowerDevices
+from controlplane.reconcilers.outbound.sender import Outside
 from controlplane.reconcilers.ovn.copies import KeepOvnCopy
 from controlplane.replica_images import ImageDependencies, ReplicaImages
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
@@ -62,6 +63,7 @@ from controlplane.sign_on.providers import Providers
 from controlplane.state import ClusterState
 from controlplane.store.comparison import Comparison
 from controlplane.store.freshness import Freshness
+from controlplane.store.history_reader import HistoryReader
 from controlplane.store.informer import Informer
 from controlplane.store.keys import key_of
 from controlplane.store.space import StoreSpace
@@ -303,6 +305,12 @@ class ControlPlane:
             alert_watch=self.alert_watch,
             ledger=self.ledger,
             latest=self._reads.latest,
+            outside=Outside(
+                reader=HistoryReader(self.state, ports.history, self._reads),
+                webhooks=ports.webhooks,
+                cell=ports.bootstrap.cluster.cell,
+                console=lambda: public_url_or(self.state, settings.url),
+            ),
             ledger_times=settings.ledger,
             picture=lambda vm: take_picture(self.consoles.open, vm),
             vaults=ports.vaults,
@@ -431,6 +439,7 @@ class ControlPlane:
             prometheus=self._ports.prometheus,
             receivers=self._ports.receivers,
             vaults=self._ports.vaults,
+            webhooks=self._ports.webhooks,
             forecasts=self._forecasts,
             ledger=self.ledger,
             cpu_use=self._cpu_use,

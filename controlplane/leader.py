@@ -73,6 +73,8 @@ from controlplane.reconcilers.node.lost_nodes import ClearLostNodes
 from controlplane.reconcilers.node.lost_vms import RestartLostVms
 from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
 from controlplane.reconcilers.node.node_reboots import EndLostAttempts
+from controlplane.reconcilers.outbound.sender import Outside
+from controlplane.reconcilers.outbound.sending import SendEvents
 from controlplane.reconcilers.ovn.connections import Connections
 from controlplane.reconcilers.ovn.service import Reserve, ServeOvn
 from controlplane.reconcilers.ovn.status import RecordOvnStatus
@@ -154,6 +156,7 @@ class LeaderDependencies(Struct, frozen=True):
     alert_watch: AlertWatch
     ledger: Ledger
     latest: Latest
+    outside: Outside
     ledger_times: LedgerTimes = LedgerTimes()
     power: PowerSwitch = NoPowerDevices()
     boot_id: str = ""
@@ -247,6 +250,7 @@ class Leader:
                 sessions.on_migration_report(sagas.wake)
                 tasks.create_task(sagas.run())
                 tasks.create_task(self._alert_sender(term).run())
+                tasks.create_task(SendEvents(term, parts.outside).run())
                 tasks.create_task(TransferCopies(term).run())
                 others = SeekOtherNodes(term, capacity)
                 tasks.create_task(loop.run_periodically(others))

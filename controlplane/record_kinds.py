@@ -33,6 +33,7 @@ from shared.sign_on import Guesses, IdentityProvider, LogOut
 from shared.standbys import Standby, StandbySeries
 from shared.templates import Template
 from shared.volumes import Volume
+from shared.webhooks import Backlog, DeadLetters, Positions, Subscription, Webhook
 
 
 class Access(Struct, frozen=True):
@@ -91,6 +92,7 @@ REGISTERED: dict[type[Record], Registration] = {
     ImportSource: Registration("import-source", _CELL_VIEWERS, _CELL_ADMINS),
     Import: Registration("import", _CELL_VIEWERS, _CELL_OPERATORS),
     PriceList: Registration("price-list", _VIEWERS, _CELL_ADMINS),
+    Webhook: Registration("webhook", Access(Role.TENANT_ADMIN, Role.VIEWER), _TENANT_ADMINS),
 }
 RESOURCES: dict[type[Record], str] = {kind: known.word for kind, known in REGISTERED.items()}
 OTHERS: tuple[type[Record], ...] = (
@@ -114,8 +116,14 @@ OTHERS: tuple[type[Record], ...] = (
     BackupSeries,
     StandbySeries,
     LedgerHead,
+    Positions,
+    Backlog,
+    DeadLetters,
     Dismissals,
 )
+
+# The records for which the leader sends history.
+SUBSCRIPTIONS: tuple[type[Subscription], ...] = (Webhook,)
 
 # The records that decide who may do what; the cluster's says for how long.
 IDENTITY: frozenset[type[Record]] = frozenset(

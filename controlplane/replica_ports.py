@@ -18,6 +18,7 @@ from controlplane.issuer import CertificateIssuer
 from controlplane.leader import Bootstrap
 from controlplane.ledger.files import LedgerFiles, LedgerMemory
 from controlplane.ledger.times import LedgerTimes
+from controlplane.outbound.port import NoWebhooks, WebhookWire
 from controlplane.ovn.port import Databases, NoOvn
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.replica_images import ReplicaImagePorts
@@ -100,3 +101,4 @@ class ReplicaPorts(Struct, frozen=True):
     providers: Wire = NoWire()
     ledger_files: LedgerFiles = field(default_factory=LedgerMemory)
     ledger_work: Offload = inline
+    webhooks: WebhookWire = NoWebhooks()

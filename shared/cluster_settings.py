@@ -237,6 +237,12 @@ class ForecastSettings(Struct, frozen=True, kw_only=True, gc=False):
     lead_days: LeadDays = 42
 
 
+class WebhookSettings(Struct, frozen=True, kw_only=True, gc=False):
+    """``hosts``: where tenants' webhooks may lead, such as ``*.example.com``; by default nowhere."""
+
+    hosts: tuple[str, ...] = ()
+
+
 class MigrationSlots(Struct, frozen=True, kw_only=True, gc=False):
     """Limits on concurrent migrations; None: the replicas' ``[migrations]`` section counts."""
 

@@ -31,6 +31,7 @@ from shared.cluster_settings import (
     ProxySettings,
     RequestLimits,
     SignOnSettings,
+    WebhookSettings,
 )
 from shared.cpu_models import CpuModel, CpuSettings
 from shared.errors import FieldError
@@ -594,4 +595,5 @@ class Cluster(Record, frozen=True, kw_only=True):
     balancer: BalancerStatus = BalancerStatus()
     node_lost_at: datetime | None = None
     ledger: LedgerSettings = LedgerSettings()
+    webhooks: WebhookSettings = WebhookSettings()
     forecast: ForecastSettings = ForecastSettings()

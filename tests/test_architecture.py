@@ -206,6 +206,14 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.store.history_reader",
         "shared",
     ),
+    # The ports to webhooks and sinks, and their adapters, which share parts with those of alerts.
+    "controlplane/outbound": (
+        "controlplane.alerts",
+        "controlplane.encryption",
+        "controlplane.http_client",
+        "controlplane.state",
+        "shared",
+    ),
     # The port to vaults, and its adapter.
     "controlplane/vaults": ("shared",),
     # Pure rules; ``ports.py`` names what the saga asks.
@@ -260,6 +268,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.commands",
         "controlplane.images",
         "controlplane.ledger",
+        "controlplane.outbound",
+        "controlplane.record_kinds",
         "controlplane.ovn.port",
         "controlplane.ovn.projection",
         "controlplane.ovn.wiring",

@@ -18,6 +18,7 @@ from controlplane.images.contents import ImageContents
 from controlplane.images.sources import ImageSources
 from controlplane.issuer import CertificateIssuer
 from controlplane.ledger.port import LedgerReader, NoLedger
+from controlplane.outbound.port import NoWebhooks, WebhookWire
 from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
 from controlplane.services.console_tickets import ConsoleTickets
@@ -341,6 +342,7 @@ class Context(Struct, frozen=True):
     cpu_use: CpuUse = NoCpuUse()
     vm_days: GatherRows = no_rows
     ledger: LedgerReader = NoLedger()
+    webhooks: WebhookWire = NoWebhooks()
     budgets: Callable[[], list[BudgetUse] | None] = list
     forecasts: KeptForecasts = field(default_factory=KeptForecasts)
     report_turns: ReportTurns = field(default_factory=ReportTurns)

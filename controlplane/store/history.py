@@ -345,7 +345,7 @@ class History:
             " ORDER BY seq LIMIT ?",
             (below, FORGET_MAX),
         ).fetchall()
-        old = list(takewhile(lambda entry: _time(entry) < before, map(_entry_in, oldest)))
+        old = list(takewhile(lambda entry: time_of(entry) < before, map(_entry_in, oldest)))
         if not old:
             return 0
         if self._archive is not None:
@@ -497,7 +497,7 @@ def _primary_code(error: sqlite3.Error) -> int:
     return getattr(error, "sqlite_errorcode", 0) & _PRIMARY_CODE_MASK
 
 
-def _time(entry: HistoryEntry) -> datetime:
+def time_of(entry: HistoryEntry) -> datetime:
     """Return the time of an entry; for an operation, of its end."""
     return entry.operation.updated_at if isinstance(entry, FinishedOperation) else entry.at
 

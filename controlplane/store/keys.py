@@ -15,6 +15,7 @@ from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.recommendations import Dismissals
 from shared.sign_on import Guesses, LogOut
 from shared.standbys import StandbySeries
+from shared.webhooks import Backlog, DeadLetters, Positions
 
 ROOT = "/novacron/"
 STATE = f"{ROOT}state/"
@@ -55,6 +56,9 @@ _FOLDERS: dict[type[Record], str] = {
     StandbySeries: f"{LIBRARY}standby-series/",
     Dismissals: f"{LIBRARY}dismissals/",
     LedgerHead: f"{LIBRARY}ledger/",
+    Positions: f"{LIBRARY}positions/",
+    Backlog: f"{LIBRARY}backlogs/",
+    DeadLetters: f"{LIBRARY}dead-letters/",
     **{record: f"{LIBRARY}{name}s/" for record, name in RESOURCES.items()},
 }
 SEQ_DIGITS = 20

@@ -88,6 +88,7 @@ class Replica:
                 rng=random.Random(1),
                 alert_watch=AlertWatch(dict, tuple, self.clock, inline),
                 latest=None,
+                outside=None,
                 ledger=Ledger(
                     self.state, LedgerMemory(), self.history, None, rooms, self.clock, inline
                 ),

@@ -1,0 +1,1 @@
+"""Changes webhooks and sinks, and notes what they have got."""

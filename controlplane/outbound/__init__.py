@@ -1,0 +1,1 @@
+"""The ports by which events leave a replica, and their adapters."""

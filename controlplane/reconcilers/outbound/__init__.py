@@ -1,0 +1,1 @@
+"""Sends history to webhooks and sinks, on the leader."""

@@ -1,0 +1,77 @@
+"""Defines what all senders of subscriptions have in common."""
+
+from __future__ import annotations
+
+import abc
+from collections.abc import Callable
+from functools import partial
+
+from msgspec import Struct
+
+from controlplane.commands.outbound.deliveries import NoteOutcomes
+from controlplane.outbound.port import WebhookWire
+from controlplane.reconcilers.outbound.feed import Feed, Selects
+from controlplane.reconcilers.outbound.outage import Outage
+from controlplane.reconcilers.term_parts import TermParts
+from controlplane.store.history_filter import EntryFilter, Owners, matches
+from controlplane.store.history_reader import HistoryReader
+from shared.webhooks import (
+    POSITIONS,
+    Backlog,
+    Position,
+    Positions,
+    Subscription,
+    Webhook,
+    position_of,
+)
+
+
+class Outside(Struct, frozen=True, kw_only=True):
+    """What senders need beside their term. ``console`` returns the URL for links."""
+
+    reader: HistoryReader
+    webhooks: WebhookWire
+    cell: str
+    console: Callable[[], str]
+
+
+def selection_of(webhook: Webhook) -> Selects:
+    """Return what selects a webhook's events: those that its tenant sees, by its filters."""
+    owners = Owners((webhook.tenant,)) if webhook.tenant else Owners(None, cell=True)
+    wanted = EntryFilter(
+        owners=owners, objects=webhook.objects, names=webhook.objects, kinds=webhook.kinds
+    )
+    return partial(matches, wanted=wanted)
+
+
+class Sender(abc.ABC):
+    """Sends one turn of a subscription. It writes nothing: ``SendEvents`` asks it each second."""
+
+    def __init__(
+        self, term: TermParts, outside: Outside, subscription: Subscription, selects: Selects
+    ) -> None:
+        self.term = term
+        self.outside = outside
+        self.id = subscription.id
+        self.turn = subscription.turn
+        start = position_of(subscription, term.state.find(Positions, POSITIONS))
+        self.feed = Feed(term.state, outside.reader, term.clock, selects, start)
+        self.outage = Outage(term.clock, self.backlog().trouble)
+
+    @abc.abstractmethod
+    async def run(self) -> None:
+        """Send until cancelled, and close all connections then."""
+
+    @abc.abstractmethod
+    def position(self) -> Position:
+        """Return from where another leader would have to go on."""
+
+    def backlog(self) -> Backlog:
+        return self.term.state.find(Backlog, self.id) or Backlog(id=self.id)
+
+    def outcomes(self) -> NoteOutcomes:
+        """Return what is not recorded yet."""
+        return NoteOutcomes(subscription=self.id, turn=self.turn, trouble=self.outage.trouble())
+
+    def recorded(self, outcomes: NoteOutcomes) -> None:  # noqa: B027
+        """Take note that some outcomes are committed."""
