@@ -238,7 +238,7 @@ class ForecastSettings(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class WebhookSettings(Struct, frozen=True, kw_only=True, gc=False):
-    """``hosts``: where tenants' webhooks may lead, such as ``*.example.com``; by default nowhere."""
+    """``hosts``: where tenants' webhooks may lead, such as ``*.example.com``; by default none."""
 
     hosts: tuple[str, ...] = ()
 

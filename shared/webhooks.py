@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from shared.model import Record
 from shared.open_enum import OpenEnum
@@ -76,7 +76,7 @@ class Positions(Record, frozen=True, kw_only=True):
     """The cell's one record of how far its subscriptions are, by id; others are at their start."""
 
     id: str = POSITIONS
-    of: dict[str, Position] = {}
+    of: dict[str, Position] = field(default_factory=dict)
 
 
 class Trouble(Struct, frozen=True, kw_only=True, gc=False):

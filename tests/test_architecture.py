@@ -166,6 +166,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.images.sources",
         # The port and the adapter that signs what a use case has let in.
         "controlplane.issuer",
+        "controlplane.outbound",
         "controlplane.costs",
         "controlplane.forecast",
         "controlplane.ledger.port",

@@ -46,6 +46,7 @@ from shared.model import (
     Record,
     Vm,
 )
+from shared.restores import ENTRIES_PER_S
 from shared.states import VmAction
 from tests.unit.backed_up import CLUSTER
 from tests.unit.core_world import BORN, CELL, USER, CoreWorld, HandClock
