@@ -7,7 +7,7 @@ from datetime import timedelta
 from msgspec import Struct
 
 from controlplane.sessions import peer_messages
-from shared import coordination, ledger, migration, model
+from shared import coordination, ledger, migration, model, webhooks
 from shared.audit import ChainEnd, FieldChange
 from shared.ledger_head import LedgerHead
 from tests.unit.library_samples import AT, PROBLEM, TRACE
@@ -29,6 +29,7 @@ HOLDING = ledger.Holding(
     addresses=1,
     attached=True,
 )
+MISSED = webhooks.Missed(seq=901, at=AT, tries=2, why="status 400", status=400, gap=(AT, AT))
 OPERATION = model.Operation(
     id="op-k3f9q2000000000000000000cc",
     kind="vm.create",
@@ -110,6 +111,13 @@ HISTORY: tuple[Struct, ...] = (
         ),
     ),
     LedgerHead(id="other", first_seq=1, begun_s=2, epoch=3, day=AT.date(), digest=b"digest", seq=4),
+    webhooks.Positions(id="other", of={"webhook-1": webhooks.Position(900, AT)}),
+    webhooks.Backlog(
+        id="webhook-1",
+        trouble=webhooks.Trouble(since=AT, why="gone", status=410, is_gone=True, quiet_until=AT),
+        retries=(MISSED,),
+    ),
+    webhooks.DeadLetters(id="webhook-1", letters=(MISSED,)),
     peer_messages.ReadLedger(day=AT.date(), offset=1),
     peer_messages.LedgerPart(data=b"part"),
     coordination.Applied(

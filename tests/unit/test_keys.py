@@ -34,6 +34,7 @@ from shared.sign_on import Guesses, IdentityProvider, LogOut
 from shared.standbys import Standby, StandbySeries
 from shared.templates import Template
 from shared.volumes import Volume
+from shared.webhooks import Backlog, DeadLetters, Positions
 
 
 @pytest.mark.parametrize(
@@ -78,7 +79,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     known = [*state, *library, *alerts, *backups, *accounts, Import, ImportSource]
     known += [Dismissals]
     known += [IdentityProvider, Guesses, LogOut]
-    known += [PriceList, LedgerHead]
+    known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
     assert not set(below) - set(known), "add the new kind to this test"
     assert sorted(below, key=repr) == sorted(known, key=repr)
 

@@ -45,6 +45,7 @@ INSIDE_OTHERS = frozenset(
     | {"Backup", "BackupFailure", "Verification", "Keep", "Schedule"}
     | {"Holding", "PoolRoom", "NodeRoom", "Line", "Gap", "Day", "Closing"}
     | {"Seen", "Dismissal", "Premise"}
+    | {"Position", "Subscription", "Trouble", "Missed"}
 )
 MODULES = (
     *(model, idempotency, coordination, protocol, consoles, guests, peer_messages),
