@@ -96,6 +96,15 @@ async def connect(
     raise failure
 
 
+def request_bytes(request: str, headers: Mapping[str, str], body: bytes) -> bytes:
+    """Return a request such as ``GET /path`` as it is sent."""
+    lines = [f"{request} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
+    if body:
+        lines.append(f"Content-Length: {len(body)}")
+    # A header may repeat what a server sent, such as an ETag.
+    return "\r\n".join((*lines, "", "")).encode("latin-1") + body
+
+
 @asynccontextmanager
 async def exchange(
     connection: Connection, request: str, headers: Mapping[str, str], body: bytes = b""
@@ -106,12 +115,7 @@ async def exchange(
     """
     reader, writer = connection
     try:
-        lines = [f"{request} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
-        if body:
-            lines.append(f"Content-Length: {len(body)}")
-        head = "\r\n".join((*lines, "Connection: close", "", ""))
-        # A header may repeat what a server sent, such as an ETag.
-        writer.write(head.encode("latin-1") + body)
+        writer.write(request_bytes(request, {**headers, "Connection": "close"}, body))
         answer = HttpAnswer(reader)
         await answer.read_head()
         yield answer
@@ -120,7 +124,10 @@ async def exchange(
 
 
 class HttpAnswer:
-    """The response. ``headers`` have lower-case names; the last of repeated ones counts."""
+    """The response. ``headers`` have lower-case names; the last of repeated ones counts.
+
+    ``keeps_open``: the server takes another request on the connection, after the body.
+    """
 
     def __init__(self, reader: asyncio.StreamReader) -> None:
         self._reader = reader
@@ -129,6 +136,7 @@ class HttpAnswer:
         self._has_head = False
         self._is_whole = False
         self.status = 0
+        self.keeps_open = False
         self.headers: dict[str, str] = {}
 
     async def read_head(self) -> None:
@@ -176,6 +184,7 @@ class HttpAnswer:
 
     def on_headers_complete(self) -> None:
         self.status = self._parser.get_status_code()
+        self.keeps_open = self._parser.should_keep_alive()
         self._has_head = self.status >= HTTPStatus.OK  # not for 1xx
 
     def on_body(self, body: bytes) -> None:

@@ -12,6 +12,7 @@ import hashlib
 import hmac
 import re
 import ssl
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
@@ -51,8 +52,8 @@ class WebhookRefused(ValueError):
     """This replica may not send to a URL; the text has the reason and what to change."""
 
 
-def target_of(url: str, settings: AlertSettings) -> HttpUrl:
-    """Parse a webhook's URL. Raises WebhookRefused unless the configuration allows it."""
+def parse_url(url: str) -> HttpUrl:
+    """Parse a webhook's URL, whatever its host is. Raises WebhookRefused."""
     try:
         parts = urlsplit(url)
         port = parts.port
@@ -64,14 +65,19 @@ def target_of(url: str, settings: AlertSettings) -> HttpUrl:
             "must be an https URL without a user, a password or a fragment, such as "
             "https://hooks.example.com/novacron"
         )
-    if parts.scheme == "http" and not settings.allow_http:
+    query = f"?{parts.query}" if parts.query else ""
+    path = f"{parts.path or '/'}{query}"
+    return HttpUrl(parts.scheme, parts.hostname, port or PORTS[parts.scheme], path)
+
+
+def target_of(url: str, settings: AlertSettings) -> HttpUrl:
+    """Parse a webhook's URL. Raises WebhookRefused unless the configuration allows it."""
+    target = parse_url(url)
+    if target.scheme == "http" and not settings.allow_http:
         raise WebhookRefused(
             "must be an https URL; for http, set allow_http = true in [alerts] of every replica's "
             "configuration"
         )
-    query = f"?{parts.query}" if parts.query else ""
-    path = f"{parts.path or '/'}{query}"
-    target = HttpUrl(parts.scheme, parts.hostname, port or PORTS[parts.scheme], path)
     if (target.host, target.port) not in set(map(allowed_origin, settings.hosts)):
         entry = f"{target.origin}:80" if target.port == PORTS["http"] else target.origin
         hosts = ", ".join(f'"{each}"' for each in (*settings.hosts, entry))
@@ -107,6 +113,30 @@ def signature(key: bytes, message_id: str, timestamp: int, body: bytes) -> str:
     return f"v1,{base64.b64encode(hmac.digest(key, signed, hashlib.sha256)).decode()}"
 
 
+def message_headers(
+    target: HttpUrl, keys: Sequence[bytes], message_id: str, now: datetime, body: bytes
+) -> dict[str, str]:
+    """Return the headers of a message, with a signature for each key."""
+    timestamp = int(now.timestamp())
+    headers = {
+        "Host": target.origin,
+        "User-Agent": f"novacron/{VERSION}",
+        "Content-Type": "application/json",
+        "webhook-id": message_id,
+        "webhook-timestamp": str(timestamp),
+    }
+    if keys:
+        signatures = (signature(key, message_id, timestamp, body) for key in keys)
+        headers["webhook-signature"] = " ".join(signatures)
+    return headers
+
+
+def pause_after(answer: HttpAnswer, now: datetime) -> float:
+    """Return the seconds for which a receiver that has not taken a message is left alone."""
+    pause_s = _pause_s(answer.headers.get("retry-after", ""), now)
+    return max(pause_s, SLOW_PAUSE_S) if answer.status in _OVERLOADED else pause_s
+
+
 class Webhooks:
     def __init__(self, settings: AlertSettings, tls: ssl.SSLContext, clock: Clock) -> None:
         self._settings = settings
@@ -134,15 +164,8 @@ class Webhooks:
         self, target: HttpUrl, key: bytes, message_id: str, body: bytes
     ) -> HttpAnswer:
         connection = await self._connect(target)
-        timestamp = int(self._clock.now().timestamp())
-        headers = {
-            "Host": target.origin,
-            "User-Agent": f"novacron/{VERSION}",
-            "Content-Type": "application/json",
-            "webhook-id": message_id,
-            "webhook-timestamp": str(timestamp),
-            "webhook-signature": signature(key, message_id, timestamp, body),
-        }
+        keys = (key,) if key else ()
+        headers = message_headers(target, keys, message_id, self._clock.now(), body)
         async with exchange(connection, f"POST {target.target}", headers, body) as answer:
             return answer
 
@@ -178,10 +201,7 @@ class Webhooks:
         why = f"{target.origin} answered with status {status}"
         if HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.BAD_REQUEST:
             why += ", a redirect, which is not followed: create the route with the final URL"
-        pause_s = _pause_s(answer.headers.get("retry-after", ""), self._clock.now())
-        raise DeliveryFailed(
-            why, pause_s=max(pause_s, SLOW_PAUSE_S) if status in _OVERLOADED else pause_s
-        )
+        raise DeliveryFailed(why, pause_s=pause_after(answer, self._clock.now()))
 
 
 def _has_more(parts: SplitResult) -> bool:
