@@ -282,6 +282,19 @@ class ProxyPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     trusted_proxies: TrustedProxies | UnsetType | None = UNSET
 
 
+WebhookHosts = Annotated[tuple[Annotated[str, Meta(max_length=300)], ...], Meta(max_length=200)]
+
+
+class WebhookSettingsPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """``hosts`` replaces all hosts to which tenants' webhooks may lead.
+
+    Each is a name or an address, with the port unless that is 443. ``*.example.com`` stands for all
+    names that end so, over https only.
+    """
+
+    hosts: WebhookHosts | UnsetType | None = UNSET
+
+
 class RequestLimitsPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     per_second: RequestsPerSecond | UnsetType | None = UNSET
     at_once: RequestsAtOnce | UnsetType | None = UNSET

@@ -149,4 +149,5 @@ class SettingsView(Struct, frozen=True):
     limit_groups: tuple[LimitGroup, ...] = ()
     public_url: str = ""
     trusted_proxies: tuple[str, ...] = ()
+    webhook_hosts: tuple[str, ...] = ()
     revision: str = ""

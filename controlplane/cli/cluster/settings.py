@@ -132,6 +132,15 @@ def _number_or_text(text: str) -> float | str:
     "replaces all existing ones.",
 )
 @click.option("--no-trusted-proxies", is_flag=True, help="Ignore X-Forwarded-For in all requests.")
+@click.option(
+    "--webhook-host",
+    "webhook_hosts",
+    metavar="HOST",
+    multiple=True,
+    help="Let tenants' webhooks lead to this host, such as hooks.example.com:8443 or "
+    "'*.example.com'; replaces all existing ones.",
+)
+@click.option("--no-webhook-hosts", is_flag=True, help="Let tenants' webhooks lead nowhere.")
 @output_option
 @pass_invocation
 def settings(
@@ -146,6 +155,8 @@ def settings(
     no_public_url: bool,
     proxies: tuple[str, ...],
     no_trusted_proxies: bool,
+    webhook_hosts: tuple[str, ...],
+    no_webhook_hosts: bool,
     form: str | None,
 ) -> None:
     """Show or change the cluster's settings. Running guests are not affected."""
@@ -165,6 +176,10 @@ def settings(
         changes.setdefault("proxy", {})["public_url"] = public_url
     if proxies or no_trusted_proxies:
         changes.setdefault("proxy", {})["trusted_proxies"] = list(proxies)
+    if webhook_hosts and no_webhook_hosts:
+        raise click.UsageError("give either --webhook-host or --no-webhook-hosts")
+    if webhook_hosts or no_webhook_hosts:
+        changes.setdefault("webhooks", {})["hosts"] = list(webhook_hosts)
     client = invocation.client
     answer = client.patch(PATH, changes) if changes else client.get(PATH)
     if output.form is Format.JSON:
@@ -186,6 +201,7 @@ def _fields(seen: SettingsView) -> list[tuple[str, str]]:
         ("After a restart", "\n".join(restarts) or out.NOTHING),
         ("Public URL", seen.public_url or out.NOTHING),
         ("Trusted proxies", ", ".join(seen.trusted_proxies) or out.NOTHING),
+        ("Webhook hosts", ", ".join(seen.webhook_hosts) or out.NOTHING),
         *((each.name, _limit(each)) for each in seen.limits),
         ("scheduler.groups", "\n".join(map(_limit_group, seen.limit_groups)) or out.NOTHING),
     ]

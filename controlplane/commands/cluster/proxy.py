@@ -23,7 +23,7 @@ _ORIGIN = re.compile(r"https://(\[[0-9a-f:]+\]|[^\s/?#@:\[\]]+)(:[0-9]{1,5})?/?"
 def proxy_faults(settings: ProxySettings) -> Iterator[FieldError]:
     """Yield a fault for the URL and for each proxy that cannot be used."""
     try:
-        _origin(settings.public_url)
+        https_origin(settings.public_url)
     except ValueError as error:
         yield FieldError("/proxy/public_url", "bad_format", str(error))
     for position, text in enumerate(settings.trusted_proxies):
@@ -36,12 +36,12 @@ def proxy_faults(settings: ProxySettings) -> Iterator[FieldError]:
 def normalized(settings: ProxySettings) -> ProxySettings:
     """Return settings without faults as they are stored; each proxy is in them once."""
     return ProxySettings(
-        public_url=_origin(settings.public_url),
+        public_url=https_origin(settings.public_url),
         trusted_proxies=tuple(dict.fromkeys(map(_subnet, settings.trusted_proxies))),
     )
 
 
-def _origin(url: str) -> str:
+def https_origin(url: str) -> str:
     """Return a URL as browsers send it in ``Origin``; an empty one stays. Raises ValueError."""
     if not url:
         return ""

@@ -8,6 +8,7 @@ from msgspec import UNSET, Struct, UnsetType, to_builtins
 from msgspec.structs import asdict, replace
 
 from controlplane.commands.cluster.proxy import normalized, proxy_faults
+from controlplane.commands.outbound.hosts import host_faults, normalized_hosts
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
 from controlplane.commands.vm.cpu import changed_cpu
@@ -24,6 +25,7 @@ from shared.cluster_settings import (
     ProxyPatch,
     RequestLimitsPatch,
     SignOnPatch,
+    WebhookSettingsPatch,
 )
 from shared.cpu_models import CpuGroup, CpuModel
 from shared.errors import FieldError, Unavailable, ValidationFailed
@@ -35,7 +37,7 @@ from shared.spec_patch import merged
 # Settings have no id; this stands for them in an idempotency record.
 SETTINGS = "settings"
 # The parts of the cluster's record that the previous release would drop.
-_NEW = ("requests", "sign_on", "proxy", "rebalance", "ledger", "forecast")
+_NEW = ("requests", "sign_on", "proxy", "rebalance", "ledger", "forecast", "webhooks")
 # The parts of the cluster's record that a patch of the same name changes.
 _LIMITS = ("node_loss", "scheduler", "migrations", "audit", "backups", *_NEW)
 
@@ -61,6 +63,7 @@ class SettingsPatch(Struct, frozen=True, kw_only=True):
     rebalance: RebalancePatch | UnsetType | None = UNSET
     ledger: LedgerPatch | UnsetType | None = UNSET
     forecast: ForecastPatch | UnsetType | None = UNSET
+    webhooks: WebhookSettingsPatch | UnsetType | None = UNSET
 
 
 class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
@@ -85,10 +88,13 @@ class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
             *_group_faults(changed.scheduler.groups),
             *proxy_faults(changed.proxy),
             *_night_faults(cluster, changed),
+            *host_faults(changed.webhooks),
         )
         if faults:
             raise ValidationFailed(faults)
-        changed = replace(changed, proxy=normalized(changed.proxy))
+        changed = replace(
+            changed, proxy=normalized(changed.proxy), webhooks=normalized_hosts(changed.webhooks)
+        )
         if changed.rebalance.mode is not cluster.rebalance.mode:
             changed = replace(changed, balancer=cluster.balancer.outdated())
         if changed != cluster:
@@ -121,6 +127,7 @@ class _LimitsPatch(Struct, frozen=True, kw_only=True):
     rebalance: RebalancePatch | UnsetType | None = UNSET
     ledger: LedgerPatch | UnsetType | None = UNSET
     forecast: ForecastPatch | UnsetType | None = UNSET
+    webhooks: WebhookSettingsPatch | UnsetType | None = UNSET
 
 
 def _limits_of(patch: SettingsPatch) -> _LimitsPatch:

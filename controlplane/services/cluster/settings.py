@@ -68,7 +68,7 @@ class SettingsView(Struct, frozen=True, kw_only=True):
     cannot offer ``cpu_model``. ``restarts`` lists the first of ``restart_count`` VMs.
     ``limit_groups``: other limits of ``scheduler`` on some nodes, where the first that fits counts.
     ``public_url`` is the cell's one name, or empty. ``X-Forwarded-For`` counts from the addresses
-    and subnets in ``trusted_proxies``.
+    and subnets in ``trusted_proxies``. Tenants' webhooks may lead to ``webhook_hosts``.
     """
 
     cpu_model: str
@@ -83,6 +83,7 @@ class SettingsView(Struct, frozen=True, kw_only=True):
     limit_groups: tuple[LimitGroup, ...]
     public_url: str
     trusted_proxies: tuple[str, ...]
+    webhook_hosts: tuple[str, ...]
     revision: str
 
 
@@ -211,6 +212,7 @@ def _view(
         limit_groups=cluster.scheduler.groups,
         public_url=cluster.proxy.public_url,
         trusted_proxies=cluster.proxy.trusted_proxies,
+        webhook_hosts=cluster.webhooks.hosts,
         revision=revision,
     )
 

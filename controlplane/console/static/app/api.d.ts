@@ -3177,7 +3177,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "flavor" | "identity-provider" | "image" | "import" | "import-source" | "network" | "node" | "operation" | "placement-rule" | "price-list" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "flavor" | "identity-provider" | "image" | "import" | "import-source" | "network" | "node" | "operation" | "placement-rule" | "price-list" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume" | "webhook";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -4205,6 +4205,7 @@ export interface SettingsPatchInput {
   rebalance?: RebalancePatchInput | null;
   ledger?: LedgerPatchInput | null;
   forecast?: ForecastPatchInput | null;
+  webhooks?: WebhookSettingsPatchInput | null;
 }
 
 /**
@@ -4214,7 +4215,7 @@ export interface SettingsPatchInput {
  * offer `cpu_model`. `restarts` lists the first of `restart_count` VMs. `limit_groups`: other
  * limits of `scheduler` on some nodes, where the first that fits counts. `public_url` is the
  * cell's one name, or empty. `X-Forwarded-For` counts from the addresses and subnets in
- * `trusted_proxies`.
+ * `trusted_proxies`. Tenants' webhooks may lead to `webhook_hosts`.
  */
 export interface SettingsView {
   cpu_model: string;
@@ -4229,6 +4230,7 @@ export interface SettingsView {
   limit_groups: LimitGroup[];
   public_url: string;
   trusted_proxies: string[];
+  webhook_hosts: string[];
   revision: string;
 }
 
@@ -5173,6 +5175,15 @@ export interface WayBackJournal {
   shutdown_s: number;
   asked: boolean;
   was_running: boolean;
+}
+
+/**
+ * `hosts` replaces all hosts to which tenants' webhooks may lead. Each is a name or an address,
+ * with the port unless that is 443. `*.example.com` stands for all names that end so, over https
+ * only.
+ */
+export interface WebhookSettingsPatchInput {
+  hosts?: string[] | null;
 }
 
 export type Weekday = "friday" | "monday" | "saturday" | "sunday" | "thursday" | "tuesday" | "unknown" | "wednesday";
