@@ -328,3 +328,35 @@ async def test_events_that_history_has_lost_are_one_gap():
     assert len({message_id for _, _, message_id in world.asked}) == 1
     gap = world.last["data"]["data"]
     assert (gap["from"][:10], gap["to"][:10]) == ("2026-11-01", "2026-12-11")
+
+
+async def test_a_gap_that_has_not_arrived_holds_the_position_before_all_that_it_stands_for():
+    world = World()
+    world.happen("a1", "a2", "a3")
+    with_an_absent_replica = dict(world.state.history)
+    world.state.history.clear()
+    world.answer = lambda name: AWAY
+    world.happen("a4")
+    async with world.leader():
+        await asyncio.sleep(700)
+    assert world.tries_of("history.gap")
+    world.state.history.update(with_an_absent_replica)
+    world.answer = lambda name: None
+    async with world.leader():
+        await asyncio.sleep(10)
+
+    assert world.taken == ["a1", "a2", "a3", "a4"]
+
+
+async def test_one_message_that_is_taken_amid_an_outage_does_not_make_the_others_refused():
+    world, names = World(), storm("abcdefghijkl", 5)
+    world.answer = lambda name: status(500)
+    world.happen(*names)
+    async with world.leader():
+        await asyncio.sleep(3600)
+        world.answer = lambda name: status(500) if world.taken else None
+        await asyncio.sleep(900)
+
+        assert world.backlog.trouble is not None
+        assert world.backlog.refused < DOUBTS_MAX
+        assert all(each.tries <= 2 for each in world.backlog.retries), "no further try counts"

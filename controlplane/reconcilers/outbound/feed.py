@@ -30,14 +30,20 @@ AGAIN_S = 5.0
 HOLE_WAIT_S = 600.0
 
 
-def gap_event(seq: int, since: datetime, until: datetime) -> Event:
-    """Return the event that stands for missing entries, with the ``seq`` of the last of them."""
-    data = {"from": since, "to": until}
-    return Event(seq=seq, id="", kind=GAP, object="", tenant="", at=since, by="leader", data=data)
+def gap_event(seq: int, since: datetime, until: datetime, *, after: int | None = None) -> Event:
+    """Return the event that stands for missing entries, with the ``seq`` of the last of them.
+
+    Its ``id``, which no receiver sees, is the ``seq`` that they come ``after``.
+    """
+    data, mark = {"from": since, "to": until}, "" if after is None else str(after)
+    return Event(seq=seq, id=mark, kind=GAP, object="", tenant="", at=since, by="leader", data=data)
 
 
 def before(entry: Entry) -> Position:
     """Return the position of a receiver that lacks an entry, and has all earlier ones."""
+    if isinstance(entry, Event) and entry.kind == GAP and entry.id:
+        # Before all that is missing: another leader may find it, and then sends no gap.
+        return Position(int(entry.id), entry.at)
     return Position(entry.seq - 1, entry.at)
 
 
@@ -125,5 +131,5 @@ class Feed:
             raise Unavailable(f"no replica that runs has the entries after {self.position.seq}")
 
     def _gap(self, seq: int, until: datetime) -> list[Entry]:
-        since, self.position = min(self.position.at, until), Position(seq, until)
-        return [gap_event(seq, since, until)]
+        last, self.position = self.position, Position(seq, until)
+        return [gap_event(seq, min(last.at, until), until, after=last.seq)]

@@ -53,6 +53,7 @@ class Window:
         # Those that have failed since a message was taken.
         self._doubts: dict[int, Waiting] = {}
         self._taken = 0
+        self._failures_in_a_row = 0
         self._probes = 0
 
     def __len__(self) -> int:
@@ -98,6 +99,7 @@ class Window:
     def taken(self, waiting: Waiting | None, now_s: float) -> list[Waiting]:
         """Note that a message was taken; return those that this shows to be refused."""
         self._taken += 1
+        self._failures_in_a_row = 0
         if waiting is not None:
             del self._waiting[waiting.event.seq]
             self._doubts.pop(waiting.event.seq, None)
@@ -116,7 +118,10 @@ class Window:
         waiting.is_sending, waiting.failure, waiting.failed_s = False, failure, now_s
         waiting.tries += 1
         is_alone = failure.status > 0 and not failure.pause_s and self._taken > waiting.sent_at
-        waiting.is_refused = may_be_the_cause(failure) and (waiting.is_retried or is_alone)
+        self._failures_in_a_row += 1
+        # One message that was taken amid an outage says nothing of all that have failed in it.
+        is_again = waiting.is_retried and self._failures_in_a_row < DOUBTS_MAX
+        waiting.is_refused = may_be_the_cause(failure) and (is_again or is_alone)
         if not waiting.is_refused:
             self._doubts[waiting.event.seq] = waiting
         return waiting.is_refused
