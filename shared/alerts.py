@@ -12,6 +12,7 @@ from shared.ids import UNIQUE_LENGTH, base32hex
 from shared.model import Record
 from shared.names import OneLine
 from shared.open_enum import OpenEnum
+from shared.webhooks import Form
 
 # A storm has an alert of its own; others of the same rule are counted and not recorded.
 ALERTS_OF_RULE_MAX = 100
@@ -66,7 +67,9 @@ class Silence(Record, frozen=True, kw_only=True):
 class AlertRoute(Record, frozen=True, kw_only=True):
     """Sends matching alerts to addresses or to a webhook; ``match`` is as in a silence.
 
-    ``secret`` signs the webhook's messages; it is encrypted with the key ``key_id``.
+    ``secret`` signs the webhook's messages; it is encrypted with the key ``key_id``. For a chat,
+    which ``form`` says, it is the whole URL instead, and ``webhook`` is what people see of that.
+
     ``undelivered`` says why messages do not arrive; None once one has. ``is_gone``: the webhook
     wants no more messages, and gets none until a test has reached it. ``is_reached``: the last one
     has arrived, at least at some of the addresses.
@@ -82,6 +85,7 @@ class AlertRoute(Record, frozen=True, kw_only=True):
     undelivered: str | None = None
     is_gone: bool = False
     is_reached: bool = False
+    form: Form = Form.STANDARD
 
 
 def alert_id(cell: str, rule: str, labels: Mapping[str, str]) -> str:

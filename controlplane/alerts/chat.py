@@ -26,7 +26,8 @@ _MARKUP = re.compile(
     [@<>\[\]{}*`~\\$]                  # mentions, links, emphasis, code, formulas, dates of cards
     | [&\#](?=\S)                      # entities, which can spell a mention, and channels
     | (?<![^\W_])_ | _(?![^\W_])       # emphasis, which does not begin inside a word
-    | :// | (?<=[a-z]{3}):(?=\S)       # schemes and emoji
+    | :// | (?<=[a-z]{3}):(?=\S)       # schemes
+    | (?<!\w):(?=\w)                   # emoji
     | (?<=\S)\.(?=[^\W\d]{2}) | (?<=www)\.   # the names of hosts, which become links
     """,
     re.VERBOSE | re.IGNORECASE,

@@ -1,4 +1,4 @@
-"""Composes messages about alerts: the text of a mail, and the JSON for a webhook. Pure."""
+"""Composes messages about alerts: a mail, a line for a chat, and the JSON for a webhook. Pure."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import msgspec
 from msgspec import Struct
 
 from controlplane.alerts.alert import UNRECORDED
+from controlplane.alerts.chat import cut
 from controlplane.alerts.rules import RULE_BY_NAME
 from shared.alerts import Alert, Severity
 from shared.codec import to_json
@@ -23,6 +24,7 @@ ALERTS_BYTES_MAX = BODY_BYTES_MAX - 1_000
 # Nobody reads more in a mail.
 MAIL_ALERTS_MAX = 50
 SUBJECT_MAX = 200
+CHAT_ALERTS_MAX = 3
 _SEVERITIES = tuple(Severity)
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+")
 
@@ -107,6 +109,22 @@ def webhook_body(message: Message) -> bytes:
         left_out=len(message.alerts) - len(parts),
     )
     return to_json(_Body(type=message.type.value, timestamp=message.at, data=data))
+
+
+def chat_line(message: Message) -> tuple[str, str]:
+    """Return the text for a chat, with the worst alerts and the number of others, and its link."""
+    if not message.alerts:
+        text = f"This is a test of the alert route {message.route}: its alerts come here"
+        return text, message.console
+    is_over = message.type is MessageType.RESOLVED
+    parts = [
+        f"{'Resolved' if is_over else each.severity.value.title()}: "
+        f"{cut(each.summary, SUBJECT_MAX).rstrip('.')}"
+        for each in message.alerts[:CHAT_ALERTS_MAX]
+    ]
+    if (others := len(message.alerts) - CHAT_ALERTS_MAX) > 0:
+        parts.append(f"And {others:,} more")
+    return ". ".join(parts), message.console
 
 
 def mail_subject(message: Message) -> str:

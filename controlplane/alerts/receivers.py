@@ -5,8 +5,9 @@ from __future__ import annotations
 import ssl
 from collections.abc import Iterator, Mapping
 
+from controlplane.alerts.chat import chat_body
 from controlplane.alerts.mail import Mailer, composed
-from controlplane.alerts.messages import Message, mail_subject, mail_text, webhook_body
+from controlplane.alerts.messages import Message, chat_line, mail_subject, mail_text, webhook_body
 from controlplane.alerts.port import DeliveredInPart, DeliveryFailed
 from controlplane.alerts.route_secret import key_of
 from controlplane.alerts.settings import AlertSettings, MailSettings
@@ -16,6 +17,7 @@ from shared import client_tls
 from shared.alerts import AlertRoute
 from shared.clock import Clock
 from shared.errors import ConfigInvalid, FieldError, NovacronError
+from shared.webhooks import Form
 
 
 class ConfiguredReceivers:
@@ -51,7 +53,11 @@ class ConfiguredReceivers:
             key = key_of(self._encryptor, route)
         except NovacronError as error:
             raise DeliveryFailed(str(error)) from error
-        await self._webhooks.post(route.webhook, key, message.id, webhook_body(message))
+        if route.form is Form.STANDARD:
+            await self._webhooks.post(route.webhook, key, message.id, webhook_body(message))
+        else:
+            body = chat_body(route.form, *chat_line(message))
+            await self._webhooks.post(key.decode(), b"", message.id, body)
         return ""
 
     async def _mail(self, route: AlertRoute, message: Message) -> str:

@@ -1,4 +1,7 @@
-"""Encrypts and decrypts the keys that sign the messages of webhooks; each is bound to its URL."""
+"""Encrypts and decrypts the keys that sign the messages of webhooks; each is bound to its URL.
+
+The key of a route to a chat is its whole URL.
+"""
 
 from __future__ import annotations
 

@@ -431,6 +431,9 @@ def _without_secrets(route: Route, raw: bytes, body: object) -> bytes:
     if not route.secrets:
         return raw
     assert isinstance(body, Struct), "only an upload has another body"
+    # Whether a field is secret may depend on another one.
+    if (own := getattr(body, "without_secrets", None)) is not None:
+        return to_json(own())
     return to_json({k: v for k, v in asdict(body).items() if k not in route.secrets})
 
 

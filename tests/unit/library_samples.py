@@ -20,6 +20,7 @@ from shared import (
     spec_patch,
     templates,
     volumes,
+    webhooks,
 )
 from shared.adoption import Adoption, AdoptionStage
 from shared.attachments import PoolFile
@@ -256,6 +257,7 @@ LIBRARY: tuple[Struct, ...] = (
         undelivered="it answered 500",
         is_gone=True,
         is_reached=True,
+        form=webhooks.Form.CHAT,
     ),
     flavors.Flavor(
         id="flavor-1",

@@ -81,3 +81,11 @@ def test_a_test_says_whether_it_has_arrived(cli: Cli, api: FakeApi) -> None:
     api.on("POST", "alert-routes/pager/actions/test", failed)
     assert cli.run("alert", "route", "test", "pager") == 1
     assert "answered with status 500" in cli.stderr
+
+
+def test_a_route_to_a_chat_has_no_secret_to_print(cli: Cli, api: FakeApi) -> None:
+    api.on("POST", "alert-routes", {**PAGER, "webhook": "https://chat.example/…", "form": "chat"})
+    assert cli.run(*CREATE, "pager", "--webhook", "https://chat.example/x", "--form", "chat") == 0
+    assert api.sent("POST")[0].json()["form"] == "chat"
+    assert cli.stdout.endswith(" go to https://chat.example/… (chat)\n")
+    assert cli.stderr == ""

@@ -26,13 +26,22 @@ from shared.text_files import read_given
 # Its name is that of the collection in the API.
 @click.group("alert-route")
 def alert_route() -> None:
-    """Choose who gets messages about alerts, by mail or at a webhook."""
+    """Choose who gets messages about alerts, by mail, in a chat or at a webhook."""
 
 
 @alert_route.command("create")
 @click.argument("name", metavar="ROUTE")
 @click.option("--mail", metavar="ADDRESS", multiple=True, help="Send mails there; repeatable.")
 @click.option("--webhook", metavar="URL", help="Send signed messages there instead.")
+@click.option(
+    "--form",
+    "message_form",
+    type=click.Choice(("standard", "chat", "teams")),
+    default="standard",
+    show_default=True,
+    help="What the webhook gets: signed JSON, a line for Slack, Mattermost, Rocket.Chat or Google "
+    "Chat, or a card for Microsoft Teams.",
+)
 @click.option(
     "--secret-file",
     metavar="FILE",
@@ -54,6 +63,7 @@ def create_route(
     name: str,
     mail: tuple[str, ...],
     webhook: str | None,
+    message_form: str,
     secret_file: str | None,
     labels: tuple[tuple[str, str], ...],
     form: str | None,
@@ -66,6 +76,8 @@ def create_route(
     body: dict[str, object] = {"name": name, "match": dict(labels), "mail": mail}
     if webhook is not None:
         body["webhook"] = webhook
+    if message_form != "standard":
+        body["form"] = message_form
     if secret_file is not None:
         body["secret"] = read_given(secret_file).strip()
     answer = invocation.client.post(path_of("alert-routes"), body)
@@ -76,7 +88,8 @@ def create_route(
         output.names([created.name])
     else:
         output.line(f"{created.name} created: {_alerts(created)} go to {_receivers(created)}")
-    if created.webhook is None or secret_file is not None or output.form is Format.JSON:
+    is_signed = created.webhook is not None and message_form == "standard"
+    if not is_signed or secret_file is not None or output.form is Format.JSON:
         return
     if created.secret is None:
         invocation.terminal.tell(
@@ -111,6 +124,8 @@ def _alerts(seen: AlertRouteView) -> str:
 
 
 def _receivers(seen: AlertRouteView) -> str:
+    if seen.form not in ("", "standard"):
+        return f"{seen.webhook} ({seen.form})"
     return seen.webhook or ", ".join(seen.mail)
 
 

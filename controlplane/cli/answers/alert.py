@@ -17,6 +17,7 @@ class AlertRouteView(Struct, frozen=True):
     match: dict[str, str] = {}
     mail: tuple[str, ...] = ()
     webhook: str | None = None
+    form: str = ""
     undelivered: str | None = None
     secret: str | None = None
 

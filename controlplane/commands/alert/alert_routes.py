@@ -6,9 +6,10 @@ from msgspec import Struct
 
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
 from shared.alerts import ROUTES_MAX, AlertRoute
 from shared.errors import StateConflict
+from shared.webhooks import Form
 
 
 class CreateAlertRoute(Struct, frozen=True, kw_only=True, tag="create_alert_route"):
@@ -22,6 +23,8 @@ class CreateAlertRoute(Struct, frozen=True, kw_only=True, tag="create_alert_rout
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, "alert routes")
+        if self.route.form is not Form.STANDARD:
+            require_level(transaction, STORAGE_LEVEL, "an alert route to a chat")
         if sum(1 for _ in transaction.all_of(AlertRoute)) >= ROUTES_MAX:
             raise StateConflict(
                 f"there are {ROUTES_MAX} alert routes already, the most possible: delete one"

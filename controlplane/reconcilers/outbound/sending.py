@@ -11,12 +11,13 @@ import logging
 
 from controlplane.commands.outbound.deliveries import NotePositions
 from controlplane.outbound.port import NotTaken
+from controlplane.reconcilers.outbound.chat_sender import ChatSender
 from controlplane.reconcilers.outbound.courier import Courier
 from controlplane.reconcilers.outbound.sender import Outside, Sender
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.record_kinds import SUBSCRIPTIONS
 from shared.errors import LeadershipLost, NovacronError
-from shared.webhooks import POSITIONS, Positions, Subscription, Webhook
+from shared.webhooks import POSITIONS, Form, Positions, Subscription, Webhook
 
 log = logging.getLogger(__name__)
 
@@ -26,6 +27,8 @@ AFTER_DEFECT_S = 30.0
 
 def sender_for(term: TermParts, outside: Outside, subscription: Subscription) -> Sender:
     assert isinstance(subscription, Webhook), "there are no other subscriptions"
+    if subscription.form is not Form.STANDARD:
+        return ChatSender(term, outside, subscription)
     return Courier(term, outside, subscription)
 
 

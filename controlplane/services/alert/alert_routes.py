@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from datetime import datetime
-from typing import Annotated
+from typing import Annotated, Literal
 from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from controlplane.alerts.chat import without_path
 from controlplane.alerts.messages import Message, MessageType, message_id
 from controlplane.alerts.port import DeliveredInPart, DeliveryFailed
 from controlplane.alerts.route_secret import with_key
@@ -17,7 +18,7 @@ from controlplane.alerts.settings import MailAddress
 from controlplane.alerts.webhook import secret_text, signing_key
 from controlplane.commands.alert.alert_deliveries import NoteRouteTest
 from controlplane.commands.alert.alert_routes import CreateAlertRoute, DeleteAlertRoute
-from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
 from controlplane.services.alert.alert_match import Match, match_faults
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.public_urls import public_url
@@ -34,6 +35,7 @@ from controlplane.tokens import random_bytes
 from shared.alerts import AlertRoute
 from shared.errors import FieldError, ValidationFailed
 from shared.names import Name
+from shared.webhooks import Form
 
 # More people are reached by a mailing list.
 MAIL_MAX = 16
@@ -49,7 +51,8 @@ class NewAlertRoute(Struct, frozen=True, kw_only=True):
     """Alerts that ``match``, by default all, are sent to mail addresses or to a webhook.
 
     ``secret`` signs the messages to the webhook: ``whsec_`` and 24 to 64 bytes in base64. One is
-    made if none is given.
+    made if none is given. With the ``form`` ``chat`` (Slack, Mattermost, Rocket.Chat, Google Chat)
+    or ``teams``, messages are lines for people and are not signed: the URL itself is the secret.
     """
 
     name: Name
@@ -57,6 +60,13 @@ class NewAlertRoute(Struct, frozen=True, kw_only=True):
     mail: Annotated[tuple[MailAddress, ...], Meta(max_length=MAIL_MAX)] = ()
     webhook: WebhookUrl | None = None
     secret: SecretText | None = None
+    form: Literal["standard", "chat", "teams"] = "standard"
+
+    def without_secrets(self) -> dict[str, object]:
+        """Return what identifies the request; without a chat, as release 0.5 has it."""
+        fields = asdict(self)
+        del fields["secret"], fields["webhook" if self.form != "standard" else "form"]
+        return fields
 
     def __repr__(self) -> str:
         return f"NewAlertRoute(name={self.name!r}, …)"  # the secret stays out of logs
@@ -64,7 +74,8 @@ class NewAlertRoute(Struct, frozen=True, kw_only=True):
 
 class AlertRouteView(Struct, frozen=True, kw_only=True):
     """``undelivered`` says why messages do not arrive; null once one has. ``secret`` is only in the
-    answer to the creation. The URL of ``webhook`` is shown without its query.
+    answer to the creation. The URL of ``webhook`` is shown without its query, and that of a
+    chat without its path.
     """
 
     id: str
@@ -73,6 +84,7 @@ class AlertRouteView(Struct, frozen=True, kw_only=True):
     match: dict[str, str]
     mail: tuple[str, ...]
     webhook: str | None
+    form: Form
     undelivered: str | None
     secret: str | None = None
 
@@ -93,6 +105,8 @@ async def create_alert_route(
     without a key file, and what committing raises.
     """
     require_level(context.state, HARDWARE_LEVEL, "alert routes")
+    if new.form != "standard":
+        require_level(context.state, STORAGE_LEVEL, "an alert route to a chat")
     route = AlertRoute(
         id="",
         name=new.name,
@@ -100,6 +114,7 @@ async def create_alert_route(
         match=new.match,
         mail=new.mail,
         webhook=new.webhook or "",
+        form=Form(new.form),
     )
     faults = [*name_faults(new.name), *match_faults(context.state, new.match)]
     if bool(new.mail) == (new.webhook is not None):
@@ -109,11 +124,14 @@ async def create_alert_route(
     faults += context.receivers.faults(route)
     if faults:
         raise ValidationFailed(tuple(faults))
+    is_signed = bool(route.webhook) and route.form is Form.STANDARD
+    if route.form is not Form.STANDARD:
+        route = replace(route, webhook=without_path(route.webhook))
     if route.webhook:
         route = with_key(context.encryptor, route, key)
     route_id = await context.execute(CreateAlertRoute(route=route, by=principal.author))
     created = item_after(context, ALERT_ROUTES, route_id)
-    return replace(created, secret=secret_text(key)) if route.webhook else created
+    return replace(created, secret=secret_text(key)) if is_signed else created
 
 
 @needs(write_permission(AlertRoute))
@@ -148,7 +166,14 @@ async def send_test_message(
 
 
 def _key(new: NewAlertRoute, faults: list[FieldError]) -> bytes:
-    """Return the key that will sign the webhook's messages."""
+    """Return the key that will sign the webhook's messages; for a chat, its URL."""
+    if new.form != "standard":
+        if new.webhook is None:
+            faults.append(FieldError("/form", "not_allowed", "is only for a webhook"))
+        if new.secret is not None:
+            message = "is not for a chat, which checks no signature: leave it out"
+            faults.append(FieldError("/secret", "not_allowed", message))
+        return (new.webhook or "").encode()
     if new.secret is None:
         return random_bytes(KEY_BYTES)
     if new.webhook is None:

@@ -1,0 +1,114 @@
+"""Sends a chat one message for all that has happened since its last one.
+
+While the chat takes nothing, further events join the message that waits. The position stays before
+its first event, so another leader makes it again from history.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from http import HTTPStatus
+
+from controlplane.alerts.chat import chat_body
+from controlplane.alerts.sender import GROUP_S
+from controlplane.outbound.digest import Digest
+from controlplane.outbound.event_words import EVENTS_PAGE
+from controlplane.outbound.port import NotTaken
+from controlplane.outbound.webhook_client import WebhookClient, message_id
+from controlplane.reconcilers.outbound.feed import before
+from controlplane.reconcilers.outbound.sender import Outside, Sender, selection_of
+from controlplane.reconcilers.outbound.window import may_be_the_cause
+from controlplane.reconcilers.term_parts import TermParts
+from shared.identity import Tenant
+from shared.model import DEFAULT_TENANT, Event, Node
+from shared.webhooks import Position, Webhook
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 1.0
+_FOR_CONTENT = (
+    HTTPStatus.BAD_REQUEST,
+    HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+    HTTPStatus.UNPROCESSABLE_ENTITY,
+)
+# Firewalls refuse content with 403, and some chats with 500: after so many tries it may be that.
+TRIES_UNTIL_COUNTS = 4
+
+
+class ChatSender(Sender):
+    """If the chat refuses a message for its content, it gets only the counts of its events."""
+
+    def __init__(self, term: TermParts, outside: Outside, webhook: Webhook) -> None:
+        super().__init__(term, outside, webhook, selection_of(webhook))
+        self._webhook = webhook
+        self._client = WebhookClient(term.state, outside.webhooks, term.encryptor)
+        self._digest = Digest()
+        self._held: Position | None = None
+        self._tries = 0
+
+    async def run(self) -> None:
+        with contextlib.closing(self._client):
+            while True:
+                await self._gather()
+                if not self._digest.count:
+                    await asyncio.sleep(LOOK_S)
+                    continue
+                await asyncio.sleep(GROUP_S)
+                while self._digest.count:
+                    await self.outage.wait()
+                    await self._gather()
+                    await self._send()
+
+    def position(self) -> Position:
+        return self._held or self.feed.position
+
+    async def _gather(self) -> None:
+        """Add to the digest what has happened until now, as far as history can be read."""
+        last = self.term.state.last_seq
+        while (after := self.feed.position.seq) < last:
+            for event in await self.feed.read():
+                if isinstance(event, Event):
+                    self._held = self._held or before(event)
+                    self._digest.add(event)
+            if self.feed.position.seq == after:
+                return
+            await asyncio.sleep(0)
+
+    async def _send(self) -> None:
+        self._tries += 1
+        try:
+            try:
+                await self._post(*self._digest.line(self._names(), self.term.clock.now()))
+            except NotTaken as failure:
+                if not self._may_be_for_content(failure):
+                    raise
+                await asyncio.sleep(LOOK_S)  # Slack and Google Chat take one message a second
+                await self._post(self._digest.counts(), EVENTS_PAGE)
+                log.warning("webhook %s took only the counts of a message: %s", self.id, failure)
+        except NotTaken as failure:
+            self.outage.failed(failure)
+        else:
+            self.outage.taken()
+            self._digest, self._held, self._tries = Digest(), None, 0
+
+    def _may_be_for_content(self, failure: NotTaken) -> bool:
+        is_plain = may_be_the_cause(failure) and failure.status > 0 and not failure.pause_s
+        return is_plain and (failure.status in _FOR_CONTENT or self._tries >= TRIES_UNTIL_COUNTS)
+
+    async def _post(self, text: str, page: str) -> None:
+        webhook = self.term.state.find(Webhook, self.id) or self._webhook
+        name = message_id(self.outside.cell, f"{self._digest.first[0].seq}+{self._digest.count}")
+        body = chat_body(webhook.form, text, f"{self.outside.console()}{page}")
+        await self._client.post(webhook, self.term.clock.now(), name, body)
+
+    def _names(self) -> dict[str, str]:
+        """Return the names of nodes and tenants by their ids; a tenant's chat learns none."""
+        if self._webhook.tenant:
+            return {}
+        state = self.term.state
+        names = {each.record.id: each.record.name for each in state.all_of(Node)}
+        names |= {each.record.id: each.record.name for each in state.all_of(Tenant)}
+        names.pop(DEFAULT_TENANT, None)
+        return names
