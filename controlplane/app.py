@@ -440,6 +440,7 @@ class ControlPlane:
             receivers=self._ports.receivers,
             vaults=self._ports.vaults,
             webhooks=self._ports.webhooks,
+            peer_history=self._reads,
             forecasts=self._forecasts,
             ledger=self.ledger,
             cpu_use=self._cpu_use,

@@ -25,6 +25,7 @@ from controlplane.api import (
     sign_on_routes,
     standby_routes,
     vm_routes,
+    webhook_routes,
 )
 from controlplane.api.route import Route
 
@@ -38,6 +39,7 @@ ROUTES: tuple[Route, ...] = (
     *library_routes.ROUTES,
     *cluster_routes.ROUTES,
     *alert_routes.ROUTES,
+    *webhook_routes.ROUTES,
     *backup_target_routes.ROUTES,
     *backup_routes.ROUTES,
     *standby_routes.ROUTES,

@@ -16,6 +16,7 @@ from shared.cloud_init import SealedSeed
 from shared.codec import to_json
 from shared.idempotency import IdempotencyRecord
 from shared.model import Operation, Record
+from shared.webhooks import Backlog, DeadLetters, Positions
 
 # Names of fields whose values are secrets, or digests and ciphertexts of some.
 # ``test_audit_changes`` holds this list against the fields of all records.
@@ -40,11 +41,11 @@ SECRET = frozenset(
 HIDDEN = "(not recorded)"
 # Bookkeeping, which follows from every change, and what the cluster observes by itself.
 _FOLLOWS = frozenset({"id", "created_at", "updated_at", "status", "state_since"})
-_FOLLOWS |= {"uefi_variables", "uefi_restored", "balancer"}
+_FOLLOWS |= {"uefi_variables", "uefi_restored", "balancer", "start", "turn"}
 # Lists of which a change shows only the items that have gone or come.
 _BY_ITEM = frozenset({"rules", "trusts", "logins"})
-# These kinds are about the request itself, or hold nothing but secrets.
-_LEFT_OUT = frozenset({Operation, IdempotencyRecord, SealedSeed})
+# These kinds are about the request itself or about deliveries, or hold nothing but secrets.
+_LEFT_OUT = frozenset({Operation, IdempotencyRecord, SealedSeed, Positions, Backlog, DeadLetters})
 
 # With these a record takes at most about 10 KB; a usual one 300 bytes.
 CHANGES_MAX = 40

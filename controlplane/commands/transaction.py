@@ -146,6 +146,10 @@ class Transaction:
         new = sum(self._state.get(k, i) is None for k, i in self._changes if k is kind)
         return self._state.count(kind) + new
 
+    def last_seq(self) -> int:
+        """Return the ``seq`` of the last entry of history, with those of this transaction."""
+        return self._state.last_seq + len(self._history)
+
     def cluster(self) -> Cluster | None:
         return next(self._changed(Cluster), None) or self._state.cluster()
 

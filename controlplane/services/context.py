@@ -32,6 +32,7 @@ from controlplane.services.untrusted_proxies import UntrustedProxies
 from controlplane.sign_on.providers import Providers
 from controlplane.state import ClusterState
 from controlplane.store.history import History
+from controlplane.store.history_reader import NoPeers, PeerHistory
 from controlplane.store.port import Room, Store
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.points import Points
@@ -343,6 +344,7 @@ class Context(Struct, frozen=True):
     vm_days: GatherRows = no_rows
     ledger: LedgerReader = NoLedger()
     webhooks: WebhookWire = NoWebhooks()
+    peer_history: PeerHistory = NoPeers()
     budgets: Callable[[], list[BudgetUse] | None] = list
     forecasts: KeptForecasts = field(default_factory=KeptForecasts)
     report_turns: ReportTurns = field(default_factory=ReportTurns)

@@ -25,6 +25,13 @@ class PeerHistory(Protocol):
         ...
 
 
+class NoPeers:
+    """Implements ``PeerHistory`` for a replica that is alone."""
+
+    async def segment(self, after: int, until: int) -> tuple[HistoryEntry, ...]:
+        return ()
+
+
 class HistoryReader:
     def __init__(self, state: ClusterState, history: History, peers: PeerHistory) -> None:
         self._state = state

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from controlplane.alerts.route_secret import key_of, with_key
 from controlplane.commands.cluster.resealing import Reseal
 from controlplane.encryption import Encryptor, Sealed
+from controlplane.outbound import secrets as webhook_secrets
 from controlplane.power.passwords import password_of, with_password
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.identity.second_factor import secret_of, with_secret
@@ -24,6 +25,7 @@ from shared.errors import NovacronError
 from shared.identity import SigningKey, User
 from shared.model import Node, Record
 from shared.sign_on import IdentityProvider
+from shared.webhooks import Webhook
 
 log = logging.getLogger(__name__)
 
@@ -108,6 +110,11 @@ def _reseal_route(encryptor: Encryptor, route: AlertRoute) -> AlertRoute:
     return with_key(encryptor, route, key_of(encryptor, route))
 
 
+def _reseal_webhook(encryptor: Encryptor, webhook: Webhook) -> Webhook:
+    secret = webhook_secrets.secret_of(encryptor, webhook)
+    return webhook_secrets.with_secret(encryptor, webhook, secret)
+
+
 def _reseal_provider(encryptor: Encryptor, provider: IdentityProvider) -> IdentityProvider:
     sealed = sealed_secret(encryptor, provider.issuer, client_secret(encryptor, provider))
     return replace(provider, key_id=sealed.key_id, secret=sealed.data)
@@ -119,5 +126,6 @@ ALL = (
     Secrets(SigningKey, lambda key: (key.key_id,), _reseal_signing_key),
     Secrets(User, lambda user: () if user.totp is None else (user.totp.key_id,), _reseal_user),
     Secrets(AlertRoute, lambda route: (route.key_id,) if route.secret else (), _reseal_route),
+    Secrets(Webhook, lambda webhook: (webhook.key_id,), _reseal_webhook),
     Secrets(IdentityProvider, lambda it: (it.key_id,) if it.secret else (), _reseal_provider),
 )

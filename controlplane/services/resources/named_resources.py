@@ -47,6 +47,7 @@ class ResourceKind(Struct, Generic[R, V, L], frozen=True, kw_only=True):
     ``narrowed`` removes from an answer what its reader may not see. ``checked_deletion`` returns
     the command in the place of ``delete``, after it has asked somebody. ``writes_own`` is enough
     to create and delete a tenant's own resources of a kind that also the cell has.
+    ``also_of_cell``: some have no tenant, and exist only for those who see the cell.
     """
 
     record: type[R]
@@ -64,6 +65,7 @@ class ResourceKind(Struct, Generic[R, V, L], frozen=True, kw_only=True):
     seen: Callable[[Context, Principal], frozenset[str] | None] | None = None
     narrowed: Callable[[Context, Principal, V], V] | None = None
     writes_own: Permission | None = None
+    also_of_cell: bool = False
 
     @property
     def name(self) -> str:
@@ -165,6 +167,11 @@ def find_item(
     An operator of the whole cluster may change what another tenant shares, but has to name it by
     its id: its name may be meant for one of the principal's tenant. Raises NotFound, Forbidden.
     """
+    if kind.also_of_cell:
+        seen = find_seen(context, principal, kind, reference)
+        if not name_of(seen.record)[1]:
+            authorize(principal, Permission.CLUSTER_WRITE)
+        return seen
     own = own_or_common(context.state, kind.record, reference, principal.scope.tenant)
     versioned = _seen_item(context, principal, kind, reference) if own is None else None
     if versioned is not None:
@@ -214,6 +221,8 @@ def sight(
         owner = name_of(record)[1]
         if ids is not None:
             return record.id in ids
+        if kind.also_of_cell and not owner:
+            return principal.sees_cell
         if scope.every or (not owner and (principal.sees_cell or not kind.is_shared)):
             return True
         if not kind.is_shared:
@@ -232,6 +241,8 @@ def _seen_item(
     record = own_or_common(state, kind.record, reference, tenant)
     if record is None and kind.is_shared:
         record = usable(state, kind.record, reference, tenant)
+    if record is None and kind.also_of_cell:
+        record = state.named(kind.record, reference)
     if record is None:
         return None
     sees = sight(context, principal, kind, partial(state.get, Share))

@@ -150,6 +150,10 @@ export interface Answers {
   "POST /price-lists": PriceListView;
   "GET /price-lists/{}": PriceListView;
   "DELETE /price-lists/{}": PriceListView;
+  "GET /webhooks": WebhookList;
+  "POST /webhooks": WebhookView;
+  "GET /webhooks/{}": WebhookView;
+  "DELETE /webhooks/{}": WebhookView;
   "POST /placement-rules/actions/check": PlacementRuleAnswers;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
   "GET /metrics": UsageList;
@@ -164,6 +168,10 @@ export interface Answers {
   "POST /cluster/actions/repair-store": ClusterView;
   "GET /alerts": AlertList;
   "GET /alerts/{}": AlertView;
+  "GET /webhooks/{}/dead-letters": DeadLetterList;
+  "POST /webhooks/{}/actions/test": WebhookView;
+  "POST /webhooks/{}/actions/replay": WebhookView;
+  "POST /webhooks/{}/actions/rotate-secret": WebhookView;
   "GET /backup-summary": BackupSummary;
   "POST /backup-targets/actions/adopt": BackupTargetView;
   "POST /vault-enrolments": VaultEnrolmentView;
@@ -292,8 +300,11 @@ export interface Bodies {
   "PATCH /import-sources/{}": ImportSourcePatchInput;
   "POST /imports": NewImportInput;
   "POST /price-lists": NewPriceListInput;
+  "POST /webhooks": NewWebhookInput;
   "POST /placement-rules/actions/check": ExpressionCheckInput;
   "PATCH /cluster/settings": SettingsPatchInput;
+  "POST /webhooks/{}/actions/replay": ReplayInput;
+  "POST /webhooks/{}/actions/rotate-secret": SecretRotationInput;
   "POST /backup-targets/actions/adopt": AdoptedBackupTargetInput;
   "POST /vault-enrolments": VaultEnrolmentInput;
   "POST /vms/{}/actions/backup": NewBackupInput;
@@ -425,7 +436,8 @@ export interface AlertRouteList {
 
 /**
  * `undelivered` says why messages do not arrive; null once one has. `secret` is only in the
- * answer to the creation. The URL of `webhook` is shown without its query.
+ * answer to the creation. The URL of `webhook` is shown without its query, and that of a chat
+ * without its path.
  */
 export interface AlertRouteView {
   id: string;
@@ -434,6 +446,7 @@ export interface AlertRouteView {
   match: Record<string, string>;
   mail: string[];
   webhook: string | null;
+  form: Form;
   undelivered: string | null;
   secret: string | null;
 }
@@ -1091,6 +1104,49 @@ export interface CpuUseOfNodes {
   busiest: BusyQuarter[];
 }
 
+/** Those of the last 30 days, oldest first; at most the newest 1,000. */
+export interface DeadLetterList {
+  items: DeadLetterView[];
+}
+
+/**
+ * `id` is the event's. Its `kind` and object are null if this replica's history lacks it. `at`
+ * is the time of the last try, and `status` the receiver's HTTP status then, if any.
+ */
+export interface DeadLetterView {
+  id: string;
+  kind: string | null;
+  object: string | null;
+  object_name: string | null;
+  at: string;
+  tries: number;
+  why: string;
+  status: number | null;
+}
+
+/**
+ * DOWN: the receiver takes nothing, and is asked again and again. GONE: it has answered 410, and
+ * gets nothing until a test reaches it. STOPPED: new messages wait, since 100 are refused.
+ */
+export type DeliveryPhase = "down" | "gone" | "stopped" | "working";
+
+/**
+ * `since`, `why` and the receiver's last HTTP `status` are null while it is working.
+ * `behind_since` is the time of the oldest entry that waits; null if none has for five seconds.
+ * `refused` messages wait for another try, and `replays` were asked for again. The receiver has
+ * asked to get nothing before `quiet_until`.
+ */
+export interface DeliveryView {
+  phase: DeliveryPhase;
+  since: string | null;
+  why: string | null;
+  status: number | null;
+  behind_since: string | null;
+  refused: number;
+  replays: number;
+  quiet_until: string | null;
+}
+
 /**
  * `count`: how many devices of this name VMs can have, whether or not they have them now.
  * `faults` say of each other one why they cannot.
@@ -1525,6 +1581,12 @@ export interface ForeignLoad {
   vcpus: number;
   memory_mib: number;
 }
+
+/** STANDARD: signed, one event a message. The others are what chats show to people. */
+export type Form = "chat" | "standard" | "teams" | "unknown";
+
+/** STANDARD: signed, one event a message. The others are what chats show to people. */
+export type FormInput = "chat" | "standard" | "teams";
 
 /**
  * What following a recommendation frees; below zero where a VM needs more. `at_most`: newer
@@ -2084,6 +2146,12 @@ export interface KeepPatchInput {
   monthly?: number | null;
 }
 
+/**
+ * The secret that signs beside a new one: the PRESENT one for a day, the EARLIER one of the last
+ * rotation for the rest of its day, or NONE.
+ */
+export type KeptSecretInput = "earlier" | "none" | "present";
+
 /** The reason why a node's guests run under KVM, or do not. */
 export type KvmCause = "hangs" | "no_extensions" | "not_loaded" | "not_nested" | "not_offered" | "refused" | "set" | "unknown" | "works";
 
@@ -2481,7 +2549,8 @@ export interface NetworkView {
 /**
  * Alerts that `match`, by default all, are sent to mail addresses or to a webhook. `secret`
  * signs the messages to the webhook: `whsec_` and 24 to 64 bytes in base64. One is made if none
- * is given.
+ * is given. With the `form` `chat` (Slack, Mattermost, Rocket.Chat, Google Chat) or `teams`,
+ * messages are lines for people and are not signed: the URL itself is the secret.
  */
 export interface NewAlertRouteInput {
   name: string;
@@ -2489,6 +2558,7 @@ export interface NewAlertRouteInput {
   mail?: string[];
   webhook?: string | null;
   secret?: string | null;
+  form?: "chat" | "standard" | "teams";
 }
 
 /**
@@ -2887,6 +2957,21 @@ export interface NewVolumeInput {
   size_gib: number;
   pool?: string;
   protected?: boolean;
+}
+
+/**
+ * Gets the tenant's events from now on; with `cluster`, all events of the cluster. `kinds` and
+ * `objects` filter as `kind` and `object` of `GET /events`. `secret` signs the messages:
+ * `whsec_` and 24 to 64 bytes in base64. One is made if none is given; a chat has none.
+ */
+export interface NewWebhookInput {
+  name: string;
+  url: string;
+  kinds?: string[];
+  objects?: string[];
+  cluster?: boolean;
+  form?: FormInput;
+  secret?: string | null;
 }
 
 /**
@@ -3903,6 +3988,18 @@ export interface RefreshTokenInput {
 
 export type ReliefInput = "off" | "on";
 
+/**
+ * What is sent again, with the same ids; give one of these. All events `since` a time or of the
+ * `last_s` seconds; some `events` by their ids, which may be dead letters; or all
+ * `dead_letters`. A chat can only replay by time.
+ */
+export interface ReplayInput {
+  since?: string | null;
+  last_s?: number | null;
+  events?: string[];
+  dead_letters?: boolean;
+}
+
 export interface ReplicaView {
   name: string;
   url: string;
@@ -4119,6 +4216,15 @@ export interface SchedulePatchInput {
 export interface SecondFactorSecret {
   secret: string;
   uri: string;
+}
+
+/**
+ * `secret` is the new one; one is made if none is given. `keep` is `present` by default, but has
+ * to be given while two secrets sign.
+ */
+export interface SecretRotationInput {
+  secret?: string | null;
+  keep?: KeptSecretInput | null;
 }
 
 /**
@@ -5177,6 +5283,12 @@ export interface WayBackJournal {
   was_running: boolean;
 }
 
+export interface WebhookList {
+  items: WebhookView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
 /**
  * `hosts` replaces all hosts to which tenants' webhooks may lead. Each is a name or an address,
  * with the port unless that is 443. `*.example.com` stands for all names that end so, over https
@@ -5184,6 +5296,26 @@ export interface WayBackJournal {
  */
 export interface WebhookSettingsPatchInput {
   hosts?: string[] | null;
+}
+
+/**
+ * `tenant` is null for the cluster's own. `url` is shown without its query, and that of a chat
+ * without its path. `secret` is only in the answers to a creation and a rotation; the one before
+ * it signs, too, until `earlier_secret_until`.
+ */
+export interface WebhookView {
+  id: string;
+  name: string;
+  tenant: string | null;
+  created_at: string;
+  url: string;
+  form: Form;
+  kinds: string[];
+  objects: string[];
+  delivery: DeliveryView;
+  dead_letters: number;
+  earlier_secret_until: string | null;
+  secret: string | null;
 }
 
 export type Weekday = "friday" | "monday" | "saturday" | "sunday" | "thursday" | "tuesday" | "unknown" | "wednesday";

@@ -1,0 +1,1 @@
+"""Implements the commands for webhooks and sinks."""
