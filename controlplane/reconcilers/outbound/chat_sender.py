@@ -18,9 +18,10 @@ from controlplane.outbound.event_words import EVENTS_PAGE
 from controlplane.outbound.port import NotTaken
 from controlplane.outbound.webhook_client import WebhookClient, message_id
 from controlplane.reconcilers.outbound.feed import before
-from controlplane.reconcilers.outbound.sender import Outside, Sender, selection_of
+from controlplane.reconcilers.outbound.sender import Outside, Sender
 from controlplane.reconcilers.outbound.window import may_be_the_cause
 from controlplane.reconcilers.term_parts import TermParts
+from controlplane.services.outbound.selection import selection_of
 from shared.identity import Tenant
 from shared.model import DEFAULT_TENANT, Event, Node
 from shared.webhooks import Position, Webhook

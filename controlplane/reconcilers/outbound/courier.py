@@ -17,9 +17,10 @@ from controlplane.outbound.port import NotTaken
 from controlplane.outbound.webhook_client import WebhookClient, message_id, standard_body
 from controlplane.reconcilers.outbound.feed import before, gap_event
 from controlplane.reconcilers.outbound.outage import PAUSE_MAX_S, WHY_CHARS_MAX
-from controlplane.reconcilers.outbound.sender import Outside, Sender, selection_of
+from controlplane.reconcilers.outbound.sender import Outside, Sender
 from controlplane.reconcilers.outbound.window import Waiting, Window, may_be_the_cause
 from controlplane.reconcilers.term_parts import TermParts
+from controlplane.services.outbound.selection import selection_of
 from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.views import event_view
 from shared.errors import Unavailable

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import abc
 from collections.abc import Callable
-from functools import partial
 
 from msgspec import Struct
 
 from controlplane.commands.outbound.deliveries import NoteOutcomes
 from controlplane.outbound.port import WebhookWire
+from controlplane.outbound.sink_port import NoSinks, SinkWire
 from controlplane.reconcilers.outbound.feed import Feed, Selects
 from controlplane.reconcilers.outbound.outage import Outage
 from controlplane.reconcilers.term_parts import TermParts
-from controlplane.store.history_filter import EntryFilter, Owners, matches
 from controlplane.store.history_reader import HistoryReader
 from shared.webhooks import (
     POSITIONS,
@@ -21,7 +20,6 @@ from shared.webhooks import (
     Position,
     Positions,
     Subscription,
-    Webhook,
     position_of,
 )
 
@@ -33,15 +31,7 @@ class Outside(Struct, frozen=True, kw_only=True):
     webhooks: WebhookWire
     cell: str
     console: Callable[[], str]
-
-
-def selection_of(webhook: Webhook) -> Selects:
-    """Return what selects a webhook's events: those that its tenant sees, by its filters."""
-    owners = Owners((webhook.tenant,)) if webhook.tenant else Owners(None, cell=True)
-    wanted = EntryFilter(
-        owners=owners, objects=webhook.objects, names=webhook.objects, kinds=webhook.kinds
-    )
-    return partial(matches, wanted=wanted)
+    sinks: SinkWire = NoSinks()
 
 
 class Sender(abc.ABC):
