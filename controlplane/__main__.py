@@ -23,6 +23,7 @@ from controlplane.config import DEFAULT_CONFIG, ControlPlaneConfig
 from controlplane.images.download import fetcher
 from controlplane.images.files import ImageFolder
 from controlplane.ledger.files import LedgerFolder
+from controlplane.outbound.sink_wire import NetworkSinks
 from controlplane.outbound.webhook_wire import HttpWebhooks
 from controlplane.ovn.databases import OvnDatabases
 from controlplane.pki import end_of
@@ -143,6 +144,7 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
         hashing=password_thread,
         receivers=ConfiguredReceivers(config.alerts, encryptor, clock),
         webhooks=HttpWebhooks(config.alerts, clock),
+        sinks=NetworkSinks(config.alerts),
         prometheus=None if config.prometheus is None else PrometheusQuery(config.prometheus),
         vaults=TlsVaults(bootstrap.cluster.cell, _tls_files(config), agents_ca),
         ovn=_ovn(config, agents_ca, clock),

@@ -308,6 +308,7 @@ class ControlPlane:
             outside=Outside(
                 reader=HistoryReader(self.state, ports.history, self._reads),
                 webhooks=ports.webhooks,
+                sinks=ports.sinks,
                 cell=ports.bootstrap.cluster.cell,
                 console=lambda: public_url_or(self.state, settings.url),
             ),
@@ -440,6 +441,7 @@ class ControlPlane:
             receivers=self._ports.receivers,
             vaults=self._ports.vaults,
             webhooks=self._ports.webhooks,
+            sinks=self._ports.sinks,
             peer_history=self._reads,
             forecasts=self._forecasts,
             ledger=self.ledger,

@@ -8,6 +8,7 @@ from shared.admission import Admission, JoinToken
 from shared.alerts import Alert, AlertRoute, Silence
 from shared.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.cloud_init import SealedSeed, SshKey
+from shared.event_sinks import EventSink
 from shared.flavors import Flavor
 from shared.idempotency import IdempotencyRecord
 from shared.identity import (
@@ -93,6 +94,7 @@ REGISTERED: dict[type[Record], Registration] = {
     Import: Registration("import", _CELL_VIEWERS, _CELL_OPERATORS),
     PriceList: Registration("price-list", _VIEWERS, _CELL_ADMINS),
     Webhook: Registration("webhook", Access(Role.TENANT_ADMIN, Role.VIEWER), _TENANT_ADMINS),
+    EventSink: Registration("event-sink", _CELL_ADMINS, _CELL_ADMINS),
 }
 RESOURCES: dict[type[Record], str] = {kind: known.word for kind, known in REGISTERED.items()}
 OTHERS: tuple[type[Record], ...] = (
@@ -123,7 +125,7 @@ OTHERS: tuple[type[Record], ...] = (
 )
 
 # The records for which the leader sends history.
-SUBSCRIPTIONS: tuple[type[Subscription], ...] = (Webhook,)
+SUBSCRIPTIONS: tuple[type[Subscription], ...] = (Webhook, EventSink)
 
 # The records that decide who may do what; the cluster's says for how long.
 IDENTITY: frozenset[type[Record]] = frozenset(

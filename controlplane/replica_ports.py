@@ -19,6 +19,7 @@ from controlplane.leader import Bootstrap
 from controlplane.ledger.files import LedgerFiles, LedgerMemory
 from controlplane.ledger.times import LedgerTimes
 from controlplane.outbound.port import NoWebhooks, WebhookWire
+from controlplane.outbound.sink_port import NoSinks, SinkWire
 from controlplane.ovn.port import Databases, NoOvn
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.replica_images import ReplicaImagePorts
@@ -102,3 +103,4 @@ class ReplicaPorts(Struct, frozen=True):
     ledger_files: LedgerFiles = field(default_factory=LedgerMemory)
     ledger_work: Offload = inline
     webhooks: WebhookWire = NoWebhooks()
+    sinks: SinkWire = NoSinks()

@@ -32,6 +32,7 @@ from controlplane.images.download import fetcher
 from controlplane.images.files import ImageFolder
 from controlplane.images.settings import ImageSettings
 from controlplane.issuer import VAULT_LIFETIME, Issuer
+from controlplane.outbound.sink_wire import NetworkSinks
 from controlplane.outbound.webhook_wire import HttpWebhooks
 from controlplane.ovn.port import Databases
 from controlplane.ovn.simulated import SimulatedOvn
@@ -169,6 +170,7 @@ class _Replica:
             hashing=self._passwords,
             receivers=ConfiguredReceivers(AlertSettings(), encryptor, SystemClock()),
             webhooks=HttpWebhooks(AlertSettings(), SystemClock()),
+            sinks=NetworkSinks(AlertSettings()),
             vaults=vaults,
             ovn=ovn,
         )

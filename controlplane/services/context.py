@@ -19,6 +19,7 @@ from controlplane.images.sources import ImageSources
 from controlplane.issuer import CertificateIssuer
 from controlplane.ledger.port import LedgerReader, NoLedger
 from controlplane.outbound.port import NoWebhooks, WebhookWire
+from controlplane.outbound.sink_port import NoSinks, SinkWire
 from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
 from controlplane.services.console_tickets import ConsoleTickets
@@ -344,6 +345,7 @@ class Context(Struct, frozen=True):
     vm_days: GatherRows = no_rows
     ledger: LedgerReader = NoLedger()
     webhooks: WebhookWire = NoWebhooks()
+    sinks: SinkWire = NoSinks()
     peer_history: PeerHistory = NoPeers()
     budgets: Callable[[], list[BudgetUse] | None] = list
     forecasts: KeptForecasts = field(default_factory=KeptForecasts)

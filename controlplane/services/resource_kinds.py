@@ -14,6 +14,7 @@ from controlplane.services.identity.accounts import SERVICE_ACCOUNTS, USERS
 from controlplane.services.identity.tenants import TENANTS
 from controlplane.services.imports.imports import IMPORTS
 from controlplane.services.imports.sources import IMPORT_SOURCES
+from controlplane.services.outbound.sinks import EVENT_SINKS
 from controlplane.services.outbound.webhooks import WEBHOOKS
 from controlplane.services.resources.flavors import FLAVORS
 from controlplane.services.resources.images import IMAGES
@@ -51,4 +52,5 @@ RESOURCE_KINDS: tuple[ResourceKind[Any, Any, Any], ...] = (
     IMPORTS,
     PRICE_LISTS,
     WEBHOOKS,
+    EVENT_SINKS,
 )

@@ -38,7 +38,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "recommendation": ("AppliedView", "DismissedView", "RecommendationList"),
     "usage": ("SeriesView", "UsageView"),
     "alert": ("AlertRouteView", "AlertView", "SilenceView"),
-    "webhook": ("DeadLetterList", "WebhookView"),
+    "webhook": ("DeadLetterList", "EventSinkView", "WebhookView"),
     "backup": ("BackupPlanView", "BackupTargetView", "BackupView", "VaultView"),
     "standby": ("StandbySummary", "StandbyView", "VmCopiesView"),
     "imports": ("HostKeyView", "ImportPlanView", "ImportSourceView", "ImportView"),

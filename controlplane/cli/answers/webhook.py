@@ -36,6 +36,25 @@ class DeliveryView(Struct, frozen=True):
     quiet_until: datetime | None = None
 
 
+class EventSinkView(Struct, frozen=True):
+    id: str = ""
+    name: str = ""
+    created_at: datetime | None = None
+    type: str = ""
+    url: str = ""
+    events: bool = False
+    audit: bool = False
+    kinds: tuple[str, ...] = ()
+    objects: tuple[str, ...] = ()
+    tenants: tuple[str, ...] = ()
+    user: str | None = None
+    stream: str | None = None
+    subject: str | None = None
+    max_bytes: int | None = None
+    max_days: int | None = None
+    delivery: DeliveryView = DeliveryView()
+
+
 class WebhookView(Struct, frozen=True):
     id: str = ""
     name: str = ""

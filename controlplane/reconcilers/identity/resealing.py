@@ -13,6 +13,7 @@ from controlplane.alerts.route_secret import key_of, with_key
 from controlplane.commands.cluster.resealing import Reseal
 from controlplane.encryption import Encryptor, Sealed
 from controlplane.outbound import secrets as webhook_secrets
+from controlplane.outbound.sink_secret import sink_password, with_sink_password
 from controlplane.power.passwords import password_of, with_password
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.identity.second_factor import secret_of, with_secret
@@ -22,6 +23,7 @@ from controlplane.state import ClusterState
 from shared.alerts import AlertRoute
 from shared.cloud_init import SealedSeed, owner_of
 from shared.errors import NovacronError
+from shared.event_sinks import EventSink
 from shared.identity import SigningKey, User
 from shared.model import Node, Record
 from shared.sign_on import IdentityProvider
@@ -115,6 +117,10 @@ def _reseal_webhook(encryptor: Encryptor, webhook: Webhook) -> Webhook:
     return webhook_secrets.with_secret(encryptor, webhook, secret)
 
 
+def _reseal_sink(encryptor: Encryptor, sink: EventSink) -> EventSink:
+    return with_sink_password(encryptor, sink, sink_password(encryptor, sink))
+
+
 def _reseal_provider(encryptor: Encryptor, provider: IdentityProvider) -> IdentityProvider:
     sealed = sealed_secret(encryptor, provider.issuer, client_secret(encryptor, provider))
     return replace(provider, key_id=sealed.key_id, secret=sealed.data)
@@ -127,5 +133,6 @@ ALL = (
     Secrets(User, lambda user: () if user.totp is None else (user.totp.key_id,), _reseal_user),
     Secrets(AlertRoute, lambda route: (route.key_id,) if route.secret else (), _reseal_route),
     Secrets(Webhook, lambda webhook: (webhook.key_id,), _reseal_webhook),
+    Secrets(EventSink, lambda sink: (sink.key_id,) if sink.secret else (), _reseal_sink),
     Secrets(IdentityProvider, lambda it: (it.key_id,) if it.secret else (), _reseal_provider),
 )

@@ -14,9 +14,12 @@ from controlplane.outbound.port import NotTaken
 from controlplane.reconcilers.outbound.chat_sender import ChatSender
 from controlplane.reconcilers.outbound.courier import Courier
 from controlplane.reconcilers.outbound.sender import Outside, Sender
+from controlplane.reconcilers.outbound.stream_sender import StreamSender
+from controlplane.reconcilers.outbound.syslog_sender import SyslogSender
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.record_kinds import SUBSCRIPTIONS
 from shared.errors import LeadershipLost, NovacronError
+from shared.event_sinks import EventSink, SinkType
 from shared.webhooks import POSITIONS, Form, Positions, Subscription, Webhook
 
 log = logging.getLogger(__name__)
@@ -26,6 +29,9 @@ AFTER_DEFECT_S = 30.0
 
 
 def sender_for(term: TermParts, outside: Outside, subscription: Subscription) -> Sender:
+    if isinstance(subscription, EventSink):
+        sender = StreamSender if subscription.type is SinkType.NATS else SyslogSender
+        return sender(term, outside, subscription)
     assert isinstance(subscription, Webhook), "there are no other subscriptions"
     if subscription.form is not Form.STANDARD:
         return ChatSender(term, outside, subscription)

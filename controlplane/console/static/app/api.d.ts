@@ -154,6 +154,10 @@ export interface Answers {
   "POST /webhooks": WebhookView;
   "GET /webhooks/{}": WebhookView;
   "DELETE /webhooks/{}": WebhookView;
+  "GET /event-sinks": EventSinkList;
+  "POST /event-sinks": EventSinkView;
+  "GET /event-sinks/{}": EventSinkView;
+  "DELETE /event-sinks/{}": EventSinkView;
   "POST /placement-rules/actions/check": PlacementRuleAnswers;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
   "GET /metrics": UsageList;
@@ -172,6 +176,8 @@ export interface Answers {
   "POST /webhooks/{}/actions/test": WebhookView;
   "POST /webhooks/{}/actions/replay": WebhookView;
   "POST /webhooks/{}/actions/rotate-secret": WebhookView;
+  "POST /event-sinks/{}/actions/test": EventSinkView;
+  "POST /event-sinks/{}/actions/replay": EventSinkView;
   "GET /backup-summary": BackupSummary;
   "POST /backup-targets/actions/adopt": BackupTargetView;
   "POST /vault-enrolments": VaultEnrolmentView;
@@ -301,10 +307,12 @@ export interface Bodies {
   "POST /imports": NewImportInput;
   "POST /price-lists": NewPriceListInput;
   "POST /webhooks": NewWebhookInput;
+  "POST /event-sinks": NewEventSinkInput;
   "POST /placement-rules/actions/check": ExpressionCheckInput;
   "PATCH /cluster/settings": SettingsPatchInput;
   "POST /webhooks/{}/actions/replay": ReplayInput;
   "POST /webhooks/{}/actions/rotate-secret": SecretRotationInput;
+  "POST /event-sinks/{}/actions/replay": SinkReplayInput;
   "POST /backup-targets/actions/adopt": AdoptedBackupTargetInput;
   "POST /vault-enrolments": VaultEnrolmentInput;
   "POST /vms/{}/actions/backup": NewBackupInput;
@@ -1322,6 +1330,35 @@ export interface EventList {
   items: EventView[];
   next_cursor: string | null;
   revision: string;
+}
+
+export interface EventSinkList {
+  items: EventSinkView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/**
+ * Gets `events`, `audit` records, or both. `tenants` are names; empty for all. `user`, `stream`,
+ * `subject` and the bounds of a new stream are null for a log server.
+ */
+export interface EventSinkView {
+  id: string;
+  name: string;
+  created_at: string;
+  type: SinkType;
+  url: string;
+  events: boolean;
+  audit: boolean;
+  kinds: string[];
+  objects: string[];
+  tenants: string[];
+  user: string | null;
+  stream: string | null;
+  subject: string | null;
+  max_bytes: number | null;
+  max_days: number | null;
+  delivery: DeliveryView;
 }
 
 /**
@@ -2654,6 +2691,28 @@ export interface NewDiskInput {
   limits?: IoLimitsInput;
 }
 
+/**
+ * Gets the cluster's history from now on. `url` is `syslog://HOST:PORT` or `nats://HOST:PORT`,
+ * both with TLS; `syslog+tcp` and `nats+tcp` do without, on loopback. A log server gets events
+ * and audit records, or `only` one of them; NATS gets events. `kinds` and `objects` filter as in
+ * `GET /events`, and `tenants` are names or ids. The others are for NATS. The `stream` is by
+ * default `novacron-CELL-NAME`. If it is missing, it is made with the bounds `max_bytes` (1 GiB)
+ * and `max_days` (7).
+ */
+export interface NewEventSinkInput {
+  name: string;
+  url: string;
+  kinds?: string[];
+  objects?: string[];
+  tenants?: string[];
+  only?: "audit" | "events" | null;
+  user?: string | null;
+  password?: string | null;
+  stream?: string | null;
+  max_bytes?: number | null;
+  max_days?: number | null;
+}
+
 /** A VM size to create; `root_gib` is the size of a VM's first disk. */
 export interface NewFlavorInput {
   name: string;
@@ -3262,7 +3321,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "flavor" | "identity-provider" | "image" | "import" | "import-source" | "network" | "node" | "operation" | "placement-rule" | "price-list" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume" | "webhook";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "event-sink" | "flavor" | "identity-provider" | "image" | "import" | "import-source" | "network" | "node" | "operation" | "placement-rule" | "price-list" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume" | "webhook";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -4418,6 +4477,14 @@ export interface SilenceView {
   comment: string;
   by: string;
 }
+
+/** A log server gets again what is `since` a time, or of the `last_s` seconds; give one. */
+export interface SinkReplayInput {
+  since?: string | null;
+  last_s?: number | null;
+}
+
+export type SinkType = "nats" | "syslog" | "unknown";
 
 export interface SnapshotList {
   items: SnapshotView[];
