@@ -42,6 +42,16 @@ _PHRASES = {
     "vm.leftover": "left files on its node",
     "vm.unproven": "waits after the restore",
     "vm.not_found": "was not found after the restore",
+    "vm.disk_moved": "has a disk in another pool",
+    "vm.nic_added": "got a NIC",
+    "vm.nic_removed": "lost a NIC",
+    "vm.resize_postponed": "keeps its size for now",
+    "node.lost": "is being removed as lost",
+    "node.declared_gone": "was declared gone",
+    "node.switched_on": "was switched on again",
+    "node.power_unreachable": "has power devices that do not answer",
+    "node.power_reachable": "has power devices that answer again",
+    "node.unrecorded_vms": "has VMs without a record",
     "node.silent": "is silent",
     "node.off": "is off",
     "node.booted": "has booted",
@@ -66,6 +76,10 @@ _PHRASES = {
     "alert.resolved": "is over",
     "api_key.ending": "ends soon",
     "backup.damaged": "is damaged",
+    "import.old_runs": "has two guests: somebody has started the old one again",
+    "import.went_back": "went back to its old guest",
+    "user.password_changed": "has a new password",
+    "failing": "takes no messages",
     "start_requested": "is to start",
     "stop_requested": "is to stop at once",
     "shutdown_requested": "is to shut down",
@@ -91,7 +105,10 @@ _PHRASES = {
     "recovered": "works again",
 }
 # The last words of kinds that a storm must not hide.
-_BAD_ENDS = ("failed", "crashed", "lost", "lost_with_node", "silent", ".off", "damaged", "fired")
+_BAD_ENDS = (
+    *("failed", "failing", "crashed", "damaged", "fired", "unusable", "unreachable"),
+    *("lost", "lost_with_node", "silent", ".off", "was_not_off", "old_runs"),
+)
 _DETAILS = ("summary", "detail", "why", "reason")
 # The word before a node, by the kind of event and the key of its data.
 _NODES = {
@@ -109,6 +126,7 @@ _PAGES = {
     "alert": "/",
     "backup": "/backups",
     "standby": "/standbys",
+    "webhook": "/webhooks",
     "price_list": "/costs?tab=prices",
     "user": "/access?tab=users",
     "service_account": "/access?tab=service-accounts",
@@ -145,6 +163,8 @@ def predicate_of(event: Event, names: Mapping[str, str]) -> str:
     if node := names.get(str(data.get(key))):
         text += f" {preposition} {node}"
     detail = next((data[key] for key in _DETAILS if data.get(key)), None)
+    if isinstance(changed := data.get("changed"), list | tuple) and changed:
+        detail = ", ".join(map(str, changed))
     return f"{text} ({cut(detail, DETAIL_CHARS_MAX)})" if isinstance(detail, str) else text
 
 

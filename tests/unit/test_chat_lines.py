@@ -41,6 +41,7 @@ def shown(text):
     ("happened", "text", "page"),
     [
         (event("vm.crashed", detail="out of memory"), "VM web crashed (out of memory)", "/vms/web"),
+        (event("vm.changed", changed=["labels"]), "VM web was changed (labels)", "/vms/web"),
         (event("vm.deleted"), "VM web was deleted", EVENTS),
         (event("node.silent", "n1"), "Node n1 is silent", "/nodes/n1"),
         (
