@@ -1,4 +1,4 @@
-"""What a chat shows: plain words, a link to the console, and nothing that users have forged."""
+"""A chat shows plain words, a link to the console, and nothing that users have forged."""
 
 import json
 import re
