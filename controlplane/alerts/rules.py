@@ -376,6 +376,16 @@ RULES: tuple[AlertRule, ...] = (
         summary="VMs of tenant {tenant} without a recent copy by standby {standby}: {value}",
     ),
     AlertRule(
+        name="events_undelivered",
+        figure="novacron_undelivered_minutes",
+        by=("receiver", "name", "cause"),
+        above=0,
+        # A receiver's machine reboots in less, and nothing is lost meanwhile.
+        for_s=10 * MINUTE_S,
+        severity=Severity.WARNING,
+        summary="The {receiver} {name} {cause}, and is {value} minutes behind",
+    ),
+    AlertRule(
         name="budget_used",
         figure="novacron_budget_used_percent",
         by=("tenant",),

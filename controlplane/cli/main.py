@@ -92,6 +92,8 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
         "See which VMs and volumes hold more, or less, than they need.",
     ),
     "alert": ("alert.commands", "alert", "Show what is wrong, and silence alerts."),
+    "webhook": ("outbound.webhook", "webhook", "Send events to other programs and to chats."),
+    "sink": ("outbound.sink", "sink", "Send events and audit records to syslog or NATS."),
     "events": ("cluster.events", "events", "Show past events, or follow new ones."),
     "doctor": ("cluster.doctor", "doctor", "Find problems in the cell and suggest remedies."),
     "top": ("cluster.top", "top", "Show how much CPU, memory and I/O nodes and VMs use."),

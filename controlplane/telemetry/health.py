@@ -105,6 +105,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("tenant", "standby"),
         "VMs whose newest copy is older than four intervals of their standby.",
     ),
+    "novacron_undelivered_minutes": (
+        ("receiver", "name", "cause"),
+        "How far a sink or a webhook of the cluster is behind for this cause; 0 without it.",
+    ),
     "novacron_budget_used_percent": (
         ("tenant",),
         "A tenant's costs in this month so far, as a share of its budget.",
@@ -181,6 +185,7 @@ class HealthSources(Struct, frozen=True, kw_only=True):
     store: Callable[[], StoreHealth | None]
     due_orders: Callable[[], Rows | None] = lambda: None
     budgets: Callable[[], list[BudgetUse] | None] = list
+    undelivered: Callable[[datetime], Rows] = lambda _: {}
 
 
 class HealthFigures:
@@ -218,6 +223,7 @@ class HealthFigures:
             (stored.record.name,): int(stored.record.old_runs_since is not None)
             for stored in self._state.all_of(Import)
         }
+        rows["novacron_undelivered_minutes"] = self._sources.undelivered(now)
         rows |= _of_budgets(self._sources.budgets())
         if (due := self._sources.due_orders()) is not None:
             rows["novacron_order_due"] = due

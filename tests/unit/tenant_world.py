@@ -19,6 +19,7 @@ from controlplane.commands.costs.price_lists import CreatePriceList
 from controlplane.commands.identity.accounts import CreateAccount, SetRole
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.node.admission import MakeJoinToken
+from controlplane.commands.outbound.webhooks import CreateWebhook
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.rebalance.requests import RequestRebalance
 from controlplane.commands.resources.flavors import CreateFlavor
@@ -34,6 +35,7 @@ from controlplane.commands.standby.standbys import CreateStandby
 from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.migrations import RequestMigration
 from controlplane.commands.vm.vms import CreateVm
+from controlplane.outbound.secrets import WebhookSecret, with_secret
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.services.context import ConsoleLine
 from controlplane.services.dry_run import dry_run
@@ -66,6 +68,7 @@ from shared.sign_on import GroupRole, IdentityProvider
 from shared.spec_patch import SpecParts
 from shared.standbys import Standby
 from shared.templates import Template
+from shared.webhooks import Position, Webhook
 from tests.sign_on.own_provider import CLIENT_ID, ISSUER
 from tests.unit.api_world import BORN, SECRET, SYSTEM, World
 from tests.unit.archived import TARGET, VAULT, archive
@@ -257,6 +260,7 @@ class Cluster:
             "template": world.apply(CreateTemplate(template=template, by=by)),
             "ssh_key": world.apply(AddSshKey(key=key, by=by)),
             "standby": world.apply(CreateStandby(standby=standby, by=by)),
+            "webhook": add_webhook(world, f"{name}-webhook", tenant),
             "service_account": program_id,
             "api_key": key_id_of(token_of(world, program_id, f"{name}-api-key")),
             "tenant": tenant,
@@ -330,6 +334,15 @@ def make_user(world: World, name: str, roles: dict[str, Role]) -> str:
     for tenant, role in roles.items():
         world.apply(SetRole(account_id=user_id, tenant=tenant, role=role, by=SYSTEM))
     return user_id
+
+
+def add_webhook(world: World, name: str, tenant: str) -> str:
+    url = f"https://{name}.example.com/in"
+    webhook = Webhook(
+        id="", name=name, tenant=tenant, created_at=BORN, url=url, start=Position(0, BORN)
+    )
+    sealed = with_secret(world.context.encryptor, webhook, WebhookSecret(url=url, key=b"key"))
+    return world.apply(CreateWebhook(webhook=sealed, by=SYSTEM))
 
 
 def key_id_of(token: str) -> str:

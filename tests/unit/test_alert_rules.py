@@ -43,6 +43,8 @@ NAMES = {
     "tenant": "red",
     "standby": "db",
     "import": "web",
+    "receiver": "webhook",
+    "cause": "down",
     "owner": "ci",
     "key": "deploy",
     "key_id": "key-1",

@@ -34,7 +34,7 @@ from shared.sign_on import Guesses, IdentityProvider, LogOut
 from shared.standbys import Standby, StandbySeries
 from shared.templates import Template
 from shared.volumes import Volume
-from shared.webhooks import Backlog, DeadLetters, Positions
+from shared.webhooks import Backlog, DeadLetters, Positions, Webhook
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     backups = [BackupPlan, BackupSeries, BackupTarget, Vault, Standby, StandbySeries]
     accounts = [Tenant, User, ServiceAccount, Session, LoginLink, Preferences, SigningKey, Share]
     known = [*state, *library, *alerts, *backups, *accounts, Import, ImportSource]
-    known += [Dismissals]
+    known += [Dismissals, Webhook]
     known += [IdentityProvider, Guesses, LogOut]
     known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
     assert not set(below) - set(known), "add the new kind to this test"

@@ -32,6 +32,7 @@ from controlplane.services.checks.placement_rules import check_placement_rules
 from controlplane.services.checks.proxies import check_keys_at_proxies, check_untrusted_proxies
 from controlplane.services.checks.sign_on import check_sign_on
 from controlplane.services.checks.standbys import check_standbys
+from controlplane.services.checks.subscriptions import check_subscriptions
 from controlplane.services.checks.vms import check_vm
 from controlplane.services.cluster.cluster import show_cluster
 from controlplane.services.cluster.settings import SettingsView, get_settings
@@ -61,8 +62,9 @@ _recent_ends: WeakKeyDictionary[ClusterState, Recent[list[KeyEnd]]] = WeakKeyDic
 async def list_findings(context: Context, principal: Principal) -> FindingList:
     """Return what is wrong or soon will be, and what is well; the worst first.
 
-    Users of a tenant get the findings of its VMs and its budget only. Everybody gets those of their
-    own API keys, and of those that they may delete. Raises Forbidden, Unavailable.
+    Users of a tenant get the findings of its VMs and its budget only, its administrators also those
+    of its webhooks. Everybody gets those of their own API keys, and of those that they may delete.
+    Raises Forbidden, Unavailable.
     """
     shared = await _of_scope(context, principal)
 
@@ -74,6 +76,7 @@ async def list_findings(context: Context, principal: Principal) -> FindingList:
     own = findings_of(check_key_ends(context, principal, ends, context.clock.now()))
     own += findings_of(check_keys_at_proxies(context, principal))
     own += findings_of(check_budgets(context, principal))
+    own += findings_of(check_subscriptions(context.state, principal, context.clock.now()))
     return FindingList(at=shared.at, items=worst_first((*shared.items, *own)))
 
 

@@ -26,6 +26,8 @@ _NOUNS = {
     "volume": "volume",
     "placement-rule": "placement rule",
     "alert-route": "alert route",
+    "webhook": "webhook",
+    "event-sink": "sink",
     "vault": "vault",
     "backup-target": "backup target",
     "backup-plan": "backup plan",

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.alerts.chat import webhook_test_body
+from controlplane.alerts.chat import webhook_test_body, without_path
 from controlplane.alerts.port import DeliveryFailed
 from controlplane.alerts.webhook import secret_text, signing_key
 from controlplane.commands.outbound.webhooks import (
@@ -285,14 +285,16 @@ def _shown_url(new: NewWebhook, faults: list[FieldError]) -> str:
         if all(each.pointer != "/url" for each in faults):
             faults.append(FieldError("/url", "bad_format", "is not a URL"))
         return ""
-    origin = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
     if new.form is not Form.STANDARD:
-        return f"{origin}/…"
+        return without_path(new.url)
+    origin = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
     return f"{origin}{parts.path}{'?…' if parts.query else ''}"
 
 
 def _test_body(context: Context, principal: Principal, webhook: Webhook, test_id: str) -> bytes:
     """Return a message that looks like that of an event, so that receivers can read it."""
+    if webhook.form is not Form.STANDARD:
+        return webhook_test_body(webhook.form, webhook.name, public_url(context))
     if webhook.form is not Form.STANDARD:
         return webhook_test_body(webhook.form, webhook.name, public_url(context))
     now = context.clock.now()

@@ -1,0 +1,287 @@
+"""Implements `novacron webhook`: which programs and chats get events."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Any
+
+import click
+
+from controlplane.cli.answers.webhook import DeadLetterList, WebhookView
+from controlplane.cli.core import output as out
+from controlplane.cli.core.client import Response, path_of
+from controlplane.cli.core.invocation import (
+    Duration,
+    Invocation,
+    for_each,
+    output_option,
+    pass_invocation,
+)
+from controlplane.cli.core.named_resources import add_resource_commands
+from controlplane.cli.core.output import Format, Output, Table
+from shared.text_files import read_given
+
+_secret_option = click.option(
+    "--secret-file",
+    metavar="FILE",
+    help="File with the secret that signs messages, - for standard input.  [default: a new one]",
+)
+
+
+class SinceOption(click.ParamType[dict[str, object]]):
+    """A duration, or a time; that is local unless it has a zone."""
+
+    name = "when"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> dict[str, object]:
+        try:
+            if re.match(r"\d{4}-", value):
+                return {"since": datetime.fromisoformat(value).astimezone().isoformat()}
+            return {"last_s": Duration().convert(value, param, ctx)}
+        except (ValueError, OverflowError, click.BadParameter):
+            hint = "write 90m, 2h, 7d or 2026-03-02T10:00Z"
+            self.fail(f"{value!r} is neither a duration nor a time; {hint}", param, ctx)
+
+
+@click.group()
+def webhook() -> None:
+    """Send events to other programs and to chats."""
+
+
+@webhook.command("create")
+@click.argument("name", metavar="WEBHOOK")
+@click.argument("url", metavar="URL")
+@click.option(
+    "--kind", "kinds", metavar="KIND", multiple=True, help="Only this, such as 'vm.*'; repeatable."
+)
+@click.option(
+    "--object",
+    "objects",
+    metavar="NAME",
+    multiple=True,
+    help="Only events of this: an ID, or a name, also of a later object; repeatable.",
+)
+@click.option("--cluster", is_flag=True, help="Send the events of all tenants and of the cluster.")
+@click.option(
+    "--form",
+    "shape",
+    type=click.Choice(("standard", "chat", "teams")),
+    default="standard",
+    show_default=True,
+    help="Signed events for a program, lines for a chat, or cards for Microsoft Teams.",
+)
+@_secret_option
+@output_option
+@pass_invocation
+def create(
+    invocation: Invocation,
+    name: str,
+    url: str,
+    kinds: tuple[str, ...],
+    objects: tuple[str, ...],
+    cluster: bool,
+    shape: str,
+    secret_file: str | None,
+    form: str | None,
+) -> None:
+    """Create a webhook for the tenant's events from now on, and print its new secret.
+
+    Then try it: novacron webhook test WEBHOOK.
+    """
+    output = invocation.output(form)
+    body = {"name": name, "url": url, "kinds": kinds, "objects": objects, "cluster": cluster}
+    body |= {"form": shape, **_given_secret(secret_file)}
+    answer = invocation.client.post(path_of("webhooks"), body)
+    made = answer.decode(WebhookView)
+    events = f"events ({_filters(made)})" if kinds or objects else "all events"
+    line = f"{name} created: {events} of the {'cluster' if cluster else 'tenant'} go to {made.url}"
+    is_made = shape == "standard" and secret_file is None
+    _print(invocation, output, answer, line, has_secret=is_made)
+
+
+@webhook.command("test")
+@click.argument("names", metavar="WEBHOOK...", nargs=-1, required=True)
+@pass_invocation
+def send_test(invocation: Invocation, names: tuple[str, ...]) -> None:
+    """Send a test message.
+
+    If it arrives, all that waits follows at once, also after the answer 410.
+    """
+
+    def send(name: str) -> None:
+        answer = invocation.client.post(path_of("webhooks", name, "actions", "test"), {})
+        invocation.terminal.print(f"{name}: the test has reached {answer.decode(WebhookView).url}")
+
+    for_each(names, send)
+
+
+@webhook.command("replay")
+@click.argument("name", metavar="WEBHOOK")
+@click.argument("events", metavar="[EVENT]...", nargs=-1)
+@click.option(
+    "--since", type=SinceOption(), help="All events since then, such as 2h or 2026-03-02T10:00Z."
+)
+@click.option("--dead-letters", is_flag=True, help="All dead letters.")
+@pass_invocation
+def replay(
+    invocation: Invocation,
+    name: str,
+    events: tuple[str, ...],
+    since: dict[str, object] | None,
+    dead_letters: bool,
+) -> None:
+    """Send events again, with the same IDs: since a time, by ID, or the dead letters."""
+    if sum(map(bool, (events, since, dead_letters))) != 1:
+        raise click.UsageError("give one of these: IDs of events, --since, --dead-letters")
+    body = since or ({"events": events} if events else {"dead_letters": True})
+    answer = invocation.client.post(path_of("webhooks", name, "actions", "replay"), body)
+    delivery = answer.decode(WebhookView).delivery
+    if since:
+        invocation.terminal.print(f"{name}: the events since then are sent again")
+    else:
+        waiting = delivery.refused + delivery.replays
+        invocation.terminal.print(f"{name}: messages that wait to be sent again: {waiting}")
+    if delivery.why:
+        invocation.terminal.tell(f"{name} is {delivery.phase}: {out.printable(delivery.why)}")
+
+
+@webhook.command("dead-letters")
+@click.argument("name", metavar="WEBHOOK")
+@output_option
+@pass_invocation
+def list_dead_letters(invocation: Invocation, name: str, form: str | None) -> None:
+    """List the messages of the last 30 days that were refused for good."""
+    output = invocation.output(form)
+    answer = invocation.client.get(path_of("webhooks", name, "dead-letters"))
+    letters = answer.decode(DeadLetterList).items
+    if output.form is Format.JSON:
+        output.json(answer.body)
+    elif output.form is Format.NAME:
+        output.names([each.id for each in letters])
+    else:
+        rows = tuple(
+            (
+                each.id,
+                each.kind or out.NOTHING,
+                each.object_name or each.object or out.NOTHING,
+                out.stamp(each.at),
+                str(each.status or out.NOTHING),
+                each.why,
+            )
+            for each in letters
+        )
+        output.table(Table(("EVENT", "KIND", "OBJECT", "LAST TRY", "STATUS", "REASON"), rows))
+
+
+@webhook.command("rotate-secret")
+@click.argument("name", metavar="WEBHOOK")
+@_secret_option
+@click.option(
+    "--keep",
+    type=click.Choice(("present", "earlier", "none")),
+    help="Which secret signs beside the new one: none if it has leaked. Needed while two sign.  "
+    "[default: present]",
+)
+@output_option
+@pass_invocation
+def rotate_secret(
+    invocation: Invocation, name: str, secret_file: str | None, keep: str | None, form: str | None
+) -> None:
+    """Print a new secret; the present one signs, too, for a day."""
+    output = invocation.output(form)
+    body = {"keep": keep, **_given_secret(secret_file)}
+    answer = invocation.client.post(path_of("webhooks", name, "actions", "rotate-secret"), body)
+    until = answer.decode(WebhookView).earlier_secret_until
+    old = f"the old one signs, too, until {out.stamp(until)}" if until else "no other one signs"
+    line = f"{name} has a new secret: {old}"
+    _print(invocation, output, answer, line, has_secret=secret_file is None)
+
+
+def _given_secret(file: str | None) -> dict[str, str]:
+    return {} if file is None else {"secret": read_given(file).strip()}
+
+
+def _print(
+    invocation: Invocation, output: Output, answer: Response, line: str, *, has_secret: bool
+) -> None:
+    """Print a webhook that has changed, and the secret that was made for it."""
+    seen = answer.decode(WebhookView)
+    if output.form is Format.JSON:
+        output.json(answer.body)
+    elif output.form is Format.NAME:
+        output.names([seen.name])
+    else:
+        output.line(line)
+    if has_secret and seen.secret is None:
+        keep = " --keep earlier" if seen.earlier_secret_until else " --keep none"
+        invocation.terminal.tell(
+            "its secret was in an answer that was lost, and is not shown again: novacron webhook "
+            f"rotate-secret {seen.name}{keep}"
+        )
+    elif has_secret and seen.secret and output.form is not Format.JSON:
+        output.line(seen.secret)
+        invocation.terminal.tell("keep this secret, by which the receiver checks signatures")
+
+
+def _filters(seen: WebhookView) -> str:
+    kinds, objects = ",".join(seen.kinds) or "all", ",".join(seen.objects)
+    return f"{kinds} of {objects}" if objects else kinds
+
+
+def _table(webhooks: Sequence[WebhookView], now: datetime) -> Table:
+    def row(each: WebhookView) -> tuple[str, ...]:
+        delivery = each.delivery
+        return (
+            each.name,
+            "tenant" if each.tenant else "cluster",
+            _filters(each),
+            each.url,
+            f"{delivery.phase} for {out.age(delivery.since, now)}"
+            if delivery.since
+            else delivery.phase,
+            out.age(delivery.behind_since, now),
+            str(delivery.refused),
+            str(each.dead_letters),
+            delivery.why or out.NOTHING,
+        )
+
+    columns = ("NAME", "OF", "EVENTS", "URL", "STATE", "BEHIND", "REFUSED", "DEAD", "PROBLEM")
+    return Table(columns, tuple(map(row, webhooks)))
+
+
+def _fields(seen: WebhookView) -> list[tuple[str, str]]:
+    delivery = seen.delivery
+    since = f" since {out.stamp(delivery.since)}" if delivery.since else ""
+    behind = delivery.behind_since and f"the events from {out.stamp(delivery.behind_since)} on wait"
+    fields = {
+        "Name": seen.name,
+        "Id": seen.id,
+        "Of": "the tenant" if seen.tenant else "the cluster",
+        "Events": _filters(seen),
+        "URL": seen.url,
+        "Form": seen.form,
+        "State": f"{delivery.phase}{since}",
+        "Problem": delivery.why,
+        "Paused until": delivery.quiet_until and out.stamp(delivery.quiet_until),
+        "Behind": behind or out.NOTHING,
+        "Refused": str(delivery.refused),
+        "To replay": delivery.replays and str(delivery.replays),
+        "Dead letters": str(seen.dead_letters),
+        "Old secret until": seen.earlier_secret_until and out.stamp(seen.earlier_secret_until),
+        "Created": out.stamp(seen.created_at),
+    }
+    return [(label, text) for label, text in fields.items() if text]
+
+
+add_resource_commands(
+    webhook,
+    "webhook",
+    WebhookView,
+    _table,
+    _fields,
+    delete_help="Delete webhooks with their dead letters: they get no further event.",
+)
