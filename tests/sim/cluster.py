@@ -23,6 +23,7 @@ from controlplane.app import ControlPlane
 from controlplane.election import ElectionSettings
 from controlplane.leader import Bootstrap
 from controlplane.ledger.times import LedgerTimes
+from controlplane.outbound.port import NoWebhooks, WebhookWire
 from controlplane.ovn.simulated import OvnTimes, SimulatedOvn
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.sessions import follower_sync
@@ -145,7 +146,8 @@ class SimCluster:
         self.web = Web()
         # Of messages about alerts: a test may set others before the start.
         self.receivers: Receivers = NoReceivers()
-        # Of identity providers, likewise.
+        # Of events, and of identity providers, likewise.
+        self.webhooks: WebhookWire = NoWebhooks()
         self.providers: Wire = NoWire()
         # Its own source: devices that are asked oftener do not change what else happens.
         self.power = PowerDevices(self, random.Random("power devices"))

@@ -177,6 +177,7 @@ class SimReplica:
             encryptor=PlainEncryptor(),
             power=PowerOfProcess(cluster, process),
             receivers=cluster.receivers,
+            webhooks=cluster.webhooks,
             vaults=VaultsOfProcess(cluster.network, process, cluster.vaults),
             ovn=self.ovn,
             providers=cluster.providers,

@@ -53,6 +53,7 @@ from tests.sim.teams import Teams, TeamSettings, recounts
 from tests.sim.trace import Tell, Trace
 from tests.sim.upgrade import EVERY, Upgrade
 from tests.sim.virtual_loop import run_virtual
+from tests.sim.webhooks import Webhooks
 from tests.sim.workload import Workload
 
 # Renewals, heartbeats and looks take most of a quiet cluster's work. They come less often than in
@@ -89,6 +90,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     ``overlays_every`` says the same of overlay networks, and ``rebalances_every`` of rebalancing.
     One of ``midnights_every`` seeds closes a day of the ledger, while replicas' disks fail.
     In one of ``next_sizes_every``, VMs get next sizes and their guests reboot by themselves.
+    ``webhooks`` get the events, also days after all else has come to rest.
     """
 
     operations: int = 60
@@ -106,6 +108,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     stopped_moves: bool = True
     restarts: int = 3
     next_sizes_every: int = 0
+    webhooks: bool = False
     moves: bool = False
     crowded: bool = False
     duration_s: float = 600.0
@@ -172,6 +175,7 @@ class _Run:
         self._overlays: Overlays | None = None
         self._sign_ons: SignOns | None = None
         self._rebalances: Rebalances | None = None
+        self._webhooks: Webhooks | None = None
 
     async def main(self) -> Outcome:
         asyncio.get_running_loop().set_exception_handler(self._callback_failed)
@@ -225,8 +229,19 @@ class _Run:
             self._overlays = Overlays(cluster, replay, self._seed)
             self._overlays.outcomes = workload.client.outcomes
             story = until_one_ends(story, self._overlays.witness.watch())
+        if self._settings.webhooks:
+            story = self._with_webhooks(cluster, workload, story)
         await self._unless_stopped(story)
         return await self._end(cluster, workload, faults)
+
+    async def _with_webhooks(self, cluster: SimCluster, workload: Workload, story: Any) -> None:
+        webhooks = self._webhooks = Webhooks(cluster, self._judge.replay, self._seed, self._stop)
+        webhooks.client.outcomes = workload.client.outcomes
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(webhooks.run(self._settings.duration_s))
+            await story
+        await webhooks.be_away_for_days()
+        await webhooks.settle()
 
     async def _end(self, cluster: SimCluster, workload: Workload, faults: Faults) -> Outcome:
         virtual_s = asyncio.get_running_loop().time()
@@ -429,6 +444,8 @@ class _Run:
             self._imports.take(event)
         if self._overlays is not None and self._violation is None:
             self._overlays.witness.take(event)
+        if self._webhooks is not None and self._violation is None:
+            self._webhooks.witness.take(event)
         if self._aim is not None:
             self._aim.take(event)
         if self._faults is not None:
