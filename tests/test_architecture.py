@@ -188,6 +188,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.store.history",
         "controlplane.store.history_filter",
         "controlplane.store.history_query",
+        "controlplane.store.history_reader",
         "controlplane.store.audit_archive",
         # The commit marker, which has the last link of the audit records.
         "controlplane.store.keys",
