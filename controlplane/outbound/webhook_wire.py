@@ -48,6 +48,9 @@ IDLE_S = 30.0
 # The status decides. The body is read only to use the connection again, which is not worth more.
 BODY_BYTES_MAX = 64 * KIB
 BODY_LIMIT_S = 1.0
+# Between the starts of two TLS handshakes. Each takes milliseconds of the event loop, and a new
+# leader begins up to eight for each webhook: all at once, they would hold up commits for seconds.
+HANDSHAKE_GAP_S = 0.005
 _LABELS = re.compile(r"([a-z0-9_-]+\.)+")
 
 
@@ -60,6 +63,7 @@ class HttpWebhooks:
         self._settings = settings
         self._tls = tls_trusting(settings.ca, "/alerts/ca", "of alerts")
         self._lookups = NameLookups(resolver)
+        self._handshakes = asyncio.Lock()
         self.clock = clock
 
     def url_fault(self, url: str, hosts: Hosts) -> str:
@@ -105,6 +109,9 @@ class HttpWebhooks:
                 "the replica's machine or its network segment has: use that address in the URL, "
                 "and in hosts of [alerts], if it is meant"
             )
+        if target.scheme == "https":
+            async with self._handshakes:
+                await asyncio.sleep(HANDSHAKE_GAP_S)
         try:
             return await connect(target, usable, self._tls, CONNECT_LIMIT_S)
         except ssl.SSLCertVerificationError as error:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import socket
 import threading
+import time
 from collections.abc import AsyncIterator
 
 import pytest
@@ -196,6 +197,20 @@ async def test_only_a_valid_certificate_of_a_trusted_ca_gets_messages(tmp_path, 
     assert ("has expired" in str(late), "not trusted" in str(unknown)) == (True, True)
     assert not late.is_reached
     assert (len(valid.taken), valid.connections, expired.requests) == (2, 1, [])
+
+
+async def test_handshakes_take_turns_but_wait_for_no_receiver(tmp_path, receiver, monkeypatch):
+    monkeypatch.setattr(webhook_wire, "HANDSHAKE_GAP_S", 0.03)
+    certificates, began_s = Certificates(tmp_path), time.monotonic()
+    wire = HttpWebhooks(AlertSettings(ca=certificates.ca), SystemClock())
+    # It speaks no TLS, and waits for the end of a request.
+    hanging = asyncio.ensure_future(post(line_to(receiver.origin, wire, "https")))
+    async with Receiver().listening(tls=certificates.valid) as valid:
+        with contextlib.closing(line_to(valid.origin, wire, "https")) as line:
+            await asyncio.gather(*(post(line) for _ in range(8)))
+    assert valid.taken[-1].at_s - began_s >= 8 * 0.03
+    assert hanging.cancel()
+    await asyncio.wait({hanging})
 
 
 @pytest.mark.parametrize("address", [LOOPBACK, f"::ffff:{LOOPBACK}"])
