@@ -63,7 +63,7 @@ class JetStream:
             await self.close()
             if tls is None and isinstance(error, ssl.SSLError):
                 raise NotTaken(f"{self._origin} wants TLS: begin the URL with nats://") from error
-            if isinstance(error, errors.Error | ValueError):
+            if isinstance(error, errors.Error | ValueError) and not isinstance(error, OSError):
                 raise NotTaken(self._refusal(error)) from error
             raise
         self._is_connecting = False
@@ -100,15 +100,14 @@ class JetStream:
             )
 
     async def close(self) -> None:
-        try:
-            with contextlib.suppress(Exception):
-                async with asyncio.timeout(CLOSE_LIMIT_S):
-                    await self._client.close()
-        finally:
-            # The client keeps its socket for as long as the server reads nothing.
-            writer = getattr(getattr(self._client, "_transport", None), "_bare_io_writer", None)
-            if writer is not None and not writer.transport.is_closing():
-                writer.transport.abort()
+        # The client would keep its socket for as long as the server reads nothing.
+        transport = getattr(self._client, "_transport", None)
+        writer = getattr(transport, "_bare_io_writer", None)
+        if writer is not None and not writer.transport.is_closing():
+            writer.transport.abort()
+        with contextlib.suppress(Exception):
+            async with asyncio.timeout(CLOSE_LIMIT_S):
+                await self._client.close()
 
     def _config(self) -> api.StreamConfig:
         return api.StreamConfig(

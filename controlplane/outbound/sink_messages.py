@@ -66,7 +66,7 @@ def fitted(view: object, room: int) -> bytes:
 
 
 def batches(views: Sequence[object], room: int) -> Iterator[tuple[int, bytes]]:
-    """Yield JSON arrays of at most ``room`` bytes, each with how many events it and earlier have."""
+    """Yield JSON arrays of at most ``room`` bytes, each with the number of events so far."""
     room = min(room, BATCH_BYTES_MAX)
     whole = to_json(views)
     if len(whole) <= room:

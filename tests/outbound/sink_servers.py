@@ -35,7 +35,7 @@ POLL_S = 0.02
 
 
 class Server:
-    """``certificate`` is a file with certificate and key, and that of its CA; ``True`` makes one."""
+    """``certificate`` is a file with certificate and key, and its CA's; ``True`` makes one."""
 
     scheme = ""
 

@@ -19,6 +19,7 @@ from controlplane.commands.costs.price_lists import CreatePriceList
 from controlplane.commands.identity.accounts import CreateAccount, SetRole
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.node.admission import MakeJoinToken
+from controlplane.commands.outbound.sinks import CreateSink
 from controlplane.commands.outbound.webhooks import CreateWebhook
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.rebalance.requests import RequestRebalance
@@ -46,6 +47,7 @@ from shared.attachments import VmSnapshot
 from shared.backups import BackupPlan
 from shared.cloud_init import SshKey
 from shared.errors import NodeUnreachable, StateConflict
+from shared.event_sinks import EventSink, SinkType
 from shared.flavors import Flavor
 from shared.foreign_domains import ForeignDomain
 from shared.identity import (
@@ -273,6 +275,10 @@ class Cluster:
         prices = PriceList(id="", name="2999", created_at=BORN, first_month="2999-01", currency="X")
         rule = PlacementRule(id="", name="all", created_at=BORN, expression="true", message="no")
         silence = Silence(id="", name="all", created_at=BORN, until=BORN, match={})
+        url, start = "syslog://logs.example.com", Position(0, BORN)
+        sink = EventSink(
+            id="", name="logs", created_at=BORN, url=url, type=SinkType.SYSLOG, start=start
+        )
         route = AlertRoute(id="", name="all", created_at=BORN)
         world.apply(FireAlerts(alerts=(ALERT,), by=SYSTEM))
         token = MakeJoinToken(
@@ -311,6 +317,7 @@ class Cluster:
             "placement_rule": world.apply(AddPlacementRule(rule=rule, by=SYSTEM)),
             "silence": world.apply(AddSilence(silence=silence, by=SYSTEM)),
             "alert": ALERT.id,
+            "event_sink": world.apply(CreateSink(sink=sink, by=SYSTEM)),
             "alert_route": world.apply(CreateAlertRoute(route=route, by=SYSTEM)),
             "user": somebody,
             "identity_provider": self.provider,

@@ -136,6 +136,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             ("price-lists", PRICES),
             ("silences", {"name": "n1", "match": {"node": "n1"}, "lifetime_s": 60}),
             ("alert-routes", {"name": "ops", "mail": ["ada@example.com"]}),
+            ("event-sinks", {"name": "logs", "url": "syslog://logs.example.com"}),
             ("webhooks", {"name": "cmdb", "url": "https://cmdb.example.com/in"}),
             ("backup-targets", {"name": "nightly", "vault": "cellar", "url": "/backup"}),
             ("backup-plans", {"name": "gold", "targets": ["nightly"]}),
@@ -156,7 +157,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
         names = {"vm": "web-1", "node": "n1", "operation": moved["id"], "image": "debian-12"}
         names |= {"recommendation": _recommendation(world), "price_list": PRICES["name"]}
         names |= {"silence": "n1", "alert_route": "ops", "volume": "data", "flavor": "large"}
-        names["webhook"] = "cmdb"
+        names |= {"webhook": "cmdb", "event_sink": "logs"}
         names["rebalance"] = (await client.post("/api/v1/rebalances", json={})).json()["id"]
         names |= {"user": "ada", "service_account": "ci", "identity_provider": "company"}
         names |= {"import_source": SOURCE.name, "import": COPIED.name} | {

@@ -10,6 +10,7 @@ from shared.alerts import Alert, AlertRoute, Silence
 from shared.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.cloud_init import SealedSeed, SshKey
 from shared.errors import RecordUnreadable
+from shared.event_sinks import EventSink
 from shared.flavors import Flavor
 from shared.idempotency import IdempotencyRecord
 from shared.identity import (
@@ -77,7 +78,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     backups = [BackupPlan, BackupSeries, BackupTarget, Vault, Standby, StandbySeries]
     accounts = [Tenant, User, ServiceAccount, Session, LoginLink, Preferences, SigningKey, Share]
     known = [*state, *library, *alerts, *backups, *accounts, Import, ImportSource]
-    known += [Dismissals, Webhook]
+    known += [EventSink, Dismissals, Webhook]
     known += [IdentityProvider, Guesses, LogOut]
     known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
     assert not set(below) - set(known), "add the new kind to this test"

@@ -20,6 +20,7 @@ BODIES: dict[str, dict[str, Any]] = {
     "silences": {"match": {"rule": "node_silent"}, "lifetime_s": 60, "comment": "new switch"},
     "alert-routes": {"match": {"severity": "critical"}, "mail": ["ada@example.com"]},
     "identity-providers": {"issuer": "https://login.example.com"},
+    "event-sinks": {"url": "syslog://logs.example.com"},
     "webhooks": {"url": "https://chat.example.com/in", "form": "chat"},
     "standbys": {"labels": {"tier": "gold"}},
 }

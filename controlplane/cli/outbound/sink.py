@@ -1,0 +1,187 @@
+"""Implements `novacron sink`: which log servers and streams of NATS get history."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import click
+
+from controlplane.cli.answers.webhook import DeliveryView, EventSinkView
+from controlplane.cli.core import output as out
+from controlplane.cli.core.client import path_of
+from controlplane.cli.core.invocation import Invocation, for_each, output_option, pass_invocation
+from controlplane.cli.core.named_resources import add_resource_commands
+from controlplane.cli.core.output import Format, Table
+from controlplane.cli.core.passwords import read_password
+from controlplane.cli.identity.faults import naming_options
+from controlplane.cli.outbound.webhook import SinceOption
+from controlplane.cli.vm.options import Size
+from shared.units import MIB
+
+_OPTION_OF_POINTER = {
+    "/url": "URL",
+    "/kinds": "--kind",
+    "/objects": "--object",
+    "/tenants": "--of-tenant",
+    "/only": "--only",
+    "/user": "--user",
+    "/password": "--password-file",
+    "/stream": "--stream",
+    "/max_bytes": "--max-size",
+    "/max_days": "--max-days",
+}
+
+
+# Its name is that of the collection in the API.
+@click.group("event-sink")
+def sink() -> None:
+    """Send events and audit records to a log server, or events to NATS JetStream."""
+
+
+@sink.command("create")
+@click.argument("name", metavar="SINK")
+@click.argument("url", metavar="URL")
+@click.option(
+    "--kind", "kinds", metavar="KIND", multiple=True, help="Only this, such as 'vm.*'; repeatable."
+)
+@click.option(
+    "--object", "objects", metavar="NAME", multiple=True, help="Only of this object; repeatable."
+)
+@click.option(
+    "--of-tenant", "tenants", metavar="NAME", multiple=True, help="Only of this tenant; repeatable."
+)
+@click.option(
+    "--only", type=click.Choice(("events", "audit")), help="syslog: send only these, not both."
+)
+@click.option("--user", metavar="NAME", help="NATS: log in as this user.")
+@click.option(
+    "--password-file",
+    type=click.Path(dir_okay=False, allow_dash=True, path_type=Path),
+    help="NATS: file with the user's password, - for standard input.  [default: ask]",
+)
+@click.option("--stream", metavar="NAME", help="NATS: the stream.  [default: novacron-CELL-SINK]")
+@click.option(
+    "--max-size", type=Size("MiB"), help="NATS: the most that a new stream holds.  [default: 1GiB]"
+)
+@click.option(
+    "--max-days", type=int, metavar="N", help="NATS: how long a new stream keeps.  [default: 7]"
+)
+@output_option
+@pass_invocation
+def create(
+    invocation: Invocation,
+    password_file: Path | None,
+    max_size: int | None,
+    form: str | None,
+    **body: Any,
+) -> None:
+    """Create a sink for the cluster's history from now on.
+
+    URL is syslog://HOST[:PORT] or nats://HOST[:PORT], with TLS. On loopback, syslog+tcp:// and
+    nats+tcp:// do without. Then try it: novacron sink test SINK.
+    """
+    output = invocation.output(form)
+    if password_file is not None or (body["user"] and body["url"].startswith("nats")):
+        body["password"] = read_password(invocation.terminal, password_file)
+    body["max_bytes"] = None if max_size is None else max_size * MIB
+    with naming_options(_OPTION_OF_POINTER):
+        answer = invocation.client.post(path_of("event-sinks"), body)
+    made = answer.decode(EventSinkView)
+    if output.form is Format.JSON:
+        output.json(answer.body)
+    elif output.form is Format.NAME:
+        output.names([made.name])
+    else:
+        output.line(f"{made.name} created: {_entries(made)} go to {_destination(made)}")
+
+
+@sink.command("test")
+@click.argument("names", metavar="SINK...", nargs=-1, required=True)
+@pass_invocation
+def send_test(invocation: Invocation, names: tuple[str, ...]) -> None:
+    """Send a log server a test message, or check that a stream can be used.
+
+    If that works, all that waits follows at once.
+    """
+
+    def send(name: str) -> None:
+        answer = invocation.client.post(path_of("event-sinks", name, "actions", "test"), {})
+        seen = answer.decode(EventSinkView)
+        result = "is ready" if seen.stream else "has read the test"
+        invocation.terminal.print(f"{name}: {_destination(seen)} {result}")
+
+    for_each(names, send)
+
+
+@sink.command("replay")
+@click.argument("name", metavar="SINK")
+@click.option(
+    "--since", type=SinceOption(), required=True, help="Since when: 2h, or 2026-03-02T10:00Z."
+)
+@pass_invocation
+def replay(invocation: Invocation, name: str, since: dict[str, object]) -> None:
+    """Send a log server all since a time again."""
+    answer = invocation.client.post(path_of("event-sinks", name, "actions", "replay"), since)
+    seen = answer.decode(EventSinkView)
+    invocation.terminal.print(f"{name}: {_entries(seen)} since then are sent again")
+
+
+def _entries(seen: EventSinkView) -> str:
+    words = ("events",) * seen.events + ("audit records",) * seen.audit
+    named = (("kind", seen.kinds), ("object", seen.objects), ("tenant", seen.tenants))
+    filters = "; ".join(f"{word} {','.join(values)}" for word, values in named if values)
+    return " and ".join(words) + (f" ({filters})" if filters else "")
+
+
+def _destination(seen: EventSinkView) -> str:
+    return f"the stream {seen.stream} at {seen.url}" if seen.stream else seen.url
+
+
+def _table(sinks: Sequence[EventSinkView], now: datetime) -> Table:
+    def row(each: EventSinkView) -> tuple[str, ...]:
+        delivery = each.delivery or DeliveryView()
+        since = f" for {out.age(delivery.since, now)}" if delivery.since else ""
+        return (
+            each.name,
+            _entries(each),
+            each.url,
+            f"{delivery.phase}{since}",
+            out.age(delivery.behind_since, now),
+            delivery.why or out.NOTHING,
+        )
+
+    return Table(("NAME", "GETS", "URL", "STATE", "BEHIND", "PROBLEM"), tuple(map(row, sinks)))
+
+
+def _fields(seen: EventSinkView) -> list[tuple[str, str]]:
+    delivery = seen.delivery or DeliveryView()
+    since = f" since {out.stamp(delivery.since)}" if delivery.since else ""
+    behind = delivery.behind_since and f"all from {out.stamp(delivery.behind_since)} on waits"
+    fields = {
+        "Name": seen.name,
+        "Id": seen.id,
+        "Gets": _entries(seen),
+        "URL": seen.url,
+        "User": seen.user,
+        "Stream": seen.stream,
+        "Subject": seen.subject,
+        "Made with": seen.stream and f"at most {out.size(seen.max_bytes)}, {seen.max_days} days",
+        "State": f"{delivery.phase}{since}",
+        "Problem": delivery.why,
+        "Behind": behind or out.NOTHING,
+        "Created": out.stamp(seen.created_at),
+    }
+    return [(label, text) for label, text in fields.items() if text]
+
+
+add_resource_commands(
+    sink,
+    "sink",
+    EventSinkView,
+    _table,
+    _fields,
+    delete_help="Delete sinks: they get nothing more, and their streams stay.",
+)

@@ -1,0 +1,126 @@
+"""Sinks are made with checked input, keep their passwords to themselves, and show their state."""
+
+from datetime import timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.alerts.settings import AlertSettings
+from controlplane.commands.outbound.deliveries import NoteOutcomes
+from controlplane.encryption import KEY_BYTES, KeyRing
+from controlplane.outbound.sink_secret import sink_password, with_sink_password
+from controlplane.outbound.sink_wire import NetworkSinks
+from controlplane.reconcilers.identity.resealing import ALL
+from shared.codec import pack
+from shared.event_sinks import SINKS_MAX, EventSink
+from shared.webhooks import Trouble
+from tests.unit.api_world import World
+
+SINKS = "/api/v1/event-sinks"
+HOSTS = ("logs.example.com:6514", "nats.example.com:4222", "[::1]:514")
+LOGS = {"name": "logs", "url": "syslog://logs.example.com"}
+BUS = {"name": "bus", "url": "nats://nats.example.com", "user": "ada", "password": "s3cret"}
+
+
+@pytest.fixture
+def world():
+    world = World()
+    world.context = replace(world.context, sinks=NetworkSinks(AlertSettings(hosts=HOSTS)))
+    return world
+
+
+def stored(world):
+    return [each.record for each in world.state.all_of(EventSink)]
+
+
+async def test_a_password_is_sealed_resealed_and_never_shown(world):
+    async with world.client() as client:
+        made = await client.post(SINKS, json=BUS | {"tenants": ["default"]})
+        texts = [(await client.get(f"/api/v1/{it}")).text for it in ("events", "audit-records")]
+    (sink,), encryptor = stored(world), world.context.encryptor
+
+    assert made.json()["stream"] == f"novacron-{world.state.cluster().cell}-bus"
+    assert (made.json()["audit"], made.json()["tenants"]) == (False, ["default"])
+    assert "s3cret" not in "".join((made.text, *texts))
+    assert sink_password(encryptor, sink) == "s3cret"
+    old, new = b"o" * KEY_BYTES, b"n" * KEY_BYTES
+    sealed = with_sink_password(KeyRing([old]), sink, "s3cret")
+    (secrets,) = (each for each in ALL if each.kind is EventSink)
+    assert b"s3cret" not in pack(sealed)
+    assert list(secrets.keys(sealed)) == [sealed.key_id]
+    assert sink_password(KeyRing([new]), secrets.reseal(KeyRing([new, old]), sealed)) == "s3cret"
+
+
+@pytest.mark.parametrize(
+    ("body", "faults"),
+    [
+        ({"url": "nats://ada:s3cret@nats.example.com"}, {"/url": "no password"}),
+        ({"url": "https://logs.example.com"}, {"/url": "must be syslog://HOST"}),
+        ({"url": "syslog://logs.example.com:99999"}, {"/url": "must be syslog://HOST"}),
+        ({"url": "syslog://logs.example.com:514"}, {"/url": '"logs.example.com:514"]'}),
+        ({"url": "syslog+tcp://logs.example.com:6514"}, {"/url": "loopback"}),
+        (
+            {"stream": "s", "password": "s3cret", "tenants": ["nobody"]},
+            {"/password": "only for NATS", "/stream": "only for NATS", "/tenants/0": "no tenant"},
+        ),
+        (
+            {"url": "nats://other.example.com", "only": "audit", "user": "ada"},
+            {"/url": "may not send", "/only": "only to syslog", "/password": "required"},
+        ),
+    ],
+)
+async def test_bad_input_is_refused_with_every_fault(world, body, faults):
+    async with world.client() as client:
+        answer = await client.post(SINKS, json=LOGS | body)
+
+    found = {each["pointer"]: each["message"] for each in answer.json()["errors"]}
+    assert found.keys() == faults.keys()
+    assert all(faults[each] in found[each] for each in faults), found
+    assert "s3cret" not in answer.text
+    assert not stored(world)
+
+
+async def test_sinks_are_bounded_and_share_no_stream(world):
+    async with world.client() as client:
+        await client.post(SINKS, json=BUS | {"stream": "all"})
+        shared = await client.post(SINKS, json=BUS | {"stream": "all", "name": "other"})
+        for number in range(SINKS_MAX):
+            last = await client.post(
+                SINKS, json={"name": f"s{number}", "url": "syslog+tcp://[::1]"}
+            )
+
+    assert "sink 'bus' writes to the stream all" in shared.json()["detail"]
+    assert (last.status_code, len(stored(world))) == (409, SINKS_MAX)
+
+
+async def test_no_sink_is_made_before_the_upgrade_is_finalized(world):
+    world.state.put(replace(world.state.cluster(), schema_level=4), world.state.revision)
+    async with world.client() as client:
+        answer = await client.post(SINKS, json=LOGS)
+
+    assert (answer.json()["code"], stored(world)) == ("upgrade_unfinished", [])
+
+
+async def test_a_sink_that_is_down_says_so_and_is_a_finding(world):
+    async with world.client() as client:
+        made = (await client.post(SINKS, json=LOGS)).json()
+        trouble = Trouble(since=world.clock.now() - timedelta(hours=1), why="it does not answer")
+        world.apply(NoteOutcomes(subscription=made["id"], turn=0, trouble=trouble))
+        delivery = (await client.get(f"{SINKS}/logs")).json()["delivery"]
+        findings = await client.get("/api/v1/findings")
+
+    assert (delivery["phase"], delivery["why"]) == ("down", trouble.why)
+    assert "novacron sink test logs" in findings.text
+
+
+async def test_only_a_log_server_gets_entries_again(world):
+    async with world.client() as client:
+        for body in (BUS, LOGS):
+            await client.post(SINKS, json=body)
+        codes = [
+            (await client.post(f"{SINKS}/{name}/actions/replay", json=body)).status_code
+            for name, body in (("bus", {"last_s": 60}), ("logs", {}), ("logs", {"last_s": 60}))
+        ]
+
+    assert codes == [409, 422, 200]
+    assert {each.name: each.turn for each in stored(world)} == {"bus": 0, "logs": 1}
