@@ -22,9 +22,9 @@ from shared.model import Event
 from shared.webhooks import GAP
 
 # More are counted. Creating and starting a VM makes about five.
-TOLD_MAX = 10
+IN_WORDS_MAX = 10
 # The same for bad news among events that are counted.
-BAD_TOLD_MAX = 2
+BAD_IN_WORDS_MAX = 2
 KINDS_MAX = 500
 KINDS_SHOWN_MAX = 6
 # A chat shows when a message came: an older event needs its own time.
@@ -44,11 +44,11 @@ class Digest:
 
     def add(self, event: Event) -> None:
         self.count += 1
-        if len(self.first) < TOLD_MAX:
+        if len(self.first) < IN_WORDS_MAX:
             self.first.append(event)
         if event.kind == GAP:
             self._add_gap(event)
-        elif len(self._bad) < BAD_TOLD_MAX and is_bad_news(event.kind):
+        elif len(self._bad) < BAD_IN_WORDS_MAX and is_bad_news(event.kind):
             self._bad.append(event)
         if event.kind in self._kinds or len(self._kinds) < KINDS_MAX:
             self._kinds[event.kind] += 1
@@ -58,7 +58,7 @@ class Digest:
     def line(self, names: Mapping[str, str], now: datetime) -> tuple[str, str]:
         """Return the text, and the path of its page; ``names`` is as in ``subject_of``."""
         assert self._times is not None, "a message has an event"
-        if self.count <= TOLD_MAX:
+        if self.count <= IN_WORDS_MAX:
             text = _sentences(self.first, names)
             if now - self._times[0] > LATE and self._gap is None:
                 text += f", {period(*self._times)}"
@@ -89,11 +89,11 @@ class Digest:
 
 def _sentences(events: list[Event], names: Mapping[str, str]) -> str:
     """Return a sentence for each object, such as "VM web was created, starts and runs"."""
-    told: dict[tuple[str, str], list[str]] = {}
+    predicates: dict[tuple[str, str], list[str]] = {}
     for event in events:
         key = event.object, subject_of(event, names)
-        told.setdefault(key, []).append(predicate_of(event, names))
+        predicates.setdefault(key, []).append(predicate_of(event, names))
     return ". ".join(
         f"{subject[:1].upper()}{subject[1:]} {', '.join(before)}{' and ' if before else ''}{last}"
-        for (_, subject), (*before, last) in told.items()
+        for (_, subject), (*before, last) in predicates.items()
     )

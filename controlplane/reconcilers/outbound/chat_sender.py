@@ -29,6 +29,8 @@ from shared.webhooks import Position, Webhook
 log = logging.getLogger(__name__)
 
 LOOK_S = 1.0
+# A long backlog leaves the event loop, and its threads, time for other work.
+BETWEEN_READS_S = 0.002
 _FOR_CONTENT = (
     HTTPStatus.BAD_REQUEST,
     HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
@@ -75,7 +77,7 @@ class ChatSender(Sender):
                     self._digest.add(event)
             if self.feed.position.seq == after:
                 return
-            await asyncio.sleep(0)
+            await asyncio.sleep(BETWEEN_READS_S)
 
     async def _send(self) -> None:
         self._tries += 1
