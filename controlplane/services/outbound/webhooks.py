@@ -295,8 +295,6 @@ def _test_body(context: Context, principal: Principal, webhook: Webhook, test_id
     """Return a message that looks like that of an event, so that receivers can read it."""
     if webhook.form is not Form.STANDARD:
         return webhook_test_body(webhook.form, webhook.name, public_url(context))
-    if webhook.form is not Form.STANDARD:
-        return webhook_test_body(webhook.form, webhook.name, public_url(context))
     now = context.clock.now()
     event = Event(
         seq=0,
