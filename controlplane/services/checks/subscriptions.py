@@ -71,7 +71,7 @@ def _issues(
             kind=kind,
             id=subscription.id,
             name=subscription.name,
-            detail=f"its receiver {_CAUSES[view.phase]}",
+            detail="has got no new messages",
             own=_particulars(view),
             remedy=f"mend the receiver, then {command} test {NAME}",
             verdict=FindingVerdict.FAILED,
