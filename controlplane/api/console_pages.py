@@ -27,6 +27,7 @@ TERMINAL_PATH = "/console/term"
 SECTIONS = (
     *("login", "overview", "vms", "nodes", "balance", "backups", "standbys", "imports"),
     *("activity", "library", "cluster", "access", "forecast", "recommendations", "costs"),
+    "webhooks",
 )
 READS = ("GET", "HEAD")
 

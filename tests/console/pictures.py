@@ -9,6 +9,7 @@ from typing import Any
 
 from tests.console.browser import chromium, log_in, settle
 from tests.console.sample_ledger import fill_with_past
+from tests.console.sample_webhooks import add_webhooks
 from tests.console.served_world import served_world
 from tests.source_tree import ROOT
 
@@ -24,6 +25,8 @@ PICTURES: dict[str, tuple[str, ...]] = {
     "backups": ("/backups",),
     "forecast": ("/forecast",),
     "costs": ("/costs",),
+    # The last one, since its receivers add findings to the overview.
+    "webhooks": ("/webhooks",),
 }
 
 
@@ -39,6 +42,8 @@ def main(_: list[str]) -> int:
         log_in(context, served.url, served.admin_cookie())
         page = context.new_page()
         for name, (path, *clicks) in PICTURES.items():
+            if name == "webhooks":
+                served.call(add_webhooks, served.world)
             page.goto(served.url + path)
             settle(page, 700)
             for selector in clicks:

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from controlplane.api.console_pages import ConsolePages
 from controlplane.console import files
-from tests.console.sample_ledger import fill_with_past
+from tests.console.sample_webhooks import fill_with_receivers
 from tests.console.served_world import ServedWorld, served_world
 from tests.console.simulated_site import keep_moving, prepare_imports, simulated_site
 
@@ -39,7 +39,7 @@ def main(words: Sequence[str]) -> int:
                 keep_moving(site, threading.Event())
         else:
             with served_world(
-                partial(fill_with_past, vms=arguments.vms, nodes=arguments.nodes)
+                partial(fill_with_receivers, vms=arguments.vms, nodes=arguments.nodes)
             ) as served:
                 _announce(served.url, served.world.token)
                 _follow(served)

@@ -17,7 +17,7 @@ from playwright.sync_api import Error, Page
 
 from shared.identity import Role
 from tests.console.browser import Faults, chromium, log_in, settle
-from tests.console.sample_ledger import fill_with_past
+from tests.console.sample_webhooks import fill_with_receivers
 from tests.console.served_world import ServedWorld, served_world
 from tests.console.simulated_site import SimulatedSite, prepare_imports, simulated_site
 
@@ -66,7 +66,7 @@ def main(words: Sequence[str]) -> int:
 def _site(arguments: argparse.Namespace) -> AbstractContextManager[ServedWorld | SimulatedSite]:
     if arguments.simulated:
         return simulated_site()
-    return served_world(partial(fill_with_past, vms=arguments.vms, nodes=arguments.nodes))
+    return served_world(partial(fill_with_receivers, vms=arguments.vms, nodes=arguments.nodes))
 
 
 def _walk(page: Page, steps: list[tuple[str, str]]) -> list[str]:

@@ -33,6 +33,7 @@ PAGES = (
     "/standbys",
     "/imports?source=old",
     "/activity",
+    "/webhooks",
     "/library",
     "/cluster",
     "/access",

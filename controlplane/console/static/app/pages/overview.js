@@ -276,6 +276,8 @@ const LISTS = /** @type {Record<string, string>} */ ({
   tenant: "/costs?of=all",
   "identity-provider": "/access?tab=providers",
   "api-key": "/access?tab=keys",
+  webhook: "/webhooks",
+  "event-sink": "/webhooks",
 });
 
 /** @param {{finding: FindingView}} props */

@@ -182,6 +182,10 @@ const OTHERS = {
   "user.login_added": (data) => `can now log in at ${data.provider}`,
   "service_account.trusted": () => "trusts tokens of an identity provider",
   "service_account.untrusted": () => "has lost a trust",
+  "webhook.replayed": (data) =>
+    `gets ${data.since ? `its events since ${fullTime(data.since)}` : counted(data.events, "event")} again`,
+  "webhook.secret_rotated": () => "has a new secret",
+  "event_sink.replayed": (data) => `gets history since ${fullTime(data.since)} again`,
   "image.ready": () => "is ready",
   "image.failed": (data) => `was not read${because(data.detail ?? data.why)}`,
 };
@@ -267,6 +271,8 @@ const PATHS = {
   node: (name) => `/nodes/${segment(name)}`,
   cluster: () => "/cluster",
   standby: () => "/standbys",
+  webhook: (name, id) => (may("webhooks:read") ? `/webhooks?webhook=${segment(id || name)}` : ""),
+  "event-sink": () => (may("event-sinks:read") ? "/webhooks" : ""),
   "price-list": () => "/costs?tab=prices",
   "identity-provider": (name) => `/access?tab=providers&provider=${segment(name)}`,
   user: () => "/access?tab=users",

@@ -15,7 +15,8 @@ import { Command, ProblemBand } from "./page.js";
  * @typedef {object} FormField
  * @property {string} name the key of its value
  * @property {string} label
- * @property {"text" | "number" | "lines" | "check" | "choice" | "chips" | "password"} [type]
+ * @property {"text" | "number" | "lines" | "check" | "choice" | "chips" | "password"
+ *   | "datetime-local"} [type]
  * @property {string} [hint]
  * @property {string | string[]} [pointer] of its faults in an answer; by default its name
  * @property {string[]} [codes] of problems that are about this field, but have no pointer

@@ -51,6 +51,9 @@ const VERBS = {
   "user.add_login": "Add a login to",
   "user.lose_groups": "Take the groups from",
   "user.log_out_at_provider": "Log out at the provider:",
+  "webhook.replay": "Send events again to",
+  "webhook.rotate_secret": "Give a new secret to",
+  "event_sink.replay": "Send history again to",
   "session.open": "Log in:",
   "session.end": "Log out:",
 };

@@ -41,6 +41,7 @@ export function Settings() {
     ),
     // A replica of 0.5 has no such settings.
     settings.trusted_proxies && h(ProxySettings, { key: "proxy", settings, not, reload }),
+    settings.webhook_hosts && h(WebhookHosts, { key: "webhooks", settings, not, reload }),
     h(
       Card,
       { key: "limits", title: "Times and limits" },
@@ -103,6 +104,42 @@ function changeProxy(settings, reload) {
       const trusted = proxies.split(/[\s,]+/).filter(Boolean);
       const proxy = { public_url: url.trim(), trusted_proxies: trusted };
       return send("PATCH", "/cluster/settings", { proxy }, { key });
+    },
+    after: () => reload(),
+  });
+}
+
+/** @param {{settings: SettingsView, not: string, reload: () => unknown}} props */
+function WebhookHosts({ settings, not, reload }) {
+  const hosts = settings.webhook_hosts.join(", ") || "none: tenants cannot have webhooks";
+  return h(
+    Card,
+    {
+      title: "Webhooks of tenants",
+      actions: h(Button, { not, onClick: () => changeHosts(settings, reload) }, "Change"),
+    },
+    h(Facts, { facts: [["Allowed hosts", hosts]] }),
+  );
+}
+
+/** @param {SettingsView} settings @param {() => unknown} reload */
+function changeHosts(settings, reload) {
+  openForm({
+    title: "Webhooks of tenants",
+    verb: "Change",
+    values: { hosts: settings.webhook_hosts.join(" ") },
+    text: "Tenants' webhooks lead only to these hosts. One whose host you remove gets nothing more, until you allow it again.",
+    fields: [
+      {
+        name: "hosts",
+        label: "Allowed hosts",
+        hint: "such as hooks.example.com *.example.org 10.0.0.5:8443",
+        pointer: "/webhooks/hosts",
+      },
+    ],
+    send: ({ hosts }, key) => {
+      const webhooks = { hosts: hosts.split(/[\s,]+/).filter(Boolean) };
+      return send("PATCH", "/cluster/settings", { webhooks }, { key });
     },
     after: () => reload(),
   });

@@ -1,0 +1,76 @@
+"""Gives a sample cell webhooks and sinks in all states."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any
+
+from controlplane.commands.outbound.deliveries import NoteOutcomes
+from controlplane.commands.outbound.sinks import CreateSink
+from controlplane.commands.outbound.webhooks import CreateWebhook
+from controlplane.outbound.secrets import WebhookSecret, with_secret
+from shared.event_sinks import EventSink, SinkType
+from shared.model import DEFAULT_TENANT, Event
+from shared.webhooks import POSITIONS, Form, Missed, Position, Positions, Trouble, Webhook
+from tests.console.sample_cell import ADA
+from tests.console.sample_ledger import fill_with_past
+from tests.unit.api_world import World
+
+REFUSED = "the receiver answered 500 Internal Server Error"
+AWAY = "the receiver refused the connection"
+
+
+def fill_with_receivers(world: World, *, vms: int, nodes: int) -> None:
+    fill_with_past(world, vms=vms, nodes=nodes)
+    add_webhooks(world)
+
+
+def add_webhooks(world: World) -> None:
+    """Add cmdb with three dead letters, billing, which is down, and two of the cluster's own;
+    and the sinks logs and bus, which is down.
+    """
+    state, now = world.state, world.clock.now()
+    entries = map(state.history.get, range(1, state.last_seq + 1))
+    seqs = [each.seq for each in entries if isinstance(each, Event) and each.kind[:3] == "vm."]
+    cmdb = add_webhook(world, "cmdb", "https://cmdb.example.com/hooks/novacron", kinds=("vm.*",))
+    billing = add_webhook(
+        world, "billing", "https://billing.example.com/in", objects=("web-2", "db-4")
+    )
+    old = add_webhook(world, "old-portal", "https://portal.example.com/events", tenant="")
+    chat = add_webhook(world, "on-call", "https://chat.example.com/…", tenant="", form=Form.CHAT)
+    since = now - timedelta(hours=3)
+    dead = tuple(Missed(seq=seq, at=since, tries=10, why=REFUSED, status=500) for seq in seqs[:3])
+    world.apply(NoteOutcomes(subscription=cmdb, turn=0, trouble=None, dead=dead))
+    note_trouble(world, billing, Trouble(since=since, why=AWAY))
+    gone = Trouble(since=since, why="the receiver answered 410 Gone", status=410, is_gone=True)
+    note_trouble(world, old, gone)
+    logs = _add_sink(world, "logs", SinkType.SYSLOG, audit=True)
+    bus = _add_sink(world, "bus", SinkType.NATS, stream="novacron", kinds=("vm.*", "node.*"))
+    note_trouble(world, bus, Trouble(since=since, why="NATS has refused the user's password"))
+    # No leader sends here: these have all, whatever follows, and the others lack what is old.
+    ahead, behind = Position(2**40, now), Position(-1, since)
+    places = {cmdb: ahead, chat: ahead, logs: ahead, billing: behind, old: behind, bus: behind}
+    state.put(Positions(id=POSITIONS, of=places), state.revision)
+
+
+def note_trouble(world: World, subscription: str, trouble: Trouble | None) -> None:
+    world.apply(NoteOutcomes(subscription=subscription, turn=0, trouble=trouble))
+
+
+def add_webhook(
+    world: World, name: str, url: str, tenant: str = DEFAULT_TENANT, **others: Any
+) -> str:
+    now = world.clock.now()
+    webhook = Webhook(
+        id="", name=name, tenant=tenant, created_at=now, url=url, start=Position(0, now), **others
+    )
+    sealed = with_secret(world.context.encryptor, webhook, WebhookSecret(url=url, key=bytes(32)))
+    return world.apply(CreateWebhook(webhook=sealed, by=ADA))
+
+
+def _add_sink(world: World, name: str, kind: SinkType, **others: Any) -> str:
+    now, url = world.clock.now(), f"{kind.value}://{name}.example.com"
+    sink = EventSink(
+        id="", name=name, created_at=now, url=url, type=kind, start=Position(0, now), **others
+    )
+    return world.apply(CreateSink(sink=sink, by=ADA))
