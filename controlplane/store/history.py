@@ -34,7 +34,7 @@ from controlplane.store.history_filter import (
 )
 from controlplane.store.history_names import HistoryNames
 from controlplane.store.history_query import PAGE_MAX, RowQuery
-from shared.codec import pack, unpack
+from shared.codec import pack, unpack, unpack_each
 from shared.errors import Overloaded, RecordUnreadable, Unavailable
 from shared.executor import Offload
 from shared.ledger import LedgerEntry
@@ -330,14 +330,15 @@ class History:
             "SELECT seq, body FROM history WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?",
             (after, until, limit),
         )
-        entries, size_bytes = list[HistoryEntry](), 0
+        bodies, size_bytes, last = list[bytes](), 0, 0
         with closing(rows):
             for seq, body in rows:
                 size_bytes += len(body)
-                if entries and (seq != entries[-1].seq + 1 or size_bytes > SEGMENT_BYTES_MAX):
+                if bodies and (seq != last + 1 or size_bytes > SEGMENT_BYTES_MAX):
                     break
-                entries.append(_entry(body))
-        return tuple(entries)
+                bodies.append(body)
+                last = seq
+        return unpack_each(bodies, HistoryEntry)  # type: ignore[arg-type]
 
     def _forget(self, before: datetime, below: int) -> int:
         oldest = self._database.execute(

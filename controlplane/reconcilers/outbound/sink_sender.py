@@ -24,11 +24,12 @@ def sink_selection(sink: EventSink) -> Selects:
         )
         for each in (EntryType.EVENT, EntryType.AUDIT)
     )
+    wants_all = not (sink.tenants or sink.objects or sink.kinds)
 
     def selects(entry: Entry) -> bool:
         if isinstance(entry, Event):
-            return sink.events and matches(entry, events)
-        return sink.audit and matches(entry, audit)
+            return sink.events and (wants_all or matches(entry, events))
+        return sink.audit and (wants_all or matches(entry, audit))
 
     return selects
 

@@ -156,7 +156,7 @@ class OperationList(Struct, frozen=True, kw_only=True):
     revision: str
 
 
-class EventView(Struct, frozen=True, kw_only=True):
+class EventView(Struct, frozen=True, kw_only=True, gc=False):
     """``id`` is the position to continue from (``since``); ``seq`` numbers all of history.
 
     ``object_name`` is the object's name at that time, also after it was deleted or renamed.
