@@ -85,7 +85,9 @@ class HttpWebhooks:
         is_named = target.host in names and not target.host.startswith("*")
         # Whoever has a name below a star can lead it anywhere: only a certificate rules that out.
         if target.scheme == "http" and not (is_named and self._settings.allow_http):
-            raise WebhookRefused("must be an https URL")
+            raise WebhookRefused(
+                f"must be an https URL: a cluster-admin has not allowed http to {target.origin}"
+            )
         if not is_named and not any(_is_below(target.host, name) for name in names):
             raise WebhookRefused(
                 f"leads to {target.origin}, which tenants' webhooks may not reach: ask a "
@@ -143,7 +145,7 @@ class HttpLine:
         try:
             target = self._target = self._target or self._wire.target(self._url, self._hosts)
         except WebhookRefused as refused:
-            raise NotTaken(f"the URL is not allowed: {refused}") from refused
+            raise NotTaken(f"the URL is not allowed ({refused})") from refused
         headers = message_headers(target, keys, message_id, self._wire.clock.now(), body)
         request = request_bytes(f"POST {target.target}", headers, body)
         end_s = asyncio.get_running_loop().time() + TIME_LIMIT_S

@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct, UnsetType, to_builtins
 from msgspec.structs import asdict, replace
 
 from controlplane.commands.cluster.proxy import normalized, proxy_faults
-from controlplane.commands.outbound.hosts import host_faults, normalized_hosts
+from controlplane.commands.cluster.webhook_hosts import host_faults, normalized_hosts
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
 from controlplane.commands.vm.cpu import changed_cpu
