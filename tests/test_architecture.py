@@ -10,6 +10,7 @@ import sys
 
 import pytest
 
+from tests.reserved_packages import RESERVED
 from tests.source_tree import (
     PACKAGES,
     ROOT,
@@ -330,119 +331,6 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "vault": ("shared",),
     # Wiring: a control plane and agents on one machine.
     "standalone": ("agent", "controlplane", "shared"),
-}
-
-# A package, and the files that may import it, each with the reason.
-RESERVED: dict[str, dict[str, str]] = {
-    "grpc": {
-        "controlplane/store/etcd": "etcd speaks it",
-        "controlplane/sessions/": "agents speak it",
-        "agent/session/": "the agent's side of the session",
-        "agent/telemetry/": "the agent's side of telemetry",
-        "shared/grpc_channel.py": "a stream as a Channel, for both sides",
-    },
-    "libvirt": {"agent/libvirt/": "the one driver of libvirt"},
-    "cel_expr_python": {"controlplane/rules/expression.py": "the language of placement rules"},
-    "time": {
-        "shared/clock.py": "the port's adapter",
-        "controlplane/cli/core/terminal.py": "the command line's own clock, a port of its client",
-        "agent/libvirt/probe.py": "runs in a thread of the driver, beside any loop",
-        "agent/libvirt/connection_pool.py": "runs in threads of the driver, beside any loop",
-        "agent/libvirt/hung.py": "the same",
-        "agent/ovn_host.py": "the same; and reads the CPU time of Open vSwitch",
-        "agent/libvirt/disk_copies.py": "the same",
-        "agent/libvirt/restores.py": "the same",
-        "agent/libvirt/file_fetch.py": "the same",
-        "agent/libvirt/resting_merges.py": "the same",
-        "shared/joining.py": "a command that waits for a control plane, without a loop",
-        "agent/relay/": "relay processes have no loop; and the age of their files",
-        "shared/relay/": "relay processes have no loop",
-        "controlplane/ovn/parent.py": "a process without a loop",
-        "vault/engine/": "a process without a loop",
-        "vault/visitor/": "the same, on another machine",
-        "standalone/programs.py": "looks after processes, without a loop",
-        "standalone/up.py": "the same",
-        "standalone/service.py": "the same",
-    },
-    "uuid": {
-        "shared/ids.py": "UUIDv5 is a hash: nothing is drawn",
-        "controlplane/ovn/north.py": "the same",
-        "controlplane/sign_on/ldapsearch.py": "writes a directory's id as its own tools do",
-        "agent/__main__.py": "the incarnation of a process",
-        "controlplane/__main__.py": "the incarnation of a process",
-        "standalone/simulated": "the incarnations of what shares this process",
-    },
-    "threading": {
-        "agent/libvirt/connection.py": "libvirt's event loop wants a thread",
-        "agent/libvirt/connection_pool.py": "libvirt's calls block, and share connections",
-        "agent/libvirt/networks.py": "one thread makes a network while another removes some",
-        "agent/libvirt/file_fetch.py": "a copy that waits for its speed limit ends at once",
-        "agent/libvirt/reboot_ends.py": "a domain's note and its actions change together",
-        "agent/libvirt/devices.py": "two threads must not give one device to two guests",
-        "agent/libvirt/file_places.py": "a file whose server is away holds whoever looks at it",
-        "agent/relay/serve_export.py": "QEMU connects anew while its last connection ends",
-        "vault/": "its connections are few and long, and copy data",
-    },
-    "concurrent": {
-        "shared/executor.py": "the port's adapter",
-        "agent/libvirt/": "libvirt's calls block",
-        "agent/libvirt/file_places.py": "a file whose server is away holds whoever looks at it",
-        "vault/": "its threads wait for engines",
-    },
-    "secrets": {
-        "controlplane/tokens.py": "what must not be guessed comes from the system, never a seed",
-        "shared/durable_files.py": "names a draft file that nobody may foresee",
-        "vault/": "passphrases and tokens must not be guessed, whatever the seed",
-        "controlplane/cli/core/client.py": "a request's idempotency key must meet no other's",
-        "agent/relay/listener.py": "a one-time token must not be guessed, whatever the seed",
-        "controlplane/api/app.py": "the prefix of a process's request ids; no decision reads them",
-    },
-    "socket": {
-        "controlplane/api/server.py": "uvicorn hands its sockets over",
-        "agent/relay/": "a relay is two sockets, and a connection is handed to its process",
-        "shared/relay/": "a relay is two sockets",
-        "agent/libvirt/consoles.py": "one end of a pair, whose other end QEMU has",
-        "agent/doctor.py": "tries whether libvirt is there",
-        "agent/ovn_host.py": "asks the kernel which device has an address",
-        "vault/": "accepts connections, and passes them on to its engines",
-        "shared/journal.py": "speaks to systemd's journal",
-        "shared/systemd.py": "speaks to systemd",
-        "agent/enrolment/tls_diagnosis.py": "tries why a replica takes no connection",
-        "controlplane/cli/cluster/doctor.py": "tries the replicas' ports",
-        "controlplane/cli/vm/console.py": "a VNC viewer on the same machine connects to it",
-        "standalone/ports.py": "finds out which ports are free",
-        "standalone/needs.py": "tries whether libvirt is there",
-        "standalone/machine.py": "asks what the machine is called",
-    },
-    "ssl": {
-        "shared/client_tls.py": "makes the contexts of all who connect to others",
-        "agent/relay/": "relay processes speak TLS without gRPC, which takes long to load",
-        "shared/relay/": "the same",
-        "vault/listener.py": "the same, for each connection in a thread",
-        "controlplane/api/server.py": "the API's own TLS",
-        "controlplane/alerts/": "mail servers have certificates",
-        "controlplane/http_client.py": "image servers, webhooks and a Prometheus have certificates",
-        "controlplane/images/download.py": "says which certificate is not trusted",
-        "controlplane/sign_on/network.py": "the same",
-        "controlplane/cli/core/client.py": "the command checks the API's certificate",
-        "agent/enrolment/tls_diagnosis.py": "hears what gRPC keeps to itself",
-        "shared/joining.py": "trusts the CA that a token names, and nobody before",
-        "agent/enrolment/identity_files.py": "reads the dates of a certificate",
-    },
-    "subprocess": {
-        "controlplane/ovn/parent.py": "runs OVN's programs",
-        "standalone/": "runs the programs of a cell, as systemd does elsewhere",
-        "vault/engines.py": "Debian's borg needs other libraries than the vault",
-        "vault/engine/visit.py": "ssh takes the visitor to an import source",
-        "vault/source_routes.py": "ssh-keyscan reads the key of an import source",
-        "vault/visitor/programs.py": "runs virsh, qm and qemu-nbd at an import source",
-        "agent/ovn_host.py": "asks ovn-controller for its release",
-        "agent/relay/node.py": "has its certificate read, which would leave OpenSSL in its memory",
-    },
-    "sqlite3": {
-        "controlplane/store/history.py": "the projection's file",
-        "controlplane/store/history_names.py": "the same",
-    },
 }
 
 # Where a process begins that must start at once, since migrations wait for it.
