@@ -43,6 +43,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "standalone/simulated": "the incarnations of what shares this process",
     },
     "threading": {
+        "controlplane/outbound/lookups.py": "a slow name must not hold a thread that others need",
         "agent/libvirt/connection.py": "libvirt's event loop wants a thread",
         "agent/libvirt/connection_pool.py": "libvirt's calls block, and share connections",
         "agent/libvirt/networks.py": "one thread makes a network while another removes some",
@@ -68,6 +69,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "controlplane/api/app.py": "the prefix of a process's request ids; no decision reads them",
     },
     "socket": {
+        "controlplane/outbound/lookups.py": "asks the system's resolver",
         "controlplane/api/server.py": "uvicorn hands its sockets over",
         "agent/relay/": "a relay is two sockets, and a connection is handed to its process",
         "shared/relay/": "a relay is two sockets",
@@ -85,6 +87,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "standalone/machine.py": "asks what the machine is called",
     },
     "ssl": {
+        "controlplane/outbound/": "webhooks and sinks have certificates",
         "shared/client_tls.py": "makes the contexts of all who connect to others",
         "agent/relay/": "relay processes speak TLS without gRPC, which takes long to load",
         "shared/relay/": "the same",

@@ -74,6 +74,10 @@ ALLOWED_WORDS: dict[str, str] = {
         ("HostKey", "HostKeyRead", "HostKeyView", "ReadHostKey", "host_key"), "as ssh calls it"
     ),
     "hosts": "where webhooks are, as the configuration of alerts calls them",
+    **dict.fromkeys(
+        ("Hosts", "WebhookHosts", "hosts_for", "no_webhook_hosts", "webhook_hosts"),
+        "the same, of tenants' webhooks",
+    ),
     "instance": "JSON Schema's word for the document that is checked",
     "server": "an HTTP or gRPC server",
 }

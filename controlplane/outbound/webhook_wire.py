@@ -135,7 +135,7 @@ class HttpLine:
     def __init__(self, wire: HttpWebhooks, url: str, hosts: Hosts) -> None:
         self._wire = wire
         self._url = url
-        self._hosts = hosts
+        self._allowed = hosts
         self._target: HttpUrl | None = None
         # Each with the timer that closes it. The newest is used first, so that spare ones end.
         self._kept: dict[Connection, asyncio.TimerHandle] = {}
@@ -143,7 +143,7 @@ class HttpLine:
 
     async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
         try:
-            target = self._target = self._target or self._wire.target(self._url, self._hosts)
+            target = self._target = self._target or self._wire.target(self._url, self._allowed)
         except WebhookRefused as refused:
             raise NotTaken(f"the URL is not allowed ({refused})") from refused
         headers = message_headers(target, keys, message_id, self._wire.clock.now(), body)
@@ -173,7 +173,7 @@ class HttpLine:
     async def _on_new(self, target: HttpUrl, request: bytes, end_s: float) -> HttpAnswer:
         try:
             async with asyncio.timeout_at(end_s):
-                connection = await self._wire.connect(target, is_tenants=self._hosts is not None)
+                connection = await self._wire.connect(target, is_tenants=self._allowed is not None)
         except TimeoutError:
             why = f"{target.origin} cannot be reached within {TIME_LIMIT_S:g} s"
             raise NotTaken(why) from None

@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct, UnsetType, to_builtins
 from msgspec.structs import asdict, replace
 
 from controlplane.commands.cluster.proxy import normalized, proxy_faults
-from controlplane.commands.cluster.webhook_hosts import host_faults, normalized_hosts
+from controlplane.commands.cluster.webhook_hosts import normalized_webhooks, webhook_faults
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
 from controlplane.commands.vm.cpu import changed_cpu
@@ -88,12 +88,12 @@ class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
             *_group_faults(changed.scheduler.groups),
             *proxy_faults(changed.proxy),
             *_night_faults(cluster, changed),
-            *host_faults(changed.webhooks),
+            *webhook_faults(changed.webhooks),
         )
         if faults:
             raise ValidationFailed(faults)
         changed = replace(
-            changed, proxy=normalized(changed.proxy), webhooks=normalized_hosts(changed.webhooks)
+            changed, proxy=normalized(changed.proxy), webhooks=normalized_webhooks(changed.webhooks)
         )
         if changed.rebalance.mode is not cluster.rebalance.mode:
             changed = replace(changed, balancer=cluster.balancer.outdated())

@@ -11,21 +11,21 @@ from shared.errors import FieldError
 _HTTPS = "https://"
 
 
-def host_faults(settings: WebhookSettings) -> Iterator[FieldError]:
+def webhook_faults(settings: WebhookSettings) -> Iterator[FieldError]:
     """Yield a fault for each host that cannot be used."""
     for position, text in enumerate(settings.hosts):
         try:
-            _host(text)
+            _normalized(text)
         except ValueError as error:
             yield FieldError(f"/webhooks/hosts/{position}", "bad_format", str(error))
 
 
-def normalized_hosts(settings: WebhookSettings) -> WebhookSettings:
+def normalized_webhooks(settings: WebhookSettings) -> WebhookSettings:
     """Return settings without faults as they are stored; each host is in them once."""
-    return WebhookSettings(hosts=tuple(dict.fromkeys(map(_host, settings.hosts))))
+    return WebhookSettings(hosts=tuple(dict.fromkeys(map(_normalized, settings.hosts))))
 
 
-def _host(text: str) -> str:
+def _normalized(text: str) -> str:
     """Return a host in lower case, with its port unless that is 443. Raises ValueError."""
     if "*" in text.removeprefix("*.") and "://" not in text:
         raise ValueError("may have * only as its whole first label, as in *.example.com")
