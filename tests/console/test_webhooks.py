@@ -223,6 +223,9 @@ def test_sink_is_added_tested_replayed_and_deleted(
     choose(page, "lake", "Delete…")
     press(form, "Delete")
     expect(row_of(page, "lake")).to_have_count(0)
+    page.goto(f"{hooked.url}/activity?tab=events")
+    replayed = page.locator(".event", has_text="event sink logs gets history since")
+    expect(replayed.get_by_role("link")).to_have_attribute("href", "/webhooks")
 
 
 @pytest.mark.long
