@@ -112,6 +112,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "agent/ovn_host.py": "asks ovn-controller for its release",
         "agent/relay/node.py": "has its certificate read, which would leave OpenSSL in its memory",
     },
+    "nats": {"controlplane/outbound/jetstream.py": "the adapter, loaded only for a sink"},
     "sqlite3": {
         "controlplane/store/history.py": "the projection's file",
         "controlplane/store/history_names.py": "the same",

@@ -19,7 +19,7 @@ from nats.js.errors import APIError, NoStreamResponseError, NotFoundError, Servi
 from controlplane.alerts.webhook import TIME_LIMIT_S
 from controlplane.outbound.port import NotTaken
 from controlplane.outbound.sink_port import StreamEnd, StreamMoved
-from controlplane.outbound.sink_urls import SinkUrl, host_with_port
+from controlplane.outbound.sink_urls import SinkUrl, origin_of
 from shared.event_sinks import EventSink
 
 CLOSE_LIMIT_S = 1.0
@@ -48,7 +48,7 @@ class JetStream:
         self._origin = target.origin
         try:
             await self._client.connect(
-                f"nats://{host_with_port(address, target.port)}",
+                f"nats://{origin_of(address, target.port)}",
                 name="novacron",
                 allow_reconnect=False,
                 connect_timeout=int(TIME_LIMIT_S),

@@ -34,10 +34,10 @@ class SinkUrl(Struct, frozen=True):
 
     @property
     def origin(self) -> str:
-        return host_with_port(self.host, self.port)
+        return origin_of(self.host, self.port)
 
 
-def host_with_port(host: str, port: int) -> str:
+def origin_of(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 

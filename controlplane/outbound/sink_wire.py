@@ -45,9 +45,10 @@ class NetworkSinks:
 
     async def stream(self, sink: EventSink, password: str) -> StreamLine:
         # The client of NATS is loaded only for a sink, and not on the event loop.
-        module = await asyncio.to_thread(importlib.import_module, f"{__package__}.jetstream")
-        line: StreamLine = await self._connect(sink.url, module.JetStream(sink, password).connect)
-        return line
+        await asyncio.to_thread(importlib.import_module, "nats")
+        from controlplane.outbound.jetstream import JetStream  # noqa: PLC0415
+
+        return await self._connect(sink.url, JetStream(sink, password).connect)
 
     async def _connect(
         self, url: str, connect: Callable[[SinkUrl, str, ssl.SSLContext | None], Awaitable[Line]]

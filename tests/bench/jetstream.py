@@ -1,4 +1,4 @@
-"""How fast a sink's sender brings events from a history on disk into a real nats-server.
+"""Measures how fast a sink's sender brings events from a history on disk into nats-server.
 
 The rate is by this process's CPU time. The baseline is a bare loop over the same client, which
 publishes ready messages of the same size and waits for each answer; the two take turns, and are

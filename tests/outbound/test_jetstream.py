@@ -4,6 +4,7 @@ import asyncio
 import json
 from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -19,7 +20,7 @@ from controlplane.reconcilers.outbound import outage, stream_sender
 from shared.event_sinks import STREAM_BYTES
 from shared.restores import ENTRIES_PER_S, Restored
 from shared.webhooks import GAP
-from tests.outbound.sink_servers import PASSWORD, USER, Nats
+from tests.outbound.sink_servers import PAGE, PASSWORD, USER, Nats
 from tests.outbound.sink_world import STREAM, Lease, SinkWorld, trouble_of, wait_for
 from tests.sim.encryptor import PlainEncryptor
 from tests.unit.core_world import BORN
@@ -69,6 +70,20 @@ async def test_a_bounded_stream_gets_events_in_bounded_messages(nats):
     assert (config.max_bytes, config.max_age) == (STREAM_BYTES, 7 * 86400)
 
 
+async def test_the_consumer_of_the_docs_prints_the_events(nats):
+    world, printed = SinkWorld(nats, stream="vms"), []
+    seqs = world.happen(3, name="web")
+    await sent(world)
+    names = {"json": json, "print": lambda *words: printed.append(words)}
+    exec(PAGE.read_text().partition("```python\n")[2].partition("```")[0], names)
+    async with nats.streams() as streams:
+        consumer = asyncio.create_task(names["consume"](SimpleNamespace(jetstream=lambda: streams)))
+        await wait_for(lambda: printed or consumer.done())
+    await consumer
+
+    assert printed == [(seq, "vm.changed", "web") for seq in seqs]
+
+
 async def test_each_event_is_there_once_after_kills_amid_events(nats):
     world, seqs = SinkWorld(nats), []
     for _ in range(2):  # the second leader finds no recorded position
@@ -77,7 +92,7 @@ async def test_each_event_is_there_once_after_kills_amid_events(nats):
                 seqs += world.happen(100)
                 await asyncio.sleep(0.02)
                 if number == 6:
-                    await wait_for(lambda: sender.position().seq > seqs[0])
+                    await wait_for(lambda: seqs_in(nats))
                     nats.kill()
                     await trouble_of(sender)
                     await asyncio.to_thread(nats.start)
@@ -248,9 +263,12 @@ async def test_a_refused_connection_says_what_to_change(nats):
 
 
 async def test_a_hanging_server_is_given_up_and_leaves_no_task_or_socket(nats, monkeypatch):
-    world, files = SinkWorld(nats), Path("/proc/self/fd")
+    def open_files():
+        return len(list(Path("/proc/self/fd").iterdir()))
+
+    world = SinkWorld(nats)
     await sent(world)
-    before = len(asyncio.all_tasks()), len(list(files.iterdir()))
+    before = len(asyncio.all_tasks()), open_files()
     async with world.leader() as sender:
         world.happen()
         await world.caught_up(sender)
@@ -261,7 +279,7 @@ async def test_a_hanging_server_is_given_up_and_leaves_no_task_or_socket(nats, m
         await asyncio.sleep(0.1)  # it is cancelled while it connects again
 
     await wait_for(lambda: len(asyncio.all_tasks()) <= before[0])
-    await wait_for(lambda: len(list(files.iterdir())) <= before[1])
+    await wait_for(lambda: open_files() <= before[1])
 
 
 def allowing(*subjects):

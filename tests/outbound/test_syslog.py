@@ -36,11 +36,15 @@ def _short_pauses(monkeypatch):
 
 @pytest.fixture
 def rsyslog(tmp_path, request):
-    with Rsyslog(tmp_path, certificate=getattr(request, "param", True)) as server:
+    with Rsyslog(tmp_path, certificate=getattr(request, "param", False)) as server:
         yield server
 
 
-with_and_without_tls = pytest.mark.parametrize("rsyslog", [True, False], indirect=True)
+# With TLS, rsyslog may take seconds to start.
+with_tls = pytest.mark.parametrize("rsyslog", [True], ids=["tls"], indirect=True)
+with_and_without_tls = pytest.mark.parametrize(
+    "rsyslog", [pytest.param(True, id="tls", marks=pytest.mark.long), False], indirect=True
+)
 
 
 def seqs_in(rsyslog, word="event"):
@@ -53,6 +57,7 @@ def audit(world, count=1):
     return [each for each in world.state.history.values() if isinstance(each, AuditRecord)]
 
 
+@with_tls
 async def test_events_and_audit_records_arrive_once_and_whole(rsyslog):
     world = SinkWorld(rsyslog, audit=True)
     seqs, records = world.happen(600, note="two\nlines, grüße"), audit(world, 2)
@@ -106,7 +111,7 @@ async def test_what_a_hanging_server_never_read_is_sent_again(rsyslog):
     await wait_for(lambda: set(seqs_in(rsyslog)) == set(seqs))
 
 
-@with_and_without_tls
+@pytest.mark.parametrize("rsyslog", [True, False], indirect=True)
 async def test_a_connection_is_finished_only_if_the_server_has_read_it(rsyslog, monkeypatch):
     wire = SinkWorld(rsyslog).wire
     silent, killed = await wire.syslog(rsyslog.url), await wire.syslog(rsyslog.url)
@@ -114,15 +119,17 @@ async def test_a_connection_is_finished_only_if_the_server_has_read_it(rsyslog, 
     rsyslog.freeze()
     for line in (silent, killed):
         await line.send([b"<134>1 - - - - event - {}"])
-    with monkeypatch.context() as patch, pytest.raises(NotTaken, match="has not read"):
+    with monkeypatch.context() as patch:
         patch.setattr(syslog_line, "TIME_LIMIT_S", 0.1)
-        await silent.finish()
+        with pytest.raises(NotTaken, match="has not read"):
+            await silent.finish()
     asyncio.get_running_loop().call_later(0.05, rsyslog.kill)
     with pytest.raises(NotTaken, match="has ended the connection"):
         await killed.finish()
     silent.close()
 
 
+@with_and_without_tls
 async def test_nothing_is_lost_when_server_and_leader_end_amid_events(rsyslog):
     world, seqs = SinkWorld(rsyslog), []
     for is_killed in (True, False):
@@ -168,7 +175,8 @@ async def test_the_log_server_shows_what_an_intruder_removed_or_changed(rsyslog,
     assert printed(records[:4]) == [5]
 
 
-async def test_a_test_fails_with_what_to_change(rsyslog, tmp_path):
+@with_tls
+async def test_a_test_fails_with_what_to_change(rsyslog):
     async def why(server, url, settings, **more):
         sink = SinkWorld(server, url=url).sink
         with pytest.raises(NotTaken) as failure:

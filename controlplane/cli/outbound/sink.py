@@ -73,6 +73,7 @@ def sink() -> None:
 @pass_invocation
 def create(
     invocation: Invocation,
+    /,
     password_file: Path | None,
     max_size: int | None,
     form: str | None,

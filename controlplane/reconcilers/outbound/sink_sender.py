@@ -14,6 +14,9 @@ from controlplane.store.history_filter import EntryFilter, EntryType, Owners, ma
 from shared.event_sinks import EventSink
 from shared.model import Event
 
+# A long backlog leaves the event loop, and its threads, time for other work.
+BETWEEN_READS_S = 0.002
+
 
 def sink_selection(sink: EventSink) -> Selects:
     """Return what selects a sink's entries; the kind of an audit record is its action."""
@@ -56,9 +59,10 @@ class SinkSender(Sender):
                 async with asyncio.timeout_at(end_s):
                     await self.term.state.changes.wait()
                     await asyncio.sleep(GATHER_S)
-        else:
-            await asyncio.sleep(0)  # entries in memory are read without a pause
-        return await self.feed.read()
+        entries = await self.feed.read()
+        if not entries:
+            await asyncio.sleep(BETWEEN_READS_S)
+        return entries
 
     @abc.abstractmethod
     async def send(self) -> None:

@@ -22,7 +22,7 @@ from controlplane.outbound import sink_messages
 from controlplane.outbound.sink_port import SyslogLine
 from controlplane.reconcilers.outbound.feed import Entry
 from controlplane.reconcilers.outbound.sender import Outside
-from controlplane.reconcilers.outbound.sink_sender import SinkSender
+from controlplane.reconcilers.outbound.sink_sender import BETWEEN_READS_S, SinkSender
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.audit_views import audit_view
@@ -86,7 +86,7 @@ class SyslogSender(SinkSender):
             for first in range(0, len(entries), MESSAGES_AT_ONCE):
                 some = entries[first : first + MESSAGES_AT_ONCE]
                 await line.send([message_of(each, cell, epoch) for each in some])
-                await asyncio.sleep(0)
+                await asyncio.sleep(BETWEEN_READS_S)
                 has_sent = True
         line.check()
         return has_sent
