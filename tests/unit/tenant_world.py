@@ -223,10 +223,9 @@ class Cluster:
             no_return=MIGRATION.no_return,
             by=by,
         )
-        image_id = world.ids.new("image")
         named: dict[str, Any] = {"id": "", "tenant": tenant, "created_at": BORN}
         image = RegisterImage(
-            id=image_id,
+            id=world.ids.new("image"),
             name=f"{name}-image",
             tenant=tenant,
             source="",
@@ -256,7 +255,7 @@ class Cluster:
             "recommendation": vm_id.replace("vm", "old-snapshots", 1),
             "backup": series.backups[0].id,
             "operation": world.apply(migrate),
-            "image": image_id,
+            "image": image.id,
             "network": world.apply(CreateOvnNetwork(name=f"{name}-network", tenant=tenant, by=by)),
             "volume": world.apply(volume),
             "template": world.apply(CreateTemplate(template=template, by=by)),
