@@ -37,6 +37,7 @@ from shared.cluster_settings import (
     ProxySettings,
     RequestLimits,
     SignOnSettings,
+    WebhookSettings,
 )
 from shared.cpu_models import CpuSettings
 from shared.errors import FieldError
@@ -444,6 +445,7 @@ CLUSTER = Cluster(
     sign_on=SignOnSettings(hours=8, key_days=10, wrong_passwords=2, pause_minutes=15),
     ledger=LedgerSettings(keep_days=400),
     forecast=ForecastSettings(lead_days=60),
+    webhooks=WebhookSettings(hosts=("*.example.com",)),
     rebalance=RebalanceSettings(
         mode=RebalanceMode.AUTO,
         relief=Relief.OFF,
