@@ -107,6 +107,11 @@ async def test_openapi_document_is_served_without_a_token(path: str) -> None:
         assert (await client.post(path)).status_code == 405
 
 
+RECEIVERS = (
+    ("alert-routes", {"name": "ops", "mail": ["ada@example.com"]}),
+    ("event-sinks", {"name": "logs", "url": "syslog://logs.example.com"}),
+    ("webhooks", {"name": "cmdb", "url": "https://cmdb.example.com/in"}),
+)
 PRICES = {"name": "2999", "first_month": "2999-01", "currency": "EUR", "vcpu_hour": "1"}
 
 
@@ -135,9 +140,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             ("placement-rules", {"name": "dmz", "expression": "true", "message": "no"}),
             ("price-lists", PRICES),
             ("silences", {"name": "n1", "match": {"node": "n1"}, "lifetime_s": 60}),
-            ("alert-routes", {"name": "ops", "mail": ["ada@example.com"]}),
-            ("event-sinks", {"name": "logs", "url": "syslog://logs.example.com"}),
-            ("webhooks", {"name": "cmdb", "url": "https://cmdb.example.com/in"}),
+            *RECEIVERS,
             ("backup-targets", {"name": "nightly", "vault": "cellar", "url": "/backup"}),
             ("backup-plans", {"name": "gold", "targets": ["nightly"]}),
             ("standbys", {"name": "web", "vm": "web-1"}),
