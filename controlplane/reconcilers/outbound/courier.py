@@ -66,9 +66,7 @@ class Courier(Sender):
                     for sending in self._next(loop.time()):
                         self._under_way += 1
                         tasks.create_task(sending).add_done_callback(self._ended)
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(LOOK_S):
-                            await self._wake.wait()
+                    await self._until_woken()
 
     def position(self) -> Position:
         first = self._window.first()
@@ -92,6 +90,11 @@ class Courier(Sender):
         self._taken.difference_update(outcomes.taken)
         self._look_s = 0.0
         self._has_room.set()
+
+    async def _until_woken(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(LOOK_S):
+                await self._wake.wait()
 
     async def _read(self) -> None:
         while True:
