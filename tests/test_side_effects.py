@@ -53,6 +53,7 @@ CALLED_BY_USE_CASES: dict[str, str] = {
 # The public functions of services that take a principal and check nothing.
 UNCHECKED: dict[str, str] = {
     "begin_sign_on": "begins a login",
+    "check_reads_events": "checks the caller's rights in all tenants",
     "exchange_token": "checks the program's token",
     "let_in": "is part of a login",
     "log_out_by_provider": "checks the provider's token",
