@@ -42,7 +42,7 @@ def unpack(data: bytes, kind: type[T]) -> T:
 
 
 def unpack_each(many: Sequence[bytes], kind: type[T]) -> tuple[T, ...]:
-    """Decode many as ``unpack`` does, in half the time. Raises RecordUnreadable."""
+    """Decode many as ``unpack`` does, without its cost for each. Raises RecordUnreadable."""
     decoder = _unpackers.get(kind)
     if decoder is not None:
         with contextlib.suppress(ValueError, msgspec.DecodeError):

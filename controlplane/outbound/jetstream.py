@@ -91,9 +91,6 @@ class JetStream:
 
     async def append(self, after: int, headers: Mapping[str, str], body: bytes) -> None:
         expected = {api.Header.EXPECTED_LAST_SEQUENCE.value: str(after)}
-        if not after:
-            # Servers before 2.10 take a 0 there for "any".
-            expected[api.Header.EXPECTED_LAST_SUBJECT_SEQUENCE.value] = "0"
         async with self._asking():
             await self._streams.publish(
                 self._sink.subject, body, stream=self._sink.stream, headers={**headers, **expected}

@@ -46,7 +46,7 @@ class NetworkSinks:
     async def stream(self, sink: EventSink, password: str) -> StreamLine:
         # The client of NATS is loaded only for a sink, and not on the event loop.
         await asyncio.to_thread(importlib.import_module, "nats")
-        from controlplane.outbound.jetstream import JetStream  # noqa: PLC0415
+        from controlplane.outbound.jetstream import JetStream
 
         return await self._connect(sink.url, JetStream(sink, password).connect)
 

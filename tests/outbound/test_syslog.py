@@ -111,7 +111,7 @@ async def test_what_a_hanging_server_never_read_is_sent_again(rsyslog):
     await wait_for(lambda: set(seqs_in(rsyslog)) == set(seqs))
 
 
-@pytest.mark.parametrize("rsyslog", [True, False], indirect=True)
+@pytest.mark.parametrize("rsyslog", [True, False], ids=["tls", "plain"], indirect=True)
 async def test_a_connection_is_finished_only_if_the_server_has_read_it(rsyslog, monkeypatch):
     wire = SinkWorld(rsyslog).wire
     silent, killed = await wire.syslog(rsyslog.url), await wire.syslog(rsyslog.url)
