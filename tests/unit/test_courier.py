@@ -325,7 +325,8 @@ async def test_events_that_history_has_lost_are_one_gap():
         await asyncio.sleep(10)
 
     assert world.taken == ["history.gap"]
-    assert len({message_id for _, _, message_id in world.asked}) == 1
+    (message_id,) = {message_id for _, _, message_id in world.asked}
+    assert message_id.endswith("-gap")
     gap = world.last["data"]["data"]
     assert (gap["from"][:10], gap["to"][:10]) == ("2026-11-01", "2026-12-11")
 

@@ -221,9 +221,11 @@ class Courier(Sender):
     async def _post(self, event: Event) -> None:
         state = self.term.state
         view = event_view(event, epoch_of(state))
+        # A gap has the number of its last event, which a replay may bring after all.
+        name = f"{view.id}.gap" if event.kind == GAP else view.id
         await self._client.post(
             state.find(Webhook, self.id) or self._webhook,
             self.term.clock.now(),
-            message_id(self.outside.cell, view.id),
+            message_id(self.outside.cell, name),
             standard_body(view.kind, view.at, view),
         )
