@@ -251,6 +251,8 @@ def _is_ahead(replay: Replay, one: Operation, other: Operation) -> bool:
     """Return whether a migration has a better rank, or is older: in truth, and by its date."""
     ranks, known = (_rank(replay, one), _rank(replay, other)), list(replay.operations)
     is_older = known.index(one.id) < known.index(other.id) and one.created_at <= other.created_at
+    if other.created_at - one.created_at < timedelta(milliseconds=1):
+        is_older &= one.id < other.id  # Those of one millisecond have the order of their ids.
     return is_older if ranks[0] == ranks[1] else ranks[0] < ranks[1]
 
 
