@@ -115,7 +115,7 @@ def test_no_compressed_answer_can_hold_a_secret() -> None:
         assert route.view is not None
         found = names({"$ref": f"#/components/schemas/{route.view.__name__}"}, set())
         assert "items" in found
-        if route.path == "/api/v1/alert-routes":
+        if route.path in ("/api/v1/alert-routes", "/api/v1/webhooks"):
             found.remove("secret")  # null in lists: only the answer to a creation has it
         assert found.isdisjoint(SECRETS), route.path
         assert route.method == "GET"
