@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from http import HTTPStatus
@@ -126,11 +127,13 @@ async def exchange(
 class HttpAnswer:
     """The response. ``headers`` have lower-case names; the last of repeated ones counts.
 
-    ``keeps_open``: the server takes another request on the connection, after the body.
+    ``keeps_open``: the server takes another request on the connection, after the body. No more than
+    ``bytes_max`` are read, whatever part of the response they are.
     """
 
-    def __init__(self, reader: asyncio.StreamReader) -> None:
+    def __init__(self, reader: asyncio.StreamReader, bytes_max: int = sys.maxsize) -> None:
         self._reader = reader
+        self._bytes_left = bytes_max
         self._parser = httptools.HttpResponseParser(self)
         self._parts: list[bytes] = []
         self._has_head = False
@@ -162,15 +165,18 @@ class HttpAnswer:
         return self.headers.keys().isdisjoint(("content-length", "transfer-encoding"))
 
     async def _feed(self) -> int:
+        if not self._bytes_left:
+            raise SourceFailed("the server's response is too large")
         try:
             async with asyncio.timeout(SILENCE_S):
-                data = await self._reader.read(READ_BYTES)
+                data = await self._reader.read(min(READ_BYTES, self._bytes_left))
         except TimeoutError:
             raise Disconnected(f"the server sent no data for {SILENCE_S:g} s") from None
         except OSError as error:
             raise Disconnected(f"the connection broke: {error}") from error
         if not data:
             raise Disconnected("the connection ended before the response was complete")
+        self._bytes_left -= len(data)
         try:
             self._parser.feed_data(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:

@@ -46,7 +46,8 @@ KEPT_MAX = 8
 # Firewalls forget idle connections without telling either end.
 IDLE_S = 30.0
 # The status decides. The body is read only to use the connection again, which is not worth more.
-BODY_BYTES_MAX = 64 * KIB
+# Head, framing and trailers count: in tiny pieces, this much takes a millisecond to parse.
+ANSWER_BYTES_MAX = 32 * KIB
 BODY_LIMIT_S = 1.0
 # Between the starts of two TLS handshakes. Each takes milliseconds of the event loop, and a new
 # leader begins up to eight for each webhook: all at once, they would hold up commits for seconds.
@@ -194,7 +195,7 @@ class HttpLine:
     ) -> HttpAnswer:
         """Return the answer, and keep or close the connection. Raises NotTaken, Disconnected."""
         reader, writer = connection
-        answer, is_reusable = HttpAnswer(reader), False
+        answer, is_reusable = HttpAnswer(reader, ANSWER_BYTES_MAX), False
         try:
             if is_kept and not await _is_quiet(reader):
                 raise Disconnected("the receiver has ended the connection")
@@ -208,7 +209,7 @@ class HttpLine:
         except SourceFailed as error:
             # A valid head counts, whatever follows it.
             if answer.status < HTTPStatus.OK:
-                why = f"the answer of {target.origin} is not valid HTTP"
+                why = f"the answer of {target.origin} is not valid HTTP, or its head is too large"
                 raise NotTaken(why, is_reached=True) from error
         finally:
             if is_reusable and not self._is_closed and len(self._kept) < KEPT_MAX:
@@ -268,13 +269,10 @@ async def _is_quiet(reader: asyncio.StreamReader) -> bool:
 
 async def _read_body(answer: HttpAnswer) -> bool:
     """Discard an answer's body; return whether it has ended within the limits."""
-    read = 0
     try:
         async with asyncio.timeout(BODY_LIMIT_S), contextlib.aclosing(answer.body()) as parts:
-            async for part in parts:
-                read += len(part)
-                if read > BODY_BYTES_MAX:
-                    return False
+            async for _ in parts:
+                pass
     except (TimeoutError, Disconnected, SourceFailed):
         return False
     return True

@@ -25,6 +25,7 @@ from tests.outbound.webhook_tls import Certificates
 __all__ = ["closed_port"]
 
 KEY, BODY, PATH = b"k" * 32, b'{"type":"vm.created"}', "/in/s3cret?token=s3cret"
+CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 WIRE = HttpWebhooks(AlertSettings(allow_http=True), SystemClock(), lambda name: [LOOPBACK])
 
 
@@ -80,15 +81,17 @@ async def test_each_key_signs_and_without_one_there_is_no_signature(receiver, li
         (TAKEN, 1),
         (b"HTTP/1.1 204 Done\r\n\r\n", 1),
         (b"HTTP/1.1 100 Go on\r\n\r\n" + TAKEN, 1),
-        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", 1),
-        (answer(200, body=b"x" * webhook_wire.BODY_BYTES_MAX), 1),
-        (answer(200, body=b"x" * (webhook_wire.BODY_BYTES_MAX + 1)), 3),
+        (CHUNKED + b"2\r\nok\r\n0\r\n\r\n", 1),
+        (answer(200, body=b"x" * 30_000), 1),
+        (answer(200, body=b"x" * 70_000), 3),
+        (CHUNKED + b"1\r\nx\r\n" * 7000 + b"0\r\n\r\n", 3),
+        (CHUNKED + b"0\r\n" + b"a:b\r\n" * 7000 + b"\r\n", 3),
         (answer(200, "Connection: close"), 3),
         (b"HTTP/1.0 200 OK\r\nContent-Length: 0\r\n\r\n", 3),
         (b"HTTP/1.1 200 OK\r\n\r\nwithout an end", 3),
         (TAKEN + b"and more", 3),
     ],
-    ids=range(10),
+    ids=range(12),
 )
 async def test_a_connection_is_kept_only_after_a_whole_answer(receiver, line, reply, connections):
     receiver.reply = reply
