@@ -118,10 +118,11 @@ def position_in(end: StreamEnd, cell: str, sink: EventSink) -> Position | None:
 def _position(headers: Mapping[str, str]) -> Position | None:
     try:
         at = datetime.fromisoformat(headers.get(LAST_AT, ""))
-    except ValueError:
+        is_valid = at.tzinfo is not None and _SEQ.fullmatch(headers.get(LAST, ""))
+        # The position is recorded, and a record holds only times that UTC has.
+        return Position(int(headers[LAST]), at.astimezone(UTC)) if is_valid else None
+    except (ValueError, OverflowError):
         return None
-    is_valid = at.tzinfo is not None and _SEQ.fullmatch(headers.get(LAST, ""))
-    return Position(int(headers[LAST]), at) if is_valid else None
 
 
 def _writer(cell: str, sink: EventSink) -> str:

@@ -1,6 +1,6 @@
 """Sinks are made with checked input, keep their passwords to themselves, and show their state."""
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 import pytest
 from msgspec.structs import replace
@@ -8,13 +8,17 @@ from msgspec.structs import replace
 from controlplane.alerts.settings import AlertSettings
 from controlplane.commands.outbound.deliveries import NoteOutcomes
 from controlplane.encryption import KEY_BYTES, KeyRing
+from controlplane.outbound.port import NotTaken
+from controlplane.outbound.sink_messages import position_in, stream_headers
+from controlplane.outbound.sink_port import StreamEnd
 from controlplane.outbound.sink_secret import sink_password, with_sink_password
 from controlplane.outbound.sink_wire import NetworkSinks
 from controlplane.reconcilers.identity.resealing import ALL
-from shared.codec import pack
-from shared.event_sinks import SINKS_MAX, EventSink
-from shared.webhooks import Trouble
-from tests.unit.api_world import World
+from controlplane.reconcilers.outbound.outage import Outage
+from shared.codec import pack, unpack
+from shared.event_sinks import SINKS_MAX, EventSink, SinkType
+from shared.webhooks import Position, Trouble
+from tests.unit.api_world import BORN, World
 
 SINKS = "/api/v1/event-sinks"
 HOSTS = ("logs.example.com:6514", "nats.example.com:4222", "[::1]:514")
@@ -124,3 +128,20 @@ async def test_only_a_log_server_gets_entries_again(world):
 
     assert codes == [409, 422, 200]
     assert {each.name: each.turn for each in stored(world)} == {"bus": 0, "logs": 1}
+
+
+async def test_any_reason_that_a_server_gives_can_be_recorded(world):
+    outage = Outage(world.clock, Trouble(since=BORN, why=""))
+    outage.failed(NotTaken("it refuses: \ud800"))  # JSON can spell half a character
+
+    assert unpack(pack(outage.trouble()), Trouble).why == "it refuses: ?"
+
+
+@pytest.mark.parametrize("at", ["0001-01-01T00:00+10:00", "9999-12-31T23:00-10:00"])
+def test_a_time_in_a_stream_that_no_record_can_hold_is_no_position(at):
+    start = Position(1, BORN)
+    sink = EventSink(id="", name="bus", created_at=BORN, url="", start=start, type=SinkType.NATS)
+    headers = stream_headers("abcdef", sink, start, Position(2, datetime.fromisoformat(at)))
+
+    with pytest.raises(NotTaken, match="is not NovaCron's"):
+        position_in(StreamEnd(number=1, headers=headers, found=1, room=1000), "abcdef", sink)

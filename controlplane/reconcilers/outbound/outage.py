@@ -68,7 +68,8 @@ class Outage:
         quiet_s = self.quiet_until_s - now_s
         self._trouble = Trouble(
             since=now if self._trouble is None else self._trouble.since,
-            why=str(failure)[:WHY_CHARS_MAX],
+            # A server's JSON may spell half a character, which no record can hold.
+            why=str(failure)[:WHY_CHARS_MAX].encode(errors="replace").decode(),
             status=failure.status,
             is_gone=failure.is_gone,
             quiet_until=now + timedelta(seconds=quiet_s) if quiet_s > SHOWN_AFTER_S else None,
