@@ -72,6 +72,9 @@ class SendEvents:
                 raise
             except NovacronError as error:
                 log.warning("what webhooks and sinks have got is not recorded yet: %s", error)
+            except Exception:  # nothing that a receiver has sent may end the leader's term
+                log.exception("cannot record what webhooks and sinks have got")
+                await asyncio.sleep(AFTER_DEFECT_S)
 
     async def _record(self, senders: list[Sender]) -> None:
         submit = self._term.applier.submit
