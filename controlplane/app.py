@@ -38,7 +38,7 @@ from controlplane.reconcilers.outbound.sender import Outside
 from controlplane.reconcilers.ovn.copies import KeepOvnCopy
 from controlplane.replica_images import ImageDependencies, ReplicaImages
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
-from controlplane.services.checks.subscriptions import minutes_behind
+from controlplane.services.checks.subscriptions import seconds_behind
 from controlplane.services.console_tickets import ConsoleTickets
 from controlplane.services.context import Consoles, Context, Leadership
 from controlplane.services.kept_forecasts import KeptForecasts
@@ -258,7 +258,7 @@ class ControlPlane:
             store=lambda: self._space.health,
             due_orders=lambda: self._due_orders.rows,
             budgets=self._budgets.uses,
-            undelivered=lambda now: minutes_behind(self.state, now),
+            undelivered=lambda now: seconds_behind(self.state, now),
         )
 
     def _has_leader(self) -> bool:

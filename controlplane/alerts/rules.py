@@ -377,13 +377,13 @@ RULES: tuple[AlertRule, ...] = (
     ),
     AlertRule(
         name="events_undelivered",
-        figure="novacron_undelivered_minutes",
+        figure="novacron_undelivered_seconds",
         by=("receiver", "name", "cause"),
         above=0,
         # A receiver's machine reboots in less, and nothing is lost meanwhile.
         for_s=10 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="The {receiver} {name} {cause}, and is {value} minutes behind",
+        summary="The {receiver} {name} {cause}, and is {value} s behind",
     ),
     AlertRule(
         name="budget_used",

@@ -105,7 +105,7 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("tenant", "standby"),
         "VMs whose newest copy is older than four intervals of their standby.",
     ),
-    "novacron_undelivered_minutes": (
+    "novacron_undelivered_seconds": (
         ("receiver", "name", "cause"),
         "How far a sink or a webhook of the cluster is behind for this cause; 0 without it.",
     ),
@@ -223,7 +223,7 @@ class HealthFigures:
             (stored.record.name,): int(stored.record.old_runs_since is not None)
             for stored in self._state.all_of(Import)
         }
-        rows["novacron_undelivered_minutes"] = self._sources.undelivered(now)
+        rows["novacron_undelivered_seconds"] = self._sources.undelivered(now)
         rows |= _of_budgets(self._sources.budgets())
         if (due := self._sources.due_orders()) is not None:
             rows["novacron_order_due"] = due

@@ -19,7 +19,7 @@ from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.outbound.port import Hosts, NotTaken
 from controlplane.outbound.secrets import secret_of
 from controlplane.reconcilers.identity.resealing import ResealSecrets
-from controlplane.services.checks.subscriptions import minutes_behind
+from controlplane.services.checks.subscriptions import seconds_behind
 from controlplane.store.applier import Applier
 from controlplane.tokens import Token
 from shared.codec import pack
@@ -248,7 +248,7 @@ async def test_gone_webhook_is_reported_until_a_test_arrives() -> None:
     assert "on waits" in (await cell.findings(cell.red))["receiver_gone"]
     for tenant, role in ((cell.blue_id, Role.TENANT_ADMIN), (cell.red_id, Role.OPERATOR)):
         assert await cell.findings(cell.user(role.value, {tenant: role})) == {}
-    assert minutes_behind(cell.state, cell.clock.now()) == {}
+    assert seconds_behind(cell.state, cell.clock.now()) == {}
     cell.wire.failure = None
     assert (await cell.act("test"))["delivery"]["phase"] == "working"
     assert (cell.stored().turn, cell.retries()[0].at) == (1, cell.clock.now())
@@ -262,9 +262,9 @@ async def test_stopped_webhook_of_the_cluster_has_a_finding_and_a_figure() -> No
     cell.wait(minutes=42)
     assert list(await cell.findings("")) == ["delivery_stopped"]
     assert await cell.findings(cell.red) == {}
-    rows = minutes_behind(cell.state, cell.clock.now())
-    assert sorted(rows.values()) == [0, 0, 42]
-    assert rows["webhook", "all", "has refused 100 messages"] == 42
+    rows = seconds_behind(cell.state, cell.clock.now())
+    assert sorted(rows.values()) == [0, 0, 42 * 60]
+    assert rows["webhook", "all", "has refused 100 messages"] == 42 * 60
 
 
 async def test_new_event_in_a_quiet_cell_makes_no_webhook_behind() -> None:

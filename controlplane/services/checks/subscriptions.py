@@ -45,7 +45,7 @@ def check_subscriptions(
                 yield from _issues(state, stored.record, f"novacron{option}", now)
 
 
-def minutes_behind(state: ClusterState, now: datetime) -> dict[tuple[str, ...], float]:
+def seconds_behind(state: ClusterState, now: datetime) -> dict[tuple[str, ...], float]:
     """Return the figure of the cluster's own subscriptions, by kind, name and cause.
 
     Each has a row for every cause: the alert of a row that goes would last for a while.
@@ -54,9 +54,9 @@ def minutes_behind(state: ClusterState, now: datetime) -> dict[tuple[str, ...], 
     for kind in SUBSCRIPTIONS:
         for each in (it.record for it in state.all_of(kind) if not name_of(it.record)[1]):
             view = delivery_view(state, each, now)
-            minutes = (now - (view.behind_since or view.since or now)) // timedelta(minutes=1)
+            seconds = (now - (view.behind_since or view.since or now)) // timedelta(seconds=1)
             for phase, cause in _CAUSES.items():
-                rows[word_of(kind), each.name, cause] = max(minutes, 1) * (view.phase is phase)
+                rows[word_of(kind), each.name, cause] = max(seconds, 1) * (view.phase is phase)
     return rows
 
 

@@ -52,8 +52,8 @@ groups:
         expr: max by (plan) (last_over_time(novacron_vms_without_backup[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_with_overdue_standby
         expr: max by (tenant, standby) (last_over_time(novacron_vms_with_overdue_standby[3m]) and on (instance) novacron:trusted_replica)
-      - record: novacron:undelivered_minutes
-        expr: max by (receiver, name, cause) (last_over_time(novacron_undelivered_minutes[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:undelivered_seconds
+        expr: max by (receiver, name, cause) (last_over_time(novacron_undelivered_seconds[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:budget_used_percent
         expr: max by (tenant) (last_over_time(novacron_budget_used_percent[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:budget_expected_percent
@@ -275,12 +275,12 @@ groups:
           summary: "VMs of tenant {{ $labels.tenant }} without a recent copy by standby {{ $labels.standby }}: {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/standby-overdue.md
       - alert: NovaCronEventsUndelivered
-        expr: novacron:undelivered_minutes > 0
+        expr: novacron:undelivered_seconds > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "The {{ $labels.receiver }} {{ $labels.name }} {{ $labels.cause }}, and is {{ $value | printf `%.0f` }} minutes behind"
+          summary: "The {{ $labels.receiver }} {{ $labels.name }} {{ $labels.cause }}, and is {{ $value | printf `%.0f` }} s behind"
           runbook_url: docs/runbooks/events-undelivered.md
       - alert: NovaCronBudgetUsed
         expr: novacron:budget_used_percent > 79
