@@ -128,9 +128,12 @@ def checked_vault(context: Context, new: PlaceOfTarget) -> Vault:
     """Return the vault for a target. Raises ValidationFailed, UpgradeUnfinished."""
     require_level(context.state, HARDWARE_LEVEL, "backups")
     faults = [*name_faults(new.name)]
-    if urlsplit(new.url).password is not None:
-        message = "must not contain a password: let the vault log in with its SSH key"
-        faults.append(FieldError("/url", "not_allowed", message))
+    try:
+        if urlsplit(new.url).password is not None:
+            message = "must not contain a password: let the vault log in with its SSH key"
+            faults.append(FieldError("/url", "not_allowed", message))
+    except ValueError:
+        faults.append(FieldError("/url", "bad_format", "is not a URL: check its brackets"))
     found = _vault(context, new.vault, faults)
     if found is None or faults:
         raise ValidationFailed(tuple(faults))

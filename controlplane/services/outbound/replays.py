@@ -41,7 +41,7 @@ class Replay(Struct, frozen=True, kw_only=True):
     """
 
     since: Annotated[datetime, Meta(tz=True)] | None = None
-    last_s: Annotated[float, Meta(gt=0, le=LAST_MAX_S)] | None = None
+    last_s: Annotated[float, Meta(ge=1, le=LAST_MAX_S)] | None = None
     events: Annotated[tuple[Since, ...], Meta(max_length=EVENTS_MAX)] = ()
     dead_letters: bool = False
 

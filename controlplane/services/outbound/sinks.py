@@ -77,7 +77,7 @@ class SinkReplay(Struct, frozen=True, kw_only=True):
     """A log server gets again what is ``since`` a time, or of the ``last_s`` seconds; give one."""
 
     since: Annotated[datetime, Meta(tz=True)] | None = None
-    last_s: Annotated[float, Meta(gt=0, le=LAST_MAX_S)] | None = None
+    last_s: Annotated[float, Meta(ge=1, le=LAST_MAX_S)] | None = None
 
 
 class EventSinkView(Struct, frozen=True, kw_only=True):
