@@ -78,4 +78,5 @@ async def test_closed_days_reach_a_new_replica_and_outlast_a_restore(tmp_path):
         assert files.items() <= files_of(first).items()
         first.restart()
         shown = await novacron(world, "doctor")
+        assert "etcd" in shown.out, shown
         assert "ledger" not in shown.out, shown
