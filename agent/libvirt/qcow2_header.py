@@ -27,7 +27,7 @@ _ENTRY_BYTES = 8
 _LENGTH = struct.Struct(">I")
 _LENGTH_AT = 100
 _EXTENSION = struct.Struct(">II")
-_BACKING_FORMAT = _EXTENSION.pack(0xE2792ACA, len("qcow2")) + b"qcow2\0\0\0"
+_BACKING_FORMAT = 0xE2792ACA
 
 
 def backing_name(head: bytes) -> str | None:
@@ -71,8 +71,8 @@ def with_backing(head: bytes, path: str) -> bytes:
     return header + head[len(header) : begin] + padded + head[begin + len(padded) :]
 
 
-def with_first_backing(head: bytes, path: str) -> bytes:
-    """Return the first bytes of a file without a backing file, with the qcow2 file ``path`` as one.
+def with_first_backing(head: bytes, path: str, format: str = "qcow2") -> bytes:
+    """Return the first bytes of a file without a backing file, with ``path`` as one.
 
     The header names the format too: neither libvirt nor QEMU guesses it.
     """
@@ -88,6 +88,7 @@ def with_first_backing(head: bytes, path: str) -> bytes:
         if not kind:
             break
         end += _EXTENSION.size + length + -length % 8
-    added = _BACKING_FORMAT + _EXTENSION.pack(0, 0)
+    added = _EXTENSION.pack(_BACKING_FORMAT, len(format)) + format.encode().ljust(8, b"\0")
+    added += _EXTENSION.pack(0, 0)
     header = _HEADER.pack(magic, version, end + len(added), 0, cluster_bits)
     return with_backing(header + head[len(header) : end] + added + head[end + len(added) :], path)

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import time
 from collections.abc import Callable
 from functools import partial
+from typing import TypeVar
 
 import libvirt
 from lxml import etree
@@ -22,17 +24,18 @@ from agent.libvirt import disk_copies, storage
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.connection_pool import Work
 from agent.libvirt.disk_domains import HELPER_PREFIX, end_leftover, running_helper
+from agent.libvirt.domain_xml import disk_element
 from agent.libvirt.pools import LibvirtPools
+from agent.libvirt.qcow2_header import HEAD_BYTES, with_first_backing
+from agent.libvirt.streams import OpenVolume, read, upload
 from shared.attachments import PoolFile
 from shared.errors import HypervisorError
+from shared.spec_parts import IoLimits
 from shared.units import GIB
 
+T = TypeVar("T")
+
 HELPER_TARGET = "vda"
-_OVERLAY = (
-    libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_DISK_ONLY
-    | libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_NO_METADATA
-    | libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_ATOMIC
-)
 _LOOK_PERIOD_S = 0.1
 
 
@@ -79,14 +82,25 @@ class LibvirtRestores:
         await self._grow(file, size_gib)
 
     async def create_overlay(self, source: Export, file: PoolFile, size_gib: int) -> None:
-        disk, path = await self._source(source), await self._path(file)
+        """Write the overlay's header here: libvirt creates no volume over a network disk, and with
+        disk leases it refuses the snapshot of a read-only one, whose new file it locks twice.
+        """
+        export, name = await self._source(source), helper_name(file)
+        overlay = disk_element(HELPER_TARGET, await self._path(file), "overlay", IoLimits())
 
-        def work(connection: libvirt.virConnect) -> None:
-            with running_helper(connection, helper_name(file), disk) as domain:
-                domain.snapshotCreateXML(_snapshot_xml(path), _OVERLAY)
+        def measure(connection: libvirt.virConnect) -> int:
+            with running_helper(connection, name, export) as domain:
+                return int(domain.blockInfo(HELPER_TARGET)[0])
 
-        await self._run(work, _Copying())
-        await self._grow(file, size_gib)
+        def flush(connection: libvirt.virConnect) -> None:
+            with running_helper(connection, name, overlay) as domain:
+                # libvirt has no call that flushes a file; QEMU does it after writing the size.
+                size_bytes = domain.blockInfo(HELPER_TARGET)[0]
+                domain.blockResize(HELPER_TARGET, size_bytes, libvirt.VIR_DOMAIN_BLOCK_RESIZE_BYTES)
+
+        await self._make(file, max(await self._run(measure, _Copying()), size_gib * GIB))
+        await self._pools.call(file.pool, partial(_lay_over, file=file, source=source))
+        await self._run(flush, _Copying())
 
     async def end_leftover(self, file: PoolFile) -> None:
         await self._link.act(partial(end_leftover, name=helper_name(file)))
@@ -94,11 +108,11 @@ class LibvirtRestores:
     async def free_bytes(self, pool: str) -> int:
         return await self._pools.call(pool, partial(storage.free_bytes, pool=pool))
 
-    async def _run(self, work: Work[None], copying: _Copying) -> None:
+    async def _run(self, work: Work[T], copying: _Copying) -> T:
         """Run ``work``, which takes long; a cancelled caller still waits until it has ended."""
         working = asyncio.ensure_future(self._link.run_long(work))
         try:
-            await asyncio.shield(working)
+            return await asyncio.shield(working)
         except asyncio.CancelledError:
             copying.cancelled = True
             with contextlib.suppress(HypervisorError):
@@ -164,10 +178,11 @@ def wait_for_copy(
         time.sleep(_LOOK_PERIOD_S)
 
 
-def _snapshot_xml(path: str) -> str:
-    root = etree.Element("domainsnapshot")
-    disks = etree.SubElement(root, "disks")
-    disk = etree.SubElement(disks, "disk", name=HELPER_TARGET, snapshot="external", type="file")
-    etree.SubElement(disk, "driver", type="qcow2")
-    etree.SubElement(disk, "source", file=path)
-    return str(etree.tostring(root, encoding="unicode"))
+def _lay_over(connection: libvirt.virConnect, file: PoolFile, source: Export) -> None:
+    """Make an export the backing file of an empty volume."""
+    pool = storage.find_pool(connection, file.pool)
+    volume = OpenVolume(connection, pool.storageVolLookupByName(file.name))
+    server = {"type": "unix", "path": source.socket}
+    backing = json.dumps({"file": {"driver": "nbd", "server": server, "export": source.name}})
+    head = with_first_backing(read(volume, 0, HEAD_BYTES), f"json:{backing}", "raw")
+    upload(connection, volume.volume, 0, [head])
