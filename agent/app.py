@@ -47,6 +47,7 @@ from agent.storage.disk_moves import DiskMoves
 from agent.storage.disks import Disks
 from agent.storage.image_cache import ImageCopies
 from agent.storage.image_fetch import ImagePorts
+from agent.storage.stopped_merges import StoppedMerges
 from agent.vm.reconciler import VmReconciler
 from agent.workqueue import WorkQueue
 from shared.backup_orders import (
@@ -170,7 +171,10 @@ def build_vm_management(
     moves = DiskMoves(
         ports.hypervisor, ports.disks, ports.restores, fetcher.copy_here, changes, fence, queue.add
     )
-    disks = Disks(ports.hypervisor, ports.images.pool, copies, changes, moves, node.name, queue.add)
+    merges = StoppedMerges(ports.disks, ports.restores, changes, fence, queue.add)
+    disks = Disks(
+        ports.hypervisor, ports.images.pool, copies, changes, moves, merges, node.name, queue.add
+    )
     health = NodeHealth(ports.hypervisor)
     reconciler: VmReconciler = VmReconciler(
         ports.hypervisor, fence, node, report, migrations, disks, queue, ports.rng, health

@@ -1,4 +1,5 @@
-"""Gives all other work on a VM's disks precedence over its capture for a standby.
+"""Gives all other work on a VM's disks precedence over its background work: a capture for its
+standby, or a merge of its files while it is stopped.
 
 libvirt runs one job on a guest at a time, and a helper that has a stopped VM's files open locks and
 changes them. So other work calls ``interrupt`` first. A capture begins only while the reconciler
@@ -26,7 +27,7 @@ _RECONCILED_PERIOD_S = 0.05
 
 
 class _Use:
-    """QEMU works for a standby, on a capture if there is an ``order``; ``end(why)`` ends that."""
+    """Background work of QEMU, a capture if there is an ``order``; ``end(why)`` ends it."""
 
     def __init__(self, end: Callable[[str], None], order: CaptureDisks | None = None) -> None:
         self.end = end
@@ -57,7 +58,7 @@ class Precedence:
         self.on_vm_gone: Callable[[str], None] = lambda vm_id: None
 
     async def interrupt(self, vm_id: str, why: str) -> None:
-        """Return once QEMU does nothing for a VM's standby any more; captured files travel on.
+        """Return once a VM's background work has ended; captured files travel on.
 
         Never fails. The caller has the VM's lock, or is a rival that has the VM by now.
         """
@@ -65,18 +66,18 @@ class Precedence:
             await self._leftovers.wait()
         use = self._uses.get(vm_id)
         if use is not None:
-            log.info("%s: the work for its standby is ended: %s", vm_id, why)
+            log.info("%s: the background work on its disks is ended: %s", vm_id, why)
             use.end(why)
             await use.wait()
 
     async def give_way(self, desired: Desired) -> None:
-        """Interrupt a capture that does not go with a VM's desired state."""
+        """Interrupt background work that does not go with a VM's desired state."""
         use = self._uses.get(desired.vm_id)
         if why := obstacle(desired, None if use is None else use.order):
             await self.interrupt(desired.vm_id, why)
 
     def is_used(self, vm_id: str) -> bool:
-        """Return whether QEMU works for a VM's standby."""
+        """Return whether a VM has background work."""
         return vm_id in self._uses
 
     def add_rival(self, what: str, has_vm: Callable[[str], bool]) -> None:
@@ -87,6 +88,10 @@ class Precedence:
         """Return what else works on a VM's disks at this moment; empty if nothing does."""
         if self._queue.is_taken(vm_id) or vm_id in self._uses:
             return "its node's agent works on it"
+        return self.other_work(vm_id)
+
+    def other_work(self, vm_id: str) -> str:
+        """Return what a part that ``add_rival`` has named does with a VM; empty if nothing."""
         return next((what for what, has_vm in self._rivals.items() if has_vm(vm_id)), "")
 
     async def until_reconciled(self, vm_id: str) -> None:
@@ -100,7 +105,7 @@ class Precedence:
     def using(
         self, vm_id: str, end: Callable[[str], None], order: CaptureDisks | None = None
     ) -> Iterator[None]:
-        """Let QEMU work for a standby, right after ``rival`` has found nothing.
+        """Let QEMU do background work, right after ``rival`` has found nothing.
 
         ``end(why)`` makes the block end soon.
         """

@@ -381,6 +381,9 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
 
     ``ends_at_reboot``: the guest's next reboot is to end it, so that it starts with its next size.
     That holds only during the session in which it was sent; agents of 0.5 ignore it.
+
+    ``may_merge``: its disks have files to merge, also while it is stopped. No operation holds them,
+    and the VM goes to no other node before this one has let it go.
     """
 
     term: Term
@@ -416,6 +419,7 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     uefi_variables: bytes = b""
     uefi_restored: bool = False
     ends_at_reboot: bool = False
+    may_merge: bool = False
 
 
 class SourceCheck(Struct, frozen=True, kw_only=True):

@@ -26,7 +26,7 @@ from agent.drift.differences import (
 from agent.drift.moves import as_adopted, changes_since_adoption, resized_disks
 from agent.fence import Fence
 from agent.hypervisor.definitions import Definition, Definitions, ForeignFile
-from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk, new_files, wanted_disks
+from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk, chain_of, new_files, wanted_disks
 from agent.hypervisor.disks import GuestDisks
 from shared.attachments import PoolFile
 from shared.errors import (
@@ -193,7 +193,13 @@ class DriftGuard:
         volumes = self._had_volumes(desired)
         below = () if persistent is None else defined_below(wanted, persistent, volumes=volumes)
         for disk, count in below:
-            for name in disk.files[count:]:
+            above = disk.files[count:]
+            if len(above) > 1:
+                # One of them may have been merged and deleted, and still be in the record.
+                chain = chain_of(above[-1], await self._disks.content(disk.pool))
+                if disk.files[count - 1] in chain:
+                    above = tuple(name for name in above if name in chain)
+            for name in above:
                 if name not in begun and not await self._disks.is_blank(disk.pool, name):
                     found.append(disk.files[:count])
                     break

@@ -8,11 +8,11 @@ unclear which of the two holds the latest data. Files that a snapshot needs neve
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from itertools import pairwise
 
 from msgspec import Struct
 
 from shared.attachments import DiskFiles, DiskState, PoolFile
+from shared.disk_merges import mergeable_pairs
 from shared.errors import HypervisorError
 from shared.model import DiskSpec, VmSpec
 from shared.spec_parts import IoLimits
@@ -311,7 +311,7 @@ def kept_gib(
 def merged_files(
     wanted: tuple[WantedDisk, ...], attached: tuple[AttachedDisk, ...]
 ) -> tuple[PoolFile, ...]:
-    """Return the recorded files of running guests' disks that are no longer in the backing chain.
+    """Return the recorded files of disks that are no longer in their backing chains.
 
     Their data is in a file below them, which is still there. If none is, another tool has pulled
     the data up (virsh blockpull), and a snapshot may need the file unchanged.
@@ -327,40 +327,11 @@ def merged_files(
     )
 
 
-def next_merge(state: DiskState, attached: tuple[AttachedDisk, ...]) -> Merge | None:
-    """Return two files of a running guest's disk that no snapshot needs to be separate."""
-    return next(merges(state, attached), None)
-
-
 def merges(state: DiskState, attached: tuple[AttachedDisk, ...]) -> Iterator[Merge]:
     """Yield each two neighbouring files that no snapshot needs to be separate."""
-    tops = {each.files[-1] for snapshot in state.snapshots for each in snapshot.files}
-    tops |= held_files(state)
-    chains = [each.files for each in state.files]
-    chains += [each.files for snapshot in state.snapshots for each in snapshot.files]
-    over: dict[str, set[str]] = {}
-    for chain in chains:
-        for lower, upper in pairwise(chain):
-            over.setdefault(lower, set()).add(upper)
-    # The lowest files of a disk that came from a standby, or was salvaged, have other names.
-    recorded = {name for chain in chains for name in chain}
     for disk in attached:
-        # Another tool that has put its file on top may still read those below.
-        inherited = recorded if disk.files and disk.files[-1] in recorded else ()
-        own = [
-            name
-            for name in disk.files[:-1]
-            if name in inherited or disk_of_file(name) == disk_of_file(disk.files[-1])
-        ]
-        for lower, upper in pairwise(own):
-            if lower not in tops and len(over.get(lower, ())) < 2 and len(over.get(upper, ())) < 2:
-                yield Merge(disk.target, upper, lower)
-
-
-def held_files(state: DiskState) -> set[str]:
-    """Return the files that a clone reads, and that no merge may change."""
-    held = (each for snapshot in state.snapshots if snapshot.temporary for each in snapshot.files)
-    return {name for each in held for name in each.files}
+        for lower, upper in mergeable_pairs(state, disk.files):
+            yield Merge(disk.target, upper, lower)
 
 
 def others_over(merge: Merge, pools: Mapping[str, PoolVolumes]) -> set[str]:

@@ -22,6 +22,7 @@ from agent.hypervisor.disk_plan import (
 from shared.attachments import PoolFile
 from shared.errors import HypervisorError
 from shared.file_orders import FileCopy
+from shared.protocol import Desired
 
 NO_FREE_PORT = (
     "all PCIe ports of the running guest are in use: detach a disk, or stop the VM and start it "
@@ -91,6 +92,20 @@ class GuestDisks(Protocol):
 
     async def merge(self, name: str, generation: int, merge: Merge) -> None:
         """Start a commit of one file into its backing file; the disk is ``busy`` until it ends."""
+        ...
+
+    async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
+        """Commit one file of a stopped domain's disk into its backing file, and take it out of the
+        backing chain ``disk.files``; it can be deleted then.
+
+        The disk and the upper file show the same data at every moment, whatever dies. Checkpoints
+        still mark all changes, or count as broken. Cancelling the caller ends the merge, and so
+        does a start of the domain. Fails while a guest on any node has the files open.
+        """
+        ...
+
+    async def end_stopped_merge(self, name: str) -> None:
+        """End a ``merge_stopped`` that has outlived its call, since libvirtd has died."""
         ...
 
     async def merge_down(
@@ -186,3 +201,10 @@ class GuestDisks(Protocol):
     async def flush(self) -> None:
         """Make all fetched files survive a loss of power. This flushes the whole node."""
         ...
+
+
+async def read_pools(disks: GuestDisks, desired: Desired) -> dict[str, PoolVolumes]:
+    """Return the volumes of each pool that has files of a VM."""
+    names = {disk.pool for disk in desired.spec.disks}
+    names |= {file.pool for file in desired.disks.discarded}
+    return {name: await disks.content(name) for name in sorted(names)}

@@ -32,7 +32,7 @@ from agent.libvirt.checkpoints import LiveDisk
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import Work
 from agent.libvirt.disk_copies import qemu_version
-from agent.libvirt.disk_domains import HELPER_PREFIX, helper_xml
+from agent.libvirt.disk_domains import HELPER_PREFIX, MERGE_HELPER_PREFIX, helper_xml
 from agent.libvirt.domain_xml import disk_element, parse_xml
 from agent.libvirt.domains import act_on, find_domain, metadata_of
 from agent.libvirt.hung import xml_of
@@ -294,7 +294,7 @@ def end_helper(connection: libvirt.virConnect, name: str, only: str = "") -> Non
     """End the helper that has a stopped domain's disks open, if there is one; ``only`` the one
     with this prefix.
     """
-    for prefix in (only,) if only else (_HELPER_PREFIX, CAPTURE_HELPER_PREFIX):
+    for prefix in (only,) if only else (_HELPER_PREFIX, CAPTURE_HELPER_PREFIX, MERGE_HELPER_PREFIX):
         _end_helper(connection, prefix + name)
 
 

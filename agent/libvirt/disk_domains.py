@@ -16,6 +16,7 @@ from agent.libvirt.facts import ARCHITECTURE
 from agent.libvirt.probe import PROBE_NAME
 
 HELPER_PREFIX = "novacron-disks-"
+MERGE_HELPER_PREFIX = f"{HELPER_PREFIX}merge-"
 # QEMU itself needs no more, and its firmware never starts.
 _MEMORY_MIB = 32
 _PAUSED = libvirt.VIR_DOMAIN_START_PAUSED | libvirt.VIR_DOMAIN_START_AUTODESTROY
@@ -28,12 +29,20 @@ def is_internal(name: str) -> bool:
 
 @contextlib.contextmanager
 def running_helper(
-    connection: libvirt.virConnect, name: str, disk: etree._Element
+    connection: libvirt.virConnect, name: str, disk: etree._Element, *, writes_below: bool = False
 ) -> Iterator[libvirt.virDomain]:
-    """Run a helper domain with one disk for the length of the block."""
+    """Run a helper domain with one disk for the length of the block.
+
+    ``writes_below``: QEMU is to write to backing files. Before libvirt 12.1, AppArmor's profile
+    denies that for the disks with which a domain starts, so the disk is hot-plugged instead.
+    """
     end_leftover(connection, name)
-    domain = connection.createXML(helper_xml(name, [disk]), _PAUSED)
+    port = etree.Element("controller", type="pci", index="1", model="pcie-root-port")
+    domain = connection.createXML(helper_xml(name, [port if writes_below else disk]), _PAUSED)
     try:
+        if writes_below:
+            xml = etree.tostring(disk, encoding="unicode")
+            domain.attachDeviceFlags(xml, libvirt.VIR_DOMAIN_AFFECT_LIVE)
         yield domain
     finally:
         # Gracefully, so that QEMU closes its files. If it hangs, the connection's end kills it.

@@ -29,9 +29,10 @@ from agent.hypervisor.disk_plan import (
 from agent.hypervisor.disks import NO_FREE_PORT, PAUSED, OnProgress
 from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
 from agent.hypervisor.image_pool import image_of_file
-from agent.libvirt import checkpoints, disk_copies, storage
+from agent.libvirt import checkpoints, disk_copies, resting_merges, storage
 from agent.libvirt import domains as libvirt_domains
 from agent.libvirt.active_merges import end_early, merge_down
+from agent.libvirt.backups import end_helper
 from agent.libvirt.connection import UNREADABLE, LibvirtLink
 from agent.libvirt.definition_reader import (
     DefinitionReader,
@@ -43,7 +44,7 @@ from agent.libvirt.definition_reader import (
     with_pool_files,
 )
 from agent.libvirt.direct_io import BTRFS
-from agent.libvirt.disk_domains import HELPER_PREFIX, running_helper
+from agent.libvirt.disk_domains import HELPER_PREFIX, MERGE_HELPER_PREFIX, running_helper
 from agent.libvirt.domain_xml import (
     cdrom_element,
     disk_element,
@@ -182,6 +183,12 @@ class LibvirtDisks:
             domain.blockCommit(merge.target, lower, upper, 0, 0)
 
         await self._of(name, generation, begin)
+
+    async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
+        await resting_merges.merge_stopped(self._link, self._pools, name, disk, merge)
+
+    async def end_stopped_merge(self, name: str) -> None:
+        await self._link.act(partial(end_helper, name=name, only=MERGE_HELPER_PREFIX))
 
     async def merge_down(
         self, name: str, generation: int, target: str, lower: str, *, begins: bool

@@ -25,7 +25,13 @@ from agent.simulated.guest import FOREIGN_SPEC, SimulatedDomain, active, check_g
 from agent.simulated.images import Call
 from agent.simulated.storage import SimulatedStorage
 from shared.attachments import PoolFile
-from shared.errors import DiskMissing, DomainNotFound, HypervisorError, HypervisorUnavailable
+from shared.errors import (
+    DiskLocked,
+    DiskMissing,
+    DomainNotFound,
+    HypervisorError,
+    HypervisorUnavailable,
+)
 from shared.file_orders import FileCopy
 from shared.model import ObservedPower
 from shared.units import GIB, MIB
@@ -144,6 +150,33 @@ class SimulatedDisks:
             self._fabric.merged[file.pool, merge.upper] = None
 
         await self._change("merge_files", name, generation, begin)
+
+    async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
+        storage, pool, lower, upper = self._storage, disk.pool, merge.lower, merge.upper
+
+        def begin() -> None:
+            chain = storage.chain(PoolFile(pool=pool, name=disk.files[-1]))
+            if (lower, upper) not in pairwise(chain[:-1]):
+                raise HypervisorError(f"disk {disk.name!r} does not use {upper!r}")
+            running = (each for each in self._domains.values() if each.is_active())
+            if any(lower in storage.chain(f) for each in running for f in each.disks.values()):
+                raise DiskLocked(f"volume {lower!r} is locked by a guest")
+            storage.pool(pool)[lower] = max(storage.pool(pool)[each] for each in (lower, upper))
+            blocks = sorted(storage.content(pool, upper).blocks.items())
+            storage.content(pool, lower).blocks |= dict(blocks[::2])
+
+        def end() -> None:
+            begin()
+            storage.commit(pool, upper, lower)
+            storage.over[pool, disk.files[disk.files.index(upper) + 1]] = lower
+            self._fabric.merged[pool, upper] = None
+
+        await self._call("begin_stopped_merge", name, begin)
+        await asyncio.sleep(self._fabric.times.capture_s)
+        await self._call("complete_stopped_merge", name, end)
+
+    async def end_stopped_merge(self, name: str) -> None:
+        await self._call("end_leftover_merge", name, lambda: None)
 
     async def merge_down(
         self, name: str, generation: int, target: str, lower: str, *, begins: bool

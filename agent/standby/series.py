@@ -17,7 +17,6 @@ from agent.fence import Fence
 from agent.files.fetcher import FileFetch, FileFetcher
 from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk
 from agent.hypervisor.disks import GuestDisks
-from agent.hypervisor.image_pool import KEPT_FREE_BYTES
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.standbys import StandbyDisks
 from agent.standby.series_files import (
@@ -30,6 +29,7 @@ from agent.standby.series_files import (
     unneeded_files,
 )
 from agent.standby.works import Work, Works, failure
+from agent.storage.disk_copy import MERGE_FREE_BYTES
 from shared.attachments import DiskFiles, PoolFile
 from shared.errors import DiskMissing, HypervisorError, StaleRevision, StateConflict, Unavailable
 from shared.file_orders import FetchFiles, FileCopy
@@ -49,8 +49,6 @@ from shared.vm_properties import all_files
 
 log = logging.getLogger(__name__)
 
-# A merge takes room for a while and frees it in the end, so it may take more than a fetch.
-MERGE_FREE_BYTES = KEPT_FREE_BYTES // 2
 ROOM_PERIOD_S = 0.4
 
 

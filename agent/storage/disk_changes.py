@@ -28,28 +28,26 @@ from agent.hypervisor.disk_plan import (
     Resize,
     SwitchToOverlays,
     followed_disks,
-    held_files,
     is_quiesced_snapshot,
     kept_gib,
     merged_files,
-    merges,
     new_files,
     newer_file,
     next_deletion,
-    next_merge,
     next_step_running,
     next_step_stopped,
-    others_over,
     wanted_disks,
     without_needed,
 )
-from agent.hypervisor.disks import GuestDisks
+from agent.hypervisor.disks import GuestDisks, read_pools
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.storage.disk_following import DiskFollowing
-from agent.storage.disk_obstacles import before_clone, check_jobs, merged_by_others, not_merged
+from agent.storage.disk_obstacles import before_clone, check_jobs, merged_by_others
 from agent.storage.image_cache import ImageCopies
+from agent.storage.live_merges import LiveMerges
 from agent.storage.unfinished_overlays import unfinished_overlay
 from shared.attachments import PoolFile
+from shared.disk_merges import held_files
 from shared.errors import (
     DiskElsewhere,
     FieldError,
@@ -115,7 +113,7 @@ class DiskChanges:
         self._fence = fence
         self.following = following
         self.precedence = precedence
-        self._unmerged: set[str] = set()  # VMs whose last merge was refused
+        self.live_merges = LiveMerges(guest_disks, precedence)
 
     def outcome(self, vm_id: str) -> Outcome:
         return self._outcomes.get(vm_id, Outcome())
@@ -127,7 +125,7 @@ class DiskChanges:
         self._elsewhere.pop(vm_id, None)
         self._merges.pop(vm_id, None)
         self._redefined_until_s.pop(vm_id, None)
-        self._unmerged.discard(vm_id)
+        self.live_merges.forget(vm_id)
         self.precedence.on_vm_gone(vm_id)
 
     def elsewhere(self, vm_id: str) -> dict[str, PoolFile]:
@@ -367,43 +365,23 @@ class DiskChanges:
         """
         if all(len(each.files) == 1 for each in desired.disks.files):
             return True
-        name, generation = desired.domain_name, desired.generation
-        attached = await self._disks.attached(name, generation)
-        wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
-        merged = merged_files(wanted, attached)
+        attached = await self._disks.attached(desired.domain_name, desired.generation)
+        if await self.delete_merged(desired, attached) or desired.disks.move is not None:
+            return True  # the record must be updated first; files that move must stay as they are
+        return await self.live_merges.advance(desired, attached)
+
+    async def delete_merged(self, desired: Desired, chains: tuple[AttachedDisk, ...]) -> bool:
+        """Delete and report the recorded files that a merge has taken out of the backing chains;
+        return whether there are any. Raises HypervisorError.
+        """
+        merged = merged_files(wanted_disks(desired.vm_id, desired.spec, desired.disks), chains)
         outcome = replace(self.outcome(desired.vm_id), merged=merged)
         if merged:
             if kept := await self._delete(desired, merged):
                 raise HypervisorError(f"an unneeded file cannot be deleted: {kept[0]}")
             outcome = replace(outcome, kept_gib=await self._kept_gib(desired))
         self._outcomes[desired.vm_id] = outcome
-        if merged or desired.disks.move is not None:
-            return True  # the record must be updated first; files that move must stay as they are
-        is_captured = self.precedence.is_used(desired.vm_id)
-        if any(disk.busy for disk in attached) and not is_captured:
-            return False
-        merge = next_merge(desired.disks, attached)
-        if merge is None:
-            return True
-        pools = await self._pools(desired)
-        others = others_over(merge, pools)
-        if any(others.intersection(disk.files) for disk in attached):
-            return False  # this merge has just ended, and libvirt has yet to take note of it
-        if others:
-            return True
-        if is_captured and desired.vm_id in self._unmerged:
-            return False  # else no capture would ever come to its end
-        await self.precedence.interrupt(desired.vm_id, "files of its disks are merged")
-        try:
-            await self._disks.merge(name, generation, merge)
-        except HypervisorUnavailable:
-            raise
-        except HypervisorError as error:
-            self._unmerged.add(desired.vm_id)
-            left = {each.upper for each in merges(desired.disks, attached)}
-            raise HypervisorError(not_merged(left, pools, error)) from error
-        self._unmerged.discard(desired.vm_id)
-        return False
+        return bool(merged)
 
     async def is_merging(self, desired: Desired) -> bool:
         """Return whether files of a running guest's disks are being merged now."""
@@ -441,8 +419,10 @@ class DiskChanges:
         kept_files: tuple[str, ...] = (),
     ) -> None:
         self._detach_until_s.pop(desired.vm_id, None)
+        # The leader ignores merged files during a change, so the report on its end repeats them.
+        merged = self.outcome(desired.vm_id).merged
         self._outcomes[desired.vm_id] = Outcome(
-            desired.disks.change, fault, kept_gib=kept, kept_files=kept_files
+            desired.disks.change, fault, merged, kept_gib=kept, kept_files=kept_files
         )
 
     async def _kept_gib(self, desired: Desired) -> dict[str, int]:
@@ -552,7 +532,12 @@ class DiskChanges:
         if not desired.disks_final:
             check(desired, found, runs=False)
         await self._make_new_volumes(desired)
-        wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
+        # A revert may name a snapshot's last file, which was merged a moment ago.
+        merged = {file.name for file in self.outcome(desired.vm_id).merged}
+        wanted = tuple(
+            replace(disk, files=(*(n for n in disk.files[:-1] if n not in merged), disk.files[-1]))
+            for disk in wanted_disks(desired.vm_id, desired.spec, desired.disks)
+        )
         for _ in range(_STEPS_MAX):
             pools = await self._pools(desired)
             if file := await unfinished_overlay(desired, pools, self._disks):
@@ -592,6 +577,4 @@ class DiskChanges:
             )
 
     async def _pools(self, desired: Desired) -> dict[str, PoolVolumes]:
-        names = {disk.pool for disk in desired.spec.disks}
-        names |= {file.pool for file in desired.disks.discarded}
-        return {name: await self._disks.content(name) for name in sorted(names)}
+        return await read_pools(self._disks, desired)

@@ -11,6 +11,10 @@ from shared.attachments import PoolFile
 from shared.errors import HypervisorError
 from shared.units import GIB
 
+# A merge takes space for a while and frees it in the end, so it may take more than a copy.
+MERGE_FREE_BYTES = KEPT_FREE_BYTES // 2
+MERGE_SPACE_PERIOD_S = 0.4
+
 
 async def copy_disk(
     restores: DiskRestores,
@@ -47,3 +51,14 @@ async def check_room(restores: DiskRestores, pool: str) -> None:
             f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and {KEPT_FREE_BYTES / GIB:g} "
             "GiB must stay free for guests: free some space there, or choose another pool"
         )
+
+
+async def watch_merge_space(restores: DiskRestores, pool: str) -> None:
+    """Raise HypervisorError before a merge fills its pool."""
+    while True:
+        await asyncio.sleep(MERGE_SPACE_PERIOD_S)
+        if (free_bytes := await restores.free_bytes(pool)) < MERGE_FREE_BYTES:
+            raise HypervisorError(
+                f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, too little for a merge: free "
+                "some space there"
+            )

@@ -14,6 +14,8 @@ from shared.vm_properties import written_files
 
 # QEMU's word when AppArmor keeps it from writing to a lower file.
 _DENIED = "Permission denied"
+# virtlockd's word for a lease that is held already.
+_LEASED = "Lockspace resource"
 
 
 def merged_by_others(files: tuple[tuple[str, ...], ...]) -> str:
@@ -30,16 +32,28 @@ def not_merged(
     """Return how much space files of deleted snapshots go on taking, and what helps."""
     taken = sum(pool.taken_bytes.get(name, 0) for pool in pools.values() for name in files)
     text = (
-        f"the VM runs, but files of deleted snapshots cannot be merged, and go on taking "
-        f"{taken / GIB:.1f} GiB: {error}"
+        f"the VM runs, but files that no snapshot needs cannot be merged, and go on taking "
+        f"{taken / GIB:.1f} GiB"
     )
-    if _DENIED not in str(error):
-        return text
-    return (
-        f"{text}. With AppArmor, libvirt before 12.1 does not allow it. What helps: delete the "
-        "VM's other snapshots and migrate it, which makes one file of each local disk; or see "
-        "'AppArmor' in docs/known-faults.md"
-    )
+    remedy = "Stop the VM: its node merges them while it is stopped"
+    if is_denied(error):
+        return f"{text}: with AppArmor, libvirt before 12.1 does not allow it. {remedy} ({error})"
+    if is_leased(error):
+        return (
+            f"{text}: with disk leases, libvirt merges into a file only once while the guest "
+            f"runs. {remedy}"
+        )
+    return f"{text}: {error}"
+
+
+def is_denied(error: HypervisorError) -> bool:
+    """Return whether a merge has failed because QEMU may not write to the lower file."""
+    return _DENIED in str(error)
+
+
+def is_leased(error: HypervisorError) -> bool:
+    """Return whether a merge has failed because an earlier one retains the lower file's lease."""
+    return _LEASED in str(error)
 
 
 def check_jobs(attached: tuple[AttachedDisk, ...]) -> None:

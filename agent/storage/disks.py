@@ -18,6 +18,7 @@ from agent.hypervisor.port import Caution, Hypervisor
 from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_moves import DiskMoves
 from agent.storage.image_cache import ImageCopies
+from agent.storage.stopped_merges import StoppedMerges
 from shared.attachments import DiskFiles, DiskOrigin
 from shared.errors import (
     DiskMissing,
@@ -45,6 +46,7 @@ class Disks:
         copies: ImageCopies,
         changes: DiskChanges,
         moves: DiskMoves,
+        merges: StoppedMerges,
         node_name: str,
         wake: Callable[[str], None],
     ) -> None:
@@ -53,6 +55,7 @@ class Disks:
         self._copies = copies
         self.changes = changes
         self.moves = moves
+        self._merges = merges
         self._node_name = node_name
         self._wake = wake
         self._copying: dict[str, None] = {}
@@ -62,9 +65,12 @@ class Disks:
         self._tasks = asyncio.TaskGroup()
 
     async def run(self) -> None:
-        """Run downloads and copies until cancelled."""
-        async with self._tasks:
-            await self._copies.run()
+        """Run downloads, copies and merges until cancelled."""
+        try:
+            async with self._tasks:
+                await self._copies.run()
+        finally:
+            await self._merges.close()
 
     async def make(self, desired: Desired) -> bool:
         """Create a VM's missing disks; returns False if that takes long, and wakes the VM later.
@@ -74,7 +80,7 @@ class Disks:
         if desired.adopted:
             return True  # its own definition names them
         await self.moves.before_start(desired)
-        if self.changes.is_refused(desired):
+        if not await self._merges.before_start(desired) or self.changes.is_refused(desired):
             return False
         fault = self._faults.pop(desired.vm_id, None)
         if fault is not None:
@@ -105,6 +111,10 @@ class Disks:
         self.changes.forget_refusal(desired.vm_id)
         if self.moves.missed(desired.vm_id):
             return is_tidy  # the record must be updated first
+        if runs:
+            self._merges.forget(desired.vm_id)
+        else:
+            await self._merges.advance(desired)
         is_done = not runs or await self.changes.tidy(desired)
         if move is not None:
             is_done = await self.moves.copy(desired, move, runs=runs)
@@ -120,6 +130,7 @@ class Disks:
         self.stop_waiting(vm_id)
         self.changes.forget(vm_id)
         self.moves.forget(vm_id)
+        self._merges.forget(vm_id)
 
     def stop_waiting(self, vm_id: str) -> None:
         """Record that a VM no longer wants to start; a copy that libvirt has begun is finished."""

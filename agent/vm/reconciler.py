@@ -465,7 +465,9 @@ class VmReconciler:
 
     async def _start(self, desired: Desired, *, is_new: bool) -> bool:
         is_done = await self._starts.start(desired, is_new=is_new)
-        if not is_done and self._disks.changes.is_refused(desired):
+        changes = self._disks.changes
+        # In both cases the start waits for an update of the record.
+        if not is_done and (changes.is_refused(desired) or changes.outcome(desired.vm_id).merged):
             await self._report_wait(desired, None)
         return is_done
 
@@ -525,7 +527,10 @@ class VmReconciler:
         if action is not Action.CONFLICT and domain and domain.power in RUNNING_POWERS:
             # libvirt has carried out a start that it had refused: its end is no failed start.
             self._starts.faults.pop(desired.vm_id, None)
-        generation, fault = desired.generation, self._starts.faults.get(desired.vm_id)
+            fault = self._disks.changes.live_merges.fault(desired)
+        else:
+            fault = self._starts.faults.get(desired.vm_id)
+        generation = desired.generation
         if action is Action.CONFLICT and domain is not None:
             mismatch = GenerationMismatch(
                 f"generation {domain.generation} runs on this node, but {desired.generation} is "

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
+from shared.disk_merges import has_mergeable_files
 from shared.errors import DiskLocked, SwitchUnavailable
 from shared.failed_starts import FailedStarts
 from shared.model import Attempt, AttemptState, Node, ObservedPower, Vm, VmStatus
@@ -34,7 +35,8 @@ def while_idle(transaction: Transaction, vm: Vm) -> Vm:
     if not vm.status.rests_on:
         return vm
     before = transaction.find(Vm, vm.id)
-    if has_level(transaction, HARDWARE_LEVEL) and not disks_change(vm):
+    has_work = disks_change(vm) or has_mergeable_files(vm.disks)
+    if has_level(transaction, HARDWARE_LEVEL) and not has_work:
         if before is None or _where(before) != _where(vm):
             return vm  # This change itself proves it.
         if before.status.rests_on == vm.status.rests_on and _work_on(before) == _work_on(vm):

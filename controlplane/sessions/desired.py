@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from controlplane.state import Versioned
 from shared.adoption import AdoptionStage
+from shared.disk_merges import has_mergeable_files
 from shared.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import AttemptState, Node, Operation, Power, Term, Vm
 from shared.protocol import Desired, Intent, MigrationOrder, MigrationRole
@@ -21,6 +22,7 @@ from shared.vm_properties import (
     cleanups_of,
     disks_change,
     is_watched,
+    may_run_elsewhere,
     ports_of,
     reverts_disks,
 )
@@ -130,7 +132,17 @@ def _owned(versioned: Versioned[Vm], node: Node, term: Term) -> Desired:
         permitted=permitted,
         request=vm.request if pending else None,
         uefi_variables=vm.uefi_variables if permitted else b"",
+        may_merge=_may_merge(vm),
     )
+
+
+def _may_merge(vm: Vm) -> bool:
+    """A VM that is proven stopped can leave a node that does not answer, so that one must not
+    work on its disks.
+    """
+    status = vm.status
+    is_held = status.backup is not None or status.migration is not None or may_run_elsewhere(vm)
+    return not is_held and not status.rests_on and has_mergeable_files(vm.disks)
 
 
 def _part(

@@ -62,6 +62,12 @@ class ProcessDisks:
     async def merge(self, name: str, generation: int, merge: Merge) -> None:
         await self._calls.act(lambda driver: driver.disks.merge(name, generation, merge))
 
+    async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
+        await self._calls.by_process(lambda driver: driver.disks.merge_stopped(name, disk, merge))
+
+    async def end_stopped_merge(self, name: str) -> None:
+        await self._calls.act(lambda driver: driver.disks.end_stopped_merge(name))
+
     async def merge_down(
         self, name: str, generation: int, target: str, lower: str, *, begins: bool
     ) -> None:

@@ -353,6 +353,7 @@ DESIRED = protocol.Desired(
     uefi_sum=3406482302,
     uefi_variables=b"entries",
     ends_at_reboot=True,
+    may_merge=True,
     uefi_restored=True,
 )
 _RATES = [field.name for field in fields(Rates)]

@@ -259,21 +259,6 @@ async def test_a_merge_has_ended_only_once_libvirt_knows(monkeypatch: pytest.Mon
         assert it.hooks.acts.count("merge_files") == 1
 
 
-async def test_files_that_cannot_be_merged_say_what_they_take() -> None:
-    async with node() as it:
-        await it.wants(**GIVEN | {"has_run": False})
-        for name in (NEW, NEWER):
-            file = PoolFile(pool="default", name=name)
-            await it.driver.disks.switch_to_overlays(VM, 1, {"vda": file}, quiesced=False)
-        state = DiskState(change=2, files=(DiskFiles(disk="root", files=(ROOT, NEW, NEWER)),))
-        it.hooks.refuse["merge_files"] = HypervisorError("Could not reopen: Permission denied")
-        report = await it.wants(revision=11, disks=state, **GIVEN)
-        assert report.power is ObservedPower.RUNNING
-        assert report.fault is not None
-        for text in ("taking 1.0 GiB", "Permission denied", "AppArmor", "migrate it"):
-            assert text in report.fault.detail
-
-
 async def test_a_file_is_not_merged_into_one_that_a_clone_needs() -> None:
     async with node() as it:
         await it.wants(**GIVEN | {"has_run": False})

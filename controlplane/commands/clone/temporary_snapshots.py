@@ -68,7 +68,7 @@ def with_temporary_snapshot(transaction: Transaction, vm: Vm, of: VmSnapshot | N
 def without_blank_overlays(vm: Vm, snapshot: VmSnapshot) -> Vm:
     """Return a VM that has not run since its temporary snapshot, with its files from before.
 
-    Only a running guest's files are merged, so a stopped VM would keep one more for each clone. The
+    The last file of a disk is never merged, so the VM would keep one more after its clone. The
     change is made like the revert of a refused one: the overlays stay if a guest writes to them.
     """
     left = tuple(each for each in vm.disks.snapshots if each is not snapshot)

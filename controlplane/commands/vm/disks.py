@@ -6,7 +6,7 @@ returns to the earlier disks, and the node restores those. There is one change a
 
 A file that the guest no longer writes to stays unchanged while a snapshot needs it. So a snapshot
 is the list of its files, and a revert starts a new overlay over them. Files that no snapshot needs
-separately are merged by the node while the guest runs.
+separately are merged by the node.
 """
 
 from __future__ import annotations
@@ -266,8 +266,7 @@ class TakeSnapshot(Struct, frozen=True, kw_only=True, tag="take_snapshot"):
 class DeleteSnapshot(Struct, frozen=True, kw_only=True, tag="delete_snapshot"):
     """Returns the operation's id. Raises NotFound, StateConflict.
 
-    The node merges files that only this snapshot needed while the guest runs; a stopped VM has to
-    start for that.
+    The node merges files that only this snapshot needed, except the one that the guest writes to.
     """
 
     vm_id: str

@@ -1,0 +1,108 @@
+"""Starts the merges of a running guest's files, and remembers which ones libvirt refuses.
+
+Two refusals last until the guest's QEMU ends. AppArmor's profile may deny writes to lower files,
+and each attempt makes libvirt compile it again. With disk leases, libvirt retains the lease of a
+file after a merge into it, and cannot acquire it a second time. ``stopped_merges.py`` merges what
+is left. Runs under the VM's lock.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from msgspec import Struct
+
+from agent.disk_precedence import Precedence
+from agent.hypervisor.disk_plan import AttachedDisk, Merge, merges, others_over
+from agent.hypervisor.disks import GuestDisks, read_pools
+from agent.storage.disk_obstacles import is_denied, is_leased, not_merged
+from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.model import Problem
+from shared.problems import problem_of
+from shared.protocol import Desired
+
+log = logging.getLogger(__name__)
+
+
+class _Refusals(Struct, kw_only=True):
+    """What libvirt has refused in one run of a guest; ``error`` is its first refusal."""
+
+    generation: int
+    error: HypervisorError
+    is_denied: bool = False
+    leased_files: set[str] = set()
+    fault: Problem | None = None
+
+    def covers(self, merge: Merge) -> bool:
+        return self.is_denied or merge.lower in self.leased_files
+
+
+class LiveMerges:
+    def __init__(self, disks: GuestDisks, precedence: Precedence) -> None:
+        self._disks = disks
+        self._precedence = precedence
+        self._failed: set[str] = set()  # VMs whose last merge failed, and is tried again
+        self._refusals: dict[str, _Refusals] = {}
+
+    def forget(self, vm_id: str) -> None:
+        self._failed.discard(vm_id)
+        self._refusals.pop(vm_id, None)
+
+    def fault(self, desired: Desired) -> Problem | None:
+        """Return why files stay until the guest stops; None if none do."""
+        refusals = self._refusals_of(desired)
+        return None if refusals is None else refusals.fault
+
+    async def advance(self, desired: Desired, attached: tuple[AttachedDisk, ...]) -> bool:
+        """Start the next merge; returns False while there is more to do.
+
+        Raises HypervisorError for a failure that another attempt may not have.
+        """
+        is_captured = self._precedence.is_used(desired.vm_id)
+        if any(disk.busy for disk in attached) and not is_captured:
+            return False
+        left, refusals = tuple(merges(desired.disks, attached)), self._refusals_of(desired)
+        if not left:
+            if refusals is not None:
+                refusals.fault = None
+            return True
+        pools = await read_pools(self._disks, desired)
+        uppers = {merge.upper for merge in left}
+        if refusals is not None:
+            left = tuple(merge for merge in left if not refusals.covers(merge))
+            if not left:
+                why = not_merged(uppers, pools, refusals.error)
+                refusals.fault = problem_of(HypervisorError(why))
+                return True
+        others = others_over(left[0], pools)
+        if any(others.intersection(disk.files) for disk in attached):
+            return False  # this merge has just ended, and libvirt has yet to take note of it
+        if others:
+            return True
+        if is_captured and desired.vm_id in self._failed:
+            return False  # else no capture would ever come to its end
+        await self._precedence.interrupt(desired.vm_id, "files of its disks are merged")
+        try:
+            await self._disks.merge(desired.domain_name, desired.generation, left[0])
+        except HypervisorUnavailable:
+            raise
+        except HypervisorError as error:
+            if not is_denied(error) and not is_leased(error):
+                self._failed.add(desired.vm_id)
+                raise HypervisorError(not_merged(uppers, pools, error)) from error
+            self._note_refusal(desired, left[0], error)
+        self._failed.discard(desired.vm_id)
+        return False
+
+    def _note_refusal(self, desired: Desired, merge: Merge, error: HypervisorError) -> None:
+        log.warning("%s: %s stays until the guest stops: %s", desired.name, merge.upper, error)
+        refusals = self._refusals_of(desired) or _Refusals(
+            generation=desired.generation, error=HypervisorError(str(error))
+        )
+        refusals.is_denied = is_denied(error)
+        refusals.leased_files.add(merge.lower)
+        self._refusals[desired.vm_id] = refusals
+
+    def _refusals_of(self, desired: Desired) -> _Refusals | None:
+        refusals = self._refusals.get(desired.vm_id)
+        return refusals if refusals and refusals.generation == desired.generation else None

@@ -1,0 +1,196 @@
+"""Merges the files of a stopped VM that no snapshot needs to be separate, one at a time.
+
+A merge runs in the background, and all other work on the VM's disks interrupts it
+(``agent/disk_precedence.py``). Its progress is recorded only in the files' headers, which are read
+before each step, so any process or the node may die at any time:
+
+1. The upper file is copied into the lower one. The disk and its snapshots still read through the
+   upper file, which hides every place that changes.
+2. The file above the two gets the lower one as its backing file.
+3. The upper file, which no header names any more, is deleted and reported as merged.
+4. The leader removes it from the record. Only then does the next merge start: the lower file may
+   have become the last one of a snapshot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+from functools import partial
+
+from msgspec.structs import replace
+
+from agent.disk_precedence import obstacle
+from agent.drift.guard import DriftGuard, check
+from agent.fence import Fence
+from agent.hypervisor.disk_plan import (
+    AttachedDisk,
+    Merge,
+    WantedDisk,
+    chain_of,
+    merges,
+    others_over,
+    wanted_disks,
+)
+from agent.hypervisor.disks import GuestDisks, read_pools
+from agent.hypervisor.restores import DiskRestores
+from agent.storage.disk_changes import DiskChanges
+from agent.storage.disk_copy import watch_merge_space
+from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.protocol import Desired, Intent
+from shared.tasks import until_one_ends
+
+log = logging.getLogger(__name__)
+
+# A start waits so long for merges that began while the VM was stopped: enough for several GiB.
+START_WAIT_S = 60.0
+# A merge that fails, as in a full pool, starts from its beginning again.
+RETRY_S = 600.0
+# A libvirtd that restarts is back within this.
+UNAVAILABLE_RETRY_S = 5.0
+
+
+class StoppedMerges:
+    """``wake(vm_id)`` reconciles a VM again. The caller has the VM's lock."""
+
+    def __init__(
+        self,
+        disks: GuestDisks,
+        restores: DiskRestores,
+        changes: DiskChanges,
+        fence: Fence,
+        wake: Callable[[str], None],
+    ) -> None:
+        self._disks = disks
+        self._restores = restores
+        self._changes = changes
+        self._precedence = changes.precedence
+        self._guard = DriftGuard(disks, fence)
+        self._wake = wake
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._in_progress: set[str] = set()  # also between two merges
+        self._start_timers: dict[str, asyncio.TimerHandle] = {}
+        self._retry_at_s: dict[str, float] = {}
+
+    async def close(self) -> None:
+        """Stop working; no merge outlives this."""
+        tasks = list(self._tasks.values())
+        for vm_id in {*self._tasks, *self._in_progress}:
+            self.forget(vm_id)
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    def forget(self, vm_id: str) -> None:
+        """Stop working for a VM that runs, or has left this node."""
+        self._end_progress(vm_id)
+        self._retry_at_s.pop(vm_id, None)
+        self._cancel(vm_id)
+
+    async def advance(self, desired: Desired) -> None:
+        """Take the next step for a VM whose guest does not run; a failure is only logged."""
+        vm_id, is_stopped = desired.vm_id, desired.intent is Intent.STOP
+        if not desired.may_merge or obstacle(desired):
+            await self._interrupt(vm_id, "its files may not be merged now")
+            return
+        if not is_stopped and vm_id not in self._in_progress:
+            return  # a restart after a crash, or from a standby, waits for no merge
+        try:
+            goes_on = vm_id in self._tasks or await self._step(desired)
+        except HypervisorError as error:
+            self._note_failure(desired, error)
+            return
+        if is_stopped or not goes_on:
+            self._end_progress(vm_id)
+        if is_stopped and goes_on:
+            self._in_progress.add(vm_id)
+
+    async def before_start(self, desired: Desired) -> bool:
+        """Return whether a guest can start now; if not, the VM is woken within START_WAIT_S."""
+        vm_id = desired.vm_id
+        if vm_id in self._in_progress:
+            await self.advance(desired)
+        if vm_id not in self._in_progress:
+            await self._interrupt(vm_id, "the VM starts")
+            return True
+        if vm_id not in self._start_timers:
+            log.info("%s: its start waits for merges, up to %g s", desired.name, START_WAIT_S)
+            loop = asyncio.get_running_loop()
+            self._start_timers[vm_id] = loop.call_later(START_WAIT_S, self._stop_waiting, vm_id)
+        return False
+
+    async def _step(self, desired: Desired) -> bool:
+        """Delete merged files, or else start a merge; return whether either was done."""
+        vm_id = desired.vm_id
+        is_early = asyncio.get_running_loop().time() < self._retry_at_s.get(vm_id, 0.0)
+        if is_early or self._precedence.other_work(vm_id):
+            return False
+        await self._disks.end_stopped_merge(desired.domain_name)
+        check(desired, await self._guard.foreign_files(desired, runs=False), runs=False)
+        if await self._guard.merged(desired):
+            return False  # by another tool: the comparison reports it
+        await self._changes.check_newest(desired)
+        pools = await read_pools(self._disks, desired)
+        disks = {
+            disk.name: replace(disk, files=chain_of(disk.files[-1], pools[disk.pool]))
+            for disk in wanted_disks(vm_id, desired.spec, desired.disks)
+        }
+        chains = tuple(
+            AttachedDisk(target=name, size_bytes=0, files=disk.files)
+            for name, disk in disks.items()
+            if disk.files
+        )
+        if await self._changes.delete_merged(desired, chains):
+            return True
+        possible = (each for each in merges(desired.disks, chains) if not others_over(each, pools))
+        merge = next(possible, None)
+        if merge is None:
+            return False
+        await self._precedence.interrupt(vm_id, "files of its disks are merged")
+        if self._precedence.is_used(vm_id) or self._precedence.other_work(vm_id):
+            return False
+        using = contextlib.ExitStack()
+        using.enter_context(self._precedence.using(vm_id, lambda why: self._cancel(vm_id)))
+        self._tasks[vm_id] = asyncio.create_task(self._merge(desired, disks[merge.target], merge))
+        self._tasks[vm_id].add_done_callback(partial(self._note_end, vm_id, using))
+        return True
+
+    async def _merge(self, desired: Desired, disk: WantedDisk, merge: Merge) -> None:
+        log.info("%s: %s is merged into %s", desired.name, merge.upper, merge.lower)
+        try:
+            await until_one_ends(
+                self._disks.merge_stopped(desired.domain_name, disk, merge),
+                watch_merge_space(self._restores, disk.pool),
+            )
+        except HypervisorError as error:
+            self._note_failure(desired, error)
+
+    def _note_end(self, vm_id: str, using: contextlib.ExitStack, _: asyncio.Task[None]) -> None:
+        del self._tasks[vm_id]
+        using.close()
+        self._wake(vm_id)
+
+    def _note_failure(self, desired: Desired, error: HypervisorError) -> None:
+        log.warning("%s: its files are not merged for now: %s", desired.name, error)
+        delay_s = UNAVAILABLE_RETRY_S if isinstance(error, HypervisorUnavailable) else RETRY_S
+        self._retry_at_s[desired.vm_id] = asyncio.get_running_loop().time() + delay_s
+        self._end_progress(desired.vm_id)
+
+    async def _interrupt(self, vm_id: str, why: str) -> None:
+        self._end_progress(vm_id)
+        if vm_id in self._tasks:
+            await self._precedence.interrupt(vm_id, why)
+
+    def _cancel(self, vm_id: str) -> None:
+        task = self._tasks.get(vm_id)
+        if task is not None and not task.cancelling():  # a second time would end its wait for QEMU
+            task.cancel()
+
+    def _stop_waiting(self, vm_id: str) -> None:
+        self._end_progress(vm_id)
+        self._wake(vm_id)
+
+    def _end_progress(self, vm_id: str) -> None:
+        self._in_progress.discard(vm_id)
+        if (timer := self._start_timers.pop(vm_id, None)) is not None:
+            timer.cancel()
