@@ -16,11 +16,12 @@ from collections.abc import Callable, Iterator
 from agent.workqueue import WorkQueue
 from shared.protocol import Desired, Intent
 from shared.standby_orders import CaptureDisks
+from shared.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
 # QEMU ends a capture within milliseconds. One that hangs must not keep its VM from being stopped.
-INTERRUPT_LIMIT_S = 10.0
+INTERRUPT_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 # The reconciler looks at a VM in milliseconds.
 RECONCILED_LIMIT_S = 0.4
 _RECONCILED_PERIOD_S = 0.05

@@ -33,10 +33,11 @@ from shared.clock import SystemClock
 from shared.errors import ConfigInvalid
 from shared.findings import Finding, Verdict, failed, lines, unchecked, warning, well, worst
 from shared.inventory import HugePageFacts
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.virtualization import KVM, REMEDIES, KvmFinding
 
 # Both answer at once if their machine works.
-CONNECT_LIMIT_S = 3.0
+CONNECT_LIMIT_S = 3.0 * TIMEOUT_FACTOR
 # libvirt gives this directory to QEMU's user and group.
 QEMU_DIR = Path("/var/lib/libvirt/qemu")
 APPARMOR_ENABLED = Path("/sys/module/apparmor/parameters/enabled")

@@ -13,13 +13,14 @@ from agent.hypervisor.port import Hypervisor
 from shared.errors import HypervisorError, SwitchUnavailable
 from shared.node_faults import NodeFaultKind, ReportedFault
 from shared.ovn import OvnFacts
+from shared.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
 # A restart of libvirtd takes 2 to 5 s, and the agent connects again within 5 s of that. So an
 # update, which restarts it, is no fault of the node. A libvirtd that hangs counts as silent only
 # after another 20 s, by the connection's keepalive.
-SILENT_AFTER_S = 15.0
+SILENT_AFTER_S = 15.0 * TIMEOUT_FACTOR
 LOOK_PERIOD_S = 1.0
 # A test takes a third of a second of one CPU. VMs that fail again and again cause no more of them,
 # and a node that was mended gets VMs again within this time.

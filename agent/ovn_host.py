@@ -21,12 +21,13 @@ from pathlib import Path
 from agent.config import OvnConfig
 from agent.hypervisor.ovn_faults import OvnFault, is_switch_down
 from shared.ovn import INTEGRATION_BRIDGE
+from shared.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
 # The outer IP and UDP headers, Geneve's with OVN's option, and the guest's Ethernet header.
 _TUNNEL_BYTES = {4: 58, 6: 78}
-_VERSION_LIMIT_S = 5.0
+_VERSION_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 # Without any work, ovsdb-server wakes up every 2.5 s, and ovs-vswitchd at least every 5 s.
 HANGS_AFTER_S = 6.0
 _GAP_MAX_S = 2.0

@@ -2,8 +2,8 @@
 on top.
 
 A key that the Struct does not have is a fault. ``NOVACRON_<SECTION>__<KEY>`` overrides a key that
-the Struct has (``NOVACRON_API__LISTEN``); the value is read as TOML if possible, else as text. No
-other module reads the environment.
+the Struct has (``NOVACRON_API__LISTEN``); the value is read as TOML if possible, else as text. The
+factor of time limits has a variable of its own (``shared/timeouts.py``), which is checked here.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import FieldInfo, fields
 
+from shared import timeouts
 from shared.documents import parse_toml
 from shared.errors import ConfigInvalid, FieldError, TextUnreadable
 from shared.text_files import read_text
@@ -60,6 +61,8 @@ def load_config(path: Path, kind: type[C], environ: Mapping[str, str]) -> C:
         raise ConfigInvalid(str(path), (fault,)) from error
     _override(table, kind, environ, PREFIX)
     faults = tuple(_faults(table, kind, ""))
+    if timeouts.read_factor(environ) is None:
+        faults += (FieldError(timeouts.VARIABLE, "invalid", timeouts.EXPECTED),)
     if faults:
         raise ConfigInvalid(str(path), faults)
     return msgspec.convert(table, kind, dec_hook=_decode)

@@ -33,10 +33,11 @@ from shared.join_token import JoinTokenText, parse_join_token
 from shared.model import Problem
 from shared.problems import error_of
 from shared.text_files import read_given
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tls import clock_remedy
 
 # A running replica answers at once; a write waits up to 6 s for a leader.
-REQUEST_LIMIT_S = 15.0
+REQUEST_LIMIT_S = 15.0 * TIMEOUT_FACTOR
 # Between attempts while no replica can be reached, or until an operator has approved.
 PAUSE_S = 2.0
 WAIT_S = 600.0

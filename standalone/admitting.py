@@ -14,12 +14,13 @@ from controlplane.cli.core.errors import ApiProblem, CliError
 from shared.clock import SystemClock
 from shared.config import load_config
 from shared.errors import ConfigInvalid
+from shared.timeouts import TIMEOUT_FACTOR
 from standalone.cell import Record
 from standalone.layout import AGENT_USER, Layout
 from standalone.parts import ENVIRONMENT, agent_command
 from standalone.programs import as_user
 
-JOIN_LIMIT_S = 60.0
+JOIN_LIMIT_S = 60.0 * TIMEOUT_FACTOR
 
 
 def admit(layout: Layout, record: Record, client: Client, python: Path) -> None:

@@ -16,10 +16,11 @@ from pathlib import Path
 import msgspec
 
 from controlplane.cli.core.context import ClientContext, config_path, load_config, remember
+from shared.timeouts import TIMEOUT_FACTOR
 from standalone.programs import as_user
 
 CONTEXT = "local"
-LIMIT_S = 30.0
+LIMIT_S = 30.0 * TIMEOUT_FACTOR
 
 
 def log_in(environ: Mapping[str, str], context: ClientContext, python: Path) -> None:

@@ -18,6 +18,7 @@ from pathlib import Path
 import psutil
 
 from shared.findings import Finding, failed, warning
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.units import MIB
 from standalone.ports import taken
 
@@ -42,7 +43,7 @@ PROXMOX_PACKAGES = ("proxmox-ve", "pve-qemu-kvm")
 _REMOVED = ("not-installed", "config-files")
 # etcd preallocates 64 MB for its log, twice; the rest is for history and images.
 ROOM_MIB = 1024
-CONNECT_LIMIT_S = 5.0
+CONNECT_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 
 
 def proxmox(search_path: str) -> Iterator[Finding]:

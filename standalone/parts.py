@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+from shared import timeouts
 from standalone.cell import KEYS, QUOTA_BYTES, Record
 from standalone.layout import AGENT_USER, MEMBER_USER, REPLICA_USER, Layout
 from standalone.needs import SYSTEM_PATH
@@ -14,7 +15,13 @@ from standalone.programs import Program
 # The port on which etcd members of a larger cell reach each other.
 PEERS_PORT = 2380
 MEMBER, REPLICA, AGENT = "etcd", "controlplane", "agent"
-ENVIRONMENT = {"PATH": SYSTEM_PATH, "LANG": "C.UTF-8", "HOME": "/", "PYTHONFAULTHANDLER": "1"}
+ENVIRONMENT = {
+    "PATH": SYSTEM_PATH,
+    "LANG": "C.UTF-8",
+    "HOME": "/",
+    "PYTHONFAULTHANDLER": "1",
+    timeouts.VARIABLE: str(timeouts.TIMEOUT_FACTOR),
+}
 
 
 def member(layout: Layout, record: Record) -> Program:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.terminal import Terminal
-from shared import durable_files
+from shared import durable_files, timeouts
 from standalone.admitting import admit
 from standalone.cell import Record
 from standalone.layout import SERVICES, SYSTEM, Layout, is_installed, unit_file
@@ -29,6 +29,8 @@ MEMBER, REPLICA, AGENT = SERVICES
 # The units run the environments behind these links; the roles point the links to their own.
 LINKS = tuple(PLACE.parents[1] / "current" / part for part in ("controlplane", "agent"))
 SETTINGS = SYSTEM.member_tls_dir / "settings"
+# As in the units.
+START_LIMIT_S = 300
 
 
 def install(terminal: Terminal, environ: Mapping[str, str], wishes: Wishes) -> None:
@@ -80,6 +82,7 @@ def uninstall(terminal: Terminal) -> None:
     _systemctl("disable", "--quiet", "--now", *reversed(SERVICES))
     for name in SERVICES:
         unit_file(name).unlink(missing_ok=True)
+        set_timeout_factor(unit_file(name), 1)
     for link in LINKS:
         link.unlink(missing_ok=True)
     SETTINGS.unlink(missing_ok=True)
@@ -101,6 +104,18 @@ def _place(layout: Layout, record: Record) -> None:
     durable_files.replace(SETTINGS, text.encode(), 0o644)
     for name in SERVICES:
         shutil.copyfile(UNITS / f"{name}.service", unit_file(name))
+        set_timeout_factor(unit_file(name), timeouts.TIMEOUT_FACTOR)
+
+
+def set_timeout_factor(unit: Path, factor: int) -> None:
+    """Give a service the factor of its time limits, in a drop-in file; 1 needs none."""
+    drop_in = Path(f"{unit}.d", "timeout-factor.conf")
+    if factor == 1:
+        drop_in.unlink(missing_ok=True)
+        return
+    drop_in.parent.mkdir(exist_ok=True)
+    settings = f"Environment={timeouts.VARIABLE}={factor}\nTimeoutStartSec={START_LIMIT_S * factor}"
+    durable_files.replace(drop_in, f"[Service]\n{settings}\n".encode(), 0o644)
 
 
 def _require_systemd() -> None:

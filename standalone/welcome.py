@@ -16,14 +16,15 @@ from controlplane.cli.core.context import ClientContext
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.login_link import browser_step
 from controlplane.cli.core.terminal import Terminal
+from shared.timeouts import TIMEOUT_FACTOR
 from standalone.cell import Record
 from standalone.layout import Layout
 from standalone.login import log_in
 from standalone.ports import LOOPBACK
 
 # Allows for a slow disk and a large store that has to be read first.
-READY_LIMIT_S = 120.0
-ANSWER_LIMIT_S = 5.0
+READY_LIMIT_S = 120.0 * TIMEOUT_FACTOR
+ANSWER_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 IN_SESSION = b"novacron_agent_session_connected 1.0"
 FIRST_STEPS = """\
 In another terminal:

@@ -17,6 +17,7 @@ from cryptography import x509
 from shared.clock import SystemClock
 from shared.errors import NovacronError
 from shared.findings import Finding, Verdict, failed, lines, warning, well, worst
+from shared.timeouts import TIMEOUT_FACTOR
 from vault.config import VaultConfig, tls_files
 from vault.engine.ssh_keys import authorized_line
 from vault.engines import KEY_NAME, PYTHON, Engines
@@ -27,7 +28,7 @@ from vault.target_files import TargetFiles
 # Time enough for a person to make a token.
 WARN_BEFORE = timedelta(days=60)
 # A host behind ssh, or a busy disk, answers within seconds.
-CHECK_LIMIT_S = 30.0
+CHECK_LIMIT_S = 30.0 * TIMEOUT_FACTOR
 JOIN = (
     "make a join token (novacron backup vault join-token NAME) and run novacron-vault join "
     "--token-file FILE --endpoint https://REPLICA:8443"

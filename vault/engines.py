@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from shared.errors import Overloaded, Unavailable
+from shared.timeouts import TIMEOUT_FACTOR
 from vault.engine import unfinished
 from vault.engine.channel import Channel
 from vault.engine.order_types import EngineSettings, Order
@@ -35,7 +36,7 @@ _ROOT = Path(__file__).parents[1]
 # Each takes some 35 MiB, and half a gibibyte more for a disk of 1 TiB.
 ENGINES_MAX = 48
 # A caller waits ten seconds for its answer.
-ANSWER_LIMIT_S = 8.0
+ANSWER_LIMIT_S = 8.0 * TIMEOUT_FACTOR
 # Between two tries to free what backups have left in a target that cannot be used.
 FREE_PERIOD_S = 300.0
 # Nobody is there to answer a question; a host that has gone is noticed within a minute.
@@ -44,7 +45,7 @@ SSH_LIMITS = (
     *("-oServerAliveInterval=15", "-oServerAliveCountMax=4"),
 )
 KEY_NAME = "id_ed25519"
-KEY_LIMIT_S = 10.0
+KEY_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 _making_key = threading.Lock()
 
 Report = Callable[[Mapping[str, Any]], None]

@@ -27,6 +27,7 @@ from shared.errors import BackupDamaged, Disconnected, NovacronError, Unavailabl
 from shared.problems import problem_of
 from shared.relay.credentials import TOKEN_BYTES
 from shared.source_calls import CopyDisks
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vault import OfferDisks, SaveDisks, Stage, VerifyBackup, WorkState
 from vault.engine.order_types import WorkOrder
 from vault.engines import ANSWER_LIMIT_S, Engine, Engines
@@ -36,7 +37,7 @@ from vault.target_files import SECRET_MODE
 log = logging.getLogger(__name__)
 
 # A node connects within seconds; freezing a guest first takes up to a minute.
-CONNECT_LIMIT_S = 600.0
+CONNECT_LIMIT_S = 600.0 * TIMEOUT_FACTOR
 # The leader asks each second.
 FINISHED_KEPT_S = 3600.0
 # The leader ends each restore. One that nobody knows any more, after the control plane was restored

@@ -25,6 +25,7 @@ from shared.backup_orders import BackupWork, EndSending, SendDisks
 from shared.errors import HypervisorError, NovacronError, PoolAtWork, StateConflict
 from shared.problems import problem_of
 from shared.retry import Backoff
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tracing import bind
 from shared.vault import Stage
 
@@ -33,7 +34,7 @@ log = logging.getLogger(__name__)
 # libvirt may be away when the agent starts.
 LEFTOVERS_BACKOFF = Backoff(first_s=0.5, cap_s=5.0)
 # Files of a disk are merged after a snapshot was deleted, which takes minutes for large ones.
-MERGES_LIMIT_S = 600.0
+MERGES_LIMIT_S = 600.0 * TIMEOUT_FACTOR
 MERGES_PERIOD_S = 1.0
 # A fast disk fills less than the space that is kept free in this time.
 CHECK_PERIOD_S = 2.0
@@ -41,7 +42,7 @@ CHECK_PERIOD_S = 2.0
 # the operation.
 UNREAD_LIMIT_S = 600.0
 # The leader waits 10 s for any answer.
-ANSWER_LIMIT_S = 8.0
+ANSWER_LIMIT_S = 8.0 * TIMEOUT_FACTOR
 
 
 class _Sending:

@@ -9,10 +9,11 @@ from asyncio.subprocess import PIPE
 import msgspec
 
 from shared.errors import NovacronError
+from shared.timeouts import TIMEOUT_FACTOR
 
 MODULE = "agent.enrolment.certificate_request"
 # It loads a library of some megabytes, from a disk that may be busy with guests.
-LIMIT_S = 60.0
+LIMIT_S = 60.0 * TIMEOUT_FACTOR
 
 
 class _Made(msgspec.Struct, frozen=True):

@@ -36,6 +36,7 @@ from shared.file_orders import (
 from shared.model import Problem
 from shared.problems import problem_of
 from shared.protocol import Query
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tracing import bind
 from shared.vault import Stage
 
@@ -44,7 +45,7 @@ log = logging.getLogger(__name__)
 # An answer waits so long for the work's end, so that the leader learns of it at once.
 ANSWER_WITHIN_S = 0.5
 # A pool that hangs raises no error. The flush at the end may take minutes.
-STALL_LIMIT_S = 300.0
+STALL_LIMIT_S = 300.0 * TIMEOUT_FACTOR
 IMAGES_PERIOD_S = 0.5
 # Keeps the copies of images from being deleted as unused while the files above them arrive.
 IMAGES_USED_PERIOD_S = 60.0

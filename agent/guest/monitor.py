@@ -22,6 +22,7 @@ from shared.errors import GuestSilent, NovacronError, Overloaded
 from shared.guests import GuestAnswer
 from shared.model import ObservedPower
 from shared.protocol import Query, VmReport
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tracing import bound
 
 log = logging.getLogger(__name__)
@@ -30,7 +31,7 @@ log = logging.getLogger(__name__)
 WORKERS = 2
 QUESTIONS_MAX = 16
 # The leader waits 10 s for any answer (``agent_sessions.QUERY_TIMEOUT_S``).
-ANSWER_LIMIT_S = 8.0
+ANSWER_LIMIT_S = 8.0 * TIMEOUT_FACTOR
 # The qemu-guest-agent starts some seconds after its guest; later the addresses change rarely.
 SOON_S = 5.0
 SOON_TIMES = 12

@@ -15,16 +15,17 @@ from typing import Protocol
 
 from shared.errors import DomainNotFound, GenerationMismatch, GuestSilent, HypervisorError
 from shared.guests import GuestFacts
+from shared.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
 # Long enough for a snapshot on a storage system; programs in the guest that write wait for it.
-FROZEN_LIMIT_S = 30.0
+FROZEN_LIMIT_S = 30.0 * TIMEOUT_FACTOR
 # A guest that stays frozen is useless, so thawing is retried for as long as it runs: every second
 # at first, later less often. The caller waits only for the first attempts.
 THAW_PERIOD_S = 1.0
 THAW_PERIOD_MAX_S = 30.0
-THAW_WAIT_S = 10.0
+THAW_WAIT_S = 10.0 * TIMEOUT_FACTOR
 
 # The event loop holds only weak references to tasks.
 _thawing: set[asyncio.Task[None]] = set()

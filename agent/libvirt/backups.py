@@ -47,6 +47,7 @@ from shared.errors import (
     PoolSilent,
 )
 from shared.spec_parts import IoLimits
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.units import GIB
 
 T = TypeVar("T")
@@ -56,7 +57,7 @@ log = logging.getLogger(__name__)
 # A backup may have to wait for a QEMU that hangs, and must not hold up the start of a VM meanwhile.
 CALLS_AT_ONCE_MAX = 2
 # QEMU ends a backup within milliseconds, unless the disk is slow.
-CLOSE_LIMIT_S = 10.0
+CLOSE_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 _CLOSE_PERIOD_S = 0.02
 
 _HELPER_PREFIX = f"{HELPER_PREFIX}backup-"

@@ -40,6 +40,7 @@ from shared.errors import (
     PoolSilent,
 )
 from shared.retry import Backoff
+from shared.timeouts import TIMEOUT_FACTOR
 
 T = TypeVar("T")
 
@@ -56,9 +57,9 @@ CONTENTS_AT_ONCE_MAX = 2
 # Guest agents may never answer; with a limit of their own, such calls only block each other.
 GUESTS_AT_ONCE_MAX = 4
 # libvirt gives up on a busy domain after 30 s; a call that takes longer is blocked by a hung QEMU.
-CALL_TIMEOUT_S = 60.0
+CALL_TIMEOUT_S = 60.0 * TIMEOUT_FACTOR
 # Opening and closing take milliseconds, unless libvirtd is stopped.
-OPEN_TIMEOUT_S = 10.0
+OPEN_TIMEOUT_S = 10.0 * TIMEOUT_FACTOR
 CLOSE_TIMEOUT_S = 2.0
 # libvirt checks each open connection every 5 s, which costs CPU time also while nothing happens.
 UNUSED_MAX_S = 15.0

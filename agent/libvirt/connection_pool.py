@@ -20,12 +20,13 @@ from typing import TypeVar
 import libvirt
 
 from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.timeouts import TIMEOUT_FACTOR
 
 T = TypeVar("T")
 Work = Callable[[libvirt.virConnect], T]
 
 # A libvirtd that is silent for 5 s x (3 + 1) counts as dead, and its calls fail.
-KEEPALIVE_INTERVAL_S = 5
+KEEPALIVE_INTERVAL_S = 5 * TIMEOUT_FACTOR
 KEEPALIVE_COUNT = 3
 DETACHED_THREAD = "libvirt-detached"
 

@@ -25,6 +25,7 @@ from agent.libvirt.hung import xml_of
 from agent.libvirt.storage import Backing
 from shared.errors import HypervisorError, PoolSilent
 from shared.qemu_faults import loses_writes
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.units import MIB
 
 INTO_EXISTING = (
@@ -33,11 +34,11 @@ INTO_EXISTING = (
     | libvirt.VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB
 )
 # QEMU copies the last writes of a guest within this, or its disk is overloaded.
-SWITCH_LIMIT_S = 10.0
+SWITCH_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 # No guest stands still for longer so that its copy can begin.
-BEGIN_LIMIT_S = 3.0
+BEGIN_LIMIT_S = 3.0 * TIMEOUT_FACTOR
 # A copy ends within moments, unless its pool hangs.
-END_LIMIT_S = 5.0
+END_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 _LOOK_PERIOD_S = 0.02
 # A copy has at most 16 requests under way.
 _THREADS = 24

@@ -18,12 +18,13 @@ from agent.libvirt.disk_domains import is_internal
 from agent.libvirt.domains import metadata_of
 from agent.libvirt.file_sizes import DiskSize, sizes_of_disks
 from shared.errors import DomainNotFound, HypervisorError, HypervisorUnavailable
+from shared.timeouts import TIMEOUT_FACTOR
 
 T = TypeVar("T")
 
 # libvirt returns a domain's XML within a millisecond; on a busy node it takes a fraction of a
 # second.
-DOMAIN_LIMIT_S = 3.0
+DOMAIN_LIMIT_S = 3.0 * TIMEOUT_FACTOR
 # A hung QEMU blocks one of them until it is killed; if it blocks all, no domain can be read.
 DOMAINS_AT_ONCE_MAX = 6
 

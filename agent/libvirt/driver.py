@@ -77,6 +77,7 @@ from shared.ovn import OvnFacts
 from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
 from shared.samples import Sample
 from shared.tasks import until_one_ends
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.virtualization import EMULATION, KvmFinding
 
 log = logging.getLogger(__name__)
@@ -84,7 +85,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 # 200 domains take one second; a call that takes longer is blocked by a hung QEMU.
-SAMPLES_TIMEOUT_S = 2.0
+SAMPLES_TIMEOUT_S = 2.0 * TIMEOUT_FACTOR
 # A QEMU that has just hung may block the first call; libvirt leaves it out of later ones.
 SAMPLES_ATTEMPTS = 2
 # Statistics are read right after a migration, and a node migrates two guests out at a time.

@@ -22,10 +22,11 @@ from msgspec import Struct
 
 from agent.libvirt.qcow2_header import HEAD_BYTES, backing_file
 from shared.errors import HypervisorError
+from shared.timeouts import TIMEOUT_FACTOR
 
 # Reading a file's status takes microseconds; on a busy disk or over a network, a fraction of a
 # second.
-LOOK_LIMIT_S = 3.0
+LOOK_LIMIT_S = 3.0 * TIMEOUT_FACTOR
 # More would only queue on the disks.
 DIRECTORIES_AT_ONCE_MAX = 32
 _DEVICES = "/dev"

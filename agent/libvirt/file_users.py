@@ -26,11 +26,12 @@ from agent.libvirt.settings import LibvirtSettings
 from shared.attachments import PoolFile
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork, PoolSilent
 from shared.ids import looks_like_id
+from shared.timeouts import TIMEOUT_FACTOR
 
 # No real backing chain is this long; a chain with a loop ends here too.
 _CHAIN_MAX = 64
 # libvirt reads even a pool with many volumes within a second.
-POOL_LIMIT_S = 5.0
+POOL_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 # A definition in the middle of a change is stable again within milliseconds.
 _ATTEMPTS_MAX = 5
 

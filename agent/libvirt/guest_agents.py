@@ -31,18 +31,19 @@ from shared.guests import (
     GuestInterface,
     outer_addresses,
 )
+from shared.timeouts import TIMEOUT_FACTOR
 
 T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
 # The limit for each answer. Before the command, libvirt waits up to 5 s for the agent to respond.
-ANSWER_TIMEOUT_S = 3
-CALL_TIMEOUT_S = 25.0
+ANSWER_TIMEOUT_S = 3 * TIMEOUT_FACTOR
+CALL_TIMEOUT_S = 25.0 * TIMEOUT_FACTOR
 # Before it is frozen, a guest flushes its data and runs the hooks of its databases.
-FREEZE_TIMEOUT_S = 60
+FREEZE_TIMEOUT_S = 60 * TIMEOUT_FACTOR
 # Thawing runs hooks too.
-THAW_TIMEOUT_S = 20
+THAW_TIMEOUT_S = 20 * TIMEOUT_FACTOR
 # Includes the commands before the freeze.
 FREEZE_CALL_TIMEOUT_S = FREEZE_TIMEOUT_S + CALL_TIMEOUT_S
 # A smaller difference is left to the guest: time servers are more exact than this.

@@ -12,9 +12,10 @@ from weakref import WeakKeyDictionary
 import libvirt
 
 from shared.errors import HypervisorError
+from shared.timeouts import TIMEOUT_FACTOR
 
 # QEMU answers within milliseconds, on a busy node within a fraction of a second.
-HUNG_AFTER_MS = 1_000
+HUNG_AFTER_MS = 1_000 * TIMEOUT_FACTOR
 _LOOK_AGAIN_S = 0.02
 # Untested releases between 9.0 and 11.3 count as the later one, which costs one quick call.
 _XML_WAITS_SINCE = 9_001_000

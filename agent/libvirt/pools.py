@@ -27,13 +27,16 @@ from agent.libvirt.direct_io import file_system_of, takes_direct_io
 from agent.libvirt.pool_mounts import PoolMounts
 from shared.errors import HypervisorUnavailable, PoolSilent
 from shared.inventory import PoolFacts
+from shared.timeouts import TIMEOUT_FACTOR
 
 T = TypeVar("T")
 
 # Creating, deleting or reading volumes takes well below a second, on a busy disk a few.
-SILENT_AFTER_S = 10.0
+SILENT_AFTER_S = 10.0 * TIMEOUT_FACTOR
 # The agent's first message to a new leader waits for the pools' facts, and so does its first call.
 GREETING_WAIT_S = 3.0
+# Not stretched on slow machines: the greeting has a fixed time limit.
+FIRST_FACTS_WAIT_S = 10.0
 
 _log = logging.getLogger(__name__)
 
@@ -152,7 +155,7 @@ class LibvirtPools:
     async def _facts(self, name: str, shared: bool) -> PoolFacts | None:
         read = functools.partial(storage.read_pool, name=name, shared=shared)
         # The first report waits longer: without it, no VM that needs the pool could be placed here.
-        wait_s = GREETING_WAIT_S if name in self._last_facts else SILENT_AFTER_S
+        wait_s = GREETING_WAIT_S if name in self._last_facts else FIRST_FACTS_WAIT_S
         try:
             async with asyncio.timeout(wait_s):
                 facts = await self.call(name, read)

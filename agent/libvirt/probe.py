@@ -31,16 +31,17 @@ from agent.libvirt.storage import (
     read_console_log,
 )
 from shared.errors import HypervisorError, PoolAtWork
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.virtualization import KVM, KvmCause, KvmFinding
 
 PROBE_NAME = "novacron-kvm-probe"
 PROBE_DISK = f"{PROBE_NAME}.img"
 
 # With KVM the guest is done after 0.3 s, mostly spent in its BIOS and in QEMU.
-TIME_LIMIT_S = 10.0
+TIME_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 # A guest that used this much CPU time hangs, or is emulated. On a busy node it only waits; with
-# nested KVM its BIOS needs up to a second.
-CPU_LIMIT_S = 5.0
+# nested KVM its BIOS needs up to a second. QEMU's own start does not count.
+CPU_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 _LOOK_PERIOD_S = 0.1
 # libvirt refuses to change a pool while it creates another volume there.
 _POOL_ATTEMPTS = 20
@@ -119,9 +120,10 @@ def run_guest(
     """Run the probe's guest until it is done, has stopped, or exceeds a limit."""
     with _disk_in(connection, pool):
         xml = build_probe_xml(domain_type, pool_target(connection, pool))
-        domain = connection.createXML(xml, libvirt.VIR_DOMAIN_START_AUTODESTROY)
+        flags = libvirt.VIR_DOMAIN_START_AUTODESTROY | libvirt.VIR_DOMAIN_START_PAUSED
+        domain = connection.createXML(xml, flags)
         try:
-            return _wait_for_end(connection, pool, domain, time_limit_s, cpu_limit_s)
+            return _resume_and_wait(connection, pool, domain, time_limit_s, cpu_limit_s)
         finally:
             with contextlib.suppress(libvirt.libvirtError):
                 domain.destroy()
@@ -173,13 +175,15 @@ def build_probe_xml(domain_type: str, directory: Path) -> str:
     return str(etree.tostring(root, encoding="unicode"))
 
 
-def _wait_for_end(
+def _resume_and_wait(
     connection: libvirt.virConnect,
     pool: str,
     domain: libvirt.virDomain,
     time_limit_s: float,
     cpu_limit_s: float,
 ) -> ProbeRun:
+    *_, cpu_before_ns = domain.info()
+    domain.resume()
     begun_at = time.monotonic()
     cpu_s = 0.0
     while True:
@@ -187,7 +191,7 @@ def _wait_for_end(
         ended = False
         try:
             state, *_, cpu_ns = domain.info()
-            cpu_s = cpu_ns / 1e9
+            cpu_s = (cpu_ns - cpu_before_ns) / 1e9
             ended = state != libvirt.VIR_DOMAIN_RUNNING
         except libvirt.libvirtError as error:
             if error.get_error_code() != libvirt.VIR_ERR_NO_DOMAIN:

@@ -11,6 +11,7 @@ import enum
 
 from agent.hypervisor.port import Transfer
 from shared.spec_parts import MigrationSpec
+from shared.timeouts import TIMEOUT_FACTOR
 
 # The steps begin at half of QEMU's own limit of 300 ms: most guests never need more.
 DOWNTIME_FIRST_MS = 150
@@ -20,7 +21,7 @@ DOWNTIME_STEPS = 5
 PASSES_BEFORE_STEPS = 3
 STEP_COOLDOWN_S = 10.0
 # A transfer without progress for this long will not converge.
-STALL_LIMIT_S = 150.0
+STALL_LIMIT_S = 150.0 * TIMEOUT_FACTOR
 
 
 class AbortReason(enum.Enum):

@@ -51,6 +51,7 @@ from shared.protocol import (
     MigrationRole,
     MigrationTarget,
 )
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tracing import bound
 from shared.vault import Stage
 from shared.vm_properties import arrives_paused, moves_by_file, written_files
@@ -58,7 +59,7 @@ from shared.vm_properties import arrives_paused, moves_by_file, written_files
 log = logging.getLogger(__name__)
 
 # Files that cannot be merged for so long move as they are.
-MERGE_PATIENCE_S = 10.0
+MERGE_PATIENCE_S = 10.0 * TIMEOUT_FACTOR
 
 
 class Migrations:

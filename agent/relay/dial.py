@@ -23,11 +23,12 @@ from agent.relay.process import READY, answer, begin, log, set_up_log
 from shared.addresses import host_and_port
 from shared.relay import link as relay_link
 from shared.relay.pump import Pump
+from shared.timeouts import TIMEOUT_FACTOR
 
 # Only the socket's owner, and root, may connect.
 _OWN_SOCKET = 0o177
 # QEMU is on this node; if it does not accept in this time, it hangs.
-LOCAL_LIMIT_S = 5.0
+LOCAL_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 # struct ucred: pid, uid, gid.
 _CREDENTIALS = struct.Struct("3i")
 

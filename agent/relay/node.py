@@ -18,11 +18,12 @@ from agent.relay.settings import RelaySettings
 from agent.relay.spawn import RelaySpawner
 from shared.errors import ConfigInvalid, FieldError, Unauthenticated
 from shared.relay.credentials import TlsFiles, identity_in
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tls import Identity, parse_identity
 from shared.vault import VaultPlace
 
 # Reading a certificate takes some ten milliseconds, on a busy node seconds.
-READ_LIMIT_S = 60.0
+READ_LIMIT_S = 60.0 * TIMEOUT_FACTOR
 _CERTIFICATE_READER = (
     "import sys; sys.path.append(sys.argv[1]); from agent.relay.own_certificate import main; main()"
 )

@@ -19,11 +19,12 @@ from agent.relay.orders import Admitted, ServeOrder, serve_order
 from agent.relay.process import CONNECTION_FD, begin, log, set_up_log
 from shared.relay import link as relay_link
 from shared.relay.pump import Pump
+from shared.timeouts import TIMEOUT_FACTOR
 
 # This exit status tells the agent that no token was used.
 REFUSED = 3
 # libvirtd's socket is on this node; if it does not accept in this time, libvirtd hangs.
-LIBVIRT_LIMIT_S = 5.0
+LIBVIRT_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 
 
 def main() -> None:

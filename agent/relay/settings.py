@@ -8,12 +8,13 @@ from pathlib import Path
 from msgspec import Struct
 
 from shared.relay.credentials import GREETING_LIMIT_S, TlsFiles
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tls import Identity, ProcessRole
 
 # A VM's id and a generation; it becomes part of file names.
 _NAME = re.compile(r"[a-z0-9][a-z0-9.-]{0,63}")
 # The source's libvirtd gets the socket's path right after the socket listens.
-IDLE_LIMIT_S = 60.0
+IDLE_LIMIT_S = 60.0 * TIMEOUT_FACTOR
 # Sockets for QEMU: systemd-tmpfiles makes the directory, which only QEMU's group may enter.
 QEMU_SOCKETS_DIR = Path("/run/novacron/disks")
 # A relay to a vault's export ends this long after its last use: a stopped VM may start again.

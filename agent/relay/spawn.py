@@ -19,9 +19,10 @@ from agent.relay.files import ProcessKey, lives
 from agent.relay.process import CONNECTION_FD, READY
 from shared import journal
 from shared.errors import OutcomeUnknown, Unavailable
+from shared.timeouts import TIMEOUT_FACTOR
 
 # A relay listens within a tenth of a second; a machine that swaps takes longer.
-START_LIMIT_S = 10.0
+START_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 # One line: READY, or the reason of the failure.
 ANSWER_BYTES_MAX = 4096
 # The kernel ends a killed process within milliseconds; one that waits for a slow disk takes longer.

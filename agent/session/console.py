@@ -16,9 +16,10 @@ from shared.consoles import CONSOLE_METHOD, ConsoleData
 from shared.errors import Disconnected
 from shared.grpc_channel import CHANNEL_OPTIONS, GrpcChannel
 from shared.machine_addresses import dialled
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tls import TlsMaterial
 
-CONNECT_TIMEOUT_S = 5.0
+CONNECT_TIMEOUT_S = 5.0 * TIMEOUT_FACTOR
 # The last data is still on its way when the stream ends.
 END_TIMEOUT_S = 5.0
 # By default gRPC shares the connection of another channel to the same address.

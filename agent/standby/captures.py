@@ -41,6 +41,7 @@ from shared.errors import (
 from shared.protocol import Desired
 from shared.retry import Backoff
 from shared.standby_orders import CapturedDisk, CaptureDisks, EndCapture, StandbyWork
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tracing import bind
 from shared.units import GIB
 from shared.vault import Stage
@@ -50,7 +51,7 @@ T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 # The VM's newest desired state, the end of a short merge, or libvirt comes within this time.
-BEGIN_LIMIT_S = 10.0
+BEGIN_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 BEGIN_PERIOD_S = 0.2
 # Most captures take a fraction of a second. A fast disk fills far less than the space that is kept
 # free in the longest period.

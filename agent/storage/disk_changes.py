@@ -59,6 +59,7 @@ from shared.errors import (
 from shared.model import Problem
 from shared.problems import problem, problem_of
 from shared.protocol import Desired, Intent
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vm_properties import disk_of_file
 
 log = logging.getLogger(__name__)
@@ -66,7 +67,7 @@ log = logging.getLogger(__name__)
 # Time until the next check of a disk that is being detached, or of files that are being merged.
 DISKS_PERIOD_S = 1.0
 # A guest releases a disk within seconds or never: its kernel lacks the driver, or still boots.
-DETACH_TIMEOUT_S = 60.0
+DETACH_TIMEOUT_S = 60.0 * TIMEOUT_FACTOR
 # Each disk needs a step or two.
 _STEPS_MAX = 64
 # An adopted domain that was undefined has its definition again at once, but people have to notice.

@@ -36,6 +36,7 @@ from shared.images import (
     ImageRequest,
 )
 from shared.retry import Backoff
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.units import MIB
 
 log = logging.getLogger(__name__)
@@ -46,7 +47,7 @@ Answer = TypeVar("Answer", ImageHead, ImagePiece)
 # libvirt than they save memory.
 BLOCK_BYTES = 8 * MIB
 # Even a replica with a slow disk sends a piece much sooner.
-SILENCE_LIMIT_S = 30.0
+SILENCE_LIMIT_S = 30.0 * TIMEOUT_FACTOR
 # Delay after all replicas were tried; the one with the image may be starting.
 RETRY = Backoff(first_s=1.0, cap_s=30.0)
 

@@ -25,6 +25,7 @@ from shared.file_orders import FetchFiles
 from shared.model import Problem
 from shared.problems import problem, problem_of
 from shared.protocol import Desired
+from shared.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
@@ -32,9 +33,9 @@ LOOK_PERIOD_S = 0.2
 # A guest outruns the copy if no less is left after this time.
 OUTRUN_PERIOD_S = 10.0
 # The flush of a node with much memory takes a minute; a pool that takes longer hangs.
-STALL_LIMIT_S = 180.0
+STALL_LIMIT_S = 180.0 * TIMEOUT_FACTOR
 # A copy ends within moments, unless its pool hangs: no start waits for that.
-STOP_LIMIT_S = 3.0
+STOP_LIMIT_S = 3.0 * TIMEOUT_FACTOR
 # After an error that may pass.
 RETRY_PERIOD_S = 2.0
 

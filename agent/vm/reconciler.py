@@ -52,6 +52,7 @@ from shared.model import ObservedPower
 from shared.problems import problem_of
 from shared.protocol import Desired, Intent, MigrationReport, Survey, VmReport
 from shared.states import RUNNING_POWERS
+from shared.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
@@ -64,7 +65,7 @@ RESYNC_PERIOD_S = 30.0
 # A look takes a few milliseconds; all at once would take a thread and a connection for each worker.
 LOOK_GAP_S = 0.01
 # Running work ends within this, or libvirt hangs: the leader asks again.
-DOMAIN_REPORT_LIMIT_S = 8.0
+DOMAIN_REPORT_LIMIT_S = 8.0 * TIMEOUT_FACTOR
 
 
 class KnownVm(Struct, frozen=True):

@@ -27,6 +27,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format, printable
 from controlplane.cli.core.terminal import Terminal
+from shared import timeouts
 from shared.errors import FieldErrors, NovacronError
 from shared.version import VERSION
 
@@ -178,6 +179,8 @@ def run(
     try:
         _check_encoding(arguments)
         scan_arguments(novacron, arguments, invocation)
+        if timeouts.read_factor(environ) is None:
+            raise click.UsageError(f"NOVACRON_TIMEOUT_FACTOR {timeouts.EXPECTED}")
         status = novacron.main(
             list(arguments), prog_name="novacron", standalone_mode=False, obj=invocation
         )

@@ -41,12 +41,13 @@ from shared.model import (
 )
 from shared.problems import problem
 from shared.states import OPERATION_TRANSITIONS, OperationEvent, VmAction, advance
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vm_properties import attempt_generation, is_deleted, reverts_disks
 from shared.volumes import Volume
 
 # A create may wait for room; everything else either happens soon or has gone wrong.
 CREATE_DEADLINE = timedelta(days=1)
-ACTION_DEADLINE = timedelta(minutes=15)
+ACTION_DEADLINE = timedelta(minutes=15) * TIMEOUT_FACTOR
 # Starts that libvirt refused in a row before the operation (not the VM) gives up.
 START_FAILURES_MAX = 3
 

@@ -36,6 +36,7 @@ from shared.errors import Unavailable
 from shared.machine_addresses import in_url
 from shared.relay.credentials import TlsFiles
 from shared.relay.link import client_context
+from shared.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +46,7 @@ TRUSTED_FILE = "trusted.crt"
 LEADERS_SCHEMA_FILE = "leader.ovsschema"
 # How often a follower compares its copy with the leader's database, or tries to reach that.
 COMPARE_S = 0.5
-CONNECT_LIMIT_S = 5.0
+CONNECT_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 # A copy counts as current for so long after it was last found to be.
 CURRENT_S = 3.0
 # After an error, such as a full disk, ovsdb-server copies nothing until it connects again.

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from shared.errors import Unavailable
+from shared.timeouts import TIMEOUT_FACTOR
 
 Row = dict[str, Any]
 Operation = dict[str, Any]
@@ -18,7 +19,7 @@ Operation = dict[str, Any]
 Updates = dict[str, dict[str, dict[str, Row]]]
 
 # With 5,000 NICs, ovn-northd answers nothing for 2 s at each change, on a machine that is idle.
-CALL_LIMIT_S = 30.0
+CALL_LIMIT_S = 30.0 * TIMEOUT_FACTOR
 NOTHING = ("set", ())
 
 _READ_BYTES = 1 << 18

@@ -52,6 +52,7 @@ from shared.errors import NovacronError
 from shared.identity import Tenant
 from shared.model import AttemptState, Node, Problem, Vm
 from shared.problems import problem, problem_of
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.units import GIB
 from shared.vault import Accepted, EndWork, SaveDisks, Stage, VaultPlace, WorkState
 from shared.vm_properties import attempt_generation, disks_change
@@ -61,17 +62,17 @@ from shared.vm_properties import attempt_generation, disks_change
 # A node that reboots is back by then.
 SILENT_LIMIT = timedelta(minutes=5)
 # A busy libvirtd takes a minute; guests are frozen for less than a second of it.
-OPEN_LIMIT = timedelta(minutes=10)
+OPEN_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
 # Of a vault or an agent that does not answer when the backup begins. The next try comes soon.
-ANSWER_LIMIT = timedelta(minutes=2)
+ANSWER_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
 # A deletion in a large repository goes on for minutes after its answer.
 TURN_LIMIT = timedelta(minutes=20)
 # A vault reports that it reads within moments after the node has opened the disks to it.
-READ_LIMIT = timedelta(seconds=30)
+READ_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 # The data needs no replica: it goes on while only these cannot reach the vault.
 AWAY_LIMIT = timedelta(minutes=15)
 # What cannot be ended now ends by itself when the connections between vault and node do.
-CLEAN_LIMIT = timedelta(seconds=60)
+CLEAN_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 
 # Actions and undos, in the order of the steps.
 

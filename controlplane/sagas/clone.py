@@ -48,6 +48,7 @@ from shared.free_vms import UEFI_READ_WITHIN, tie_by_uefi
 from shared.model import AttemptState, Node, NodeState, Power, Problem, Vm
 from shared.problems import problem
 from shared.spec_parts import Firmware
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vault import Stage
 from shared.vm_properties import PLACED, condition, disks_change, written_files
 
@@ -58,9 +59,9 @@ PLACE_LIMIT = timedelta(minutes=1)
 # A node that rebooted is back by then, and the copying begins again.
 SILENT_LIMIT = timedelta(minutes=10)
 # Most guests run within seconds. The clone is whole, whatever keeps this one from running.
-START_LIMIT = timedelta(minutes=5)
+START_LIMIT = timedelta(minutes=5) * TIMEOUT_FACTOR
 # A node that answers has dropped the snapshot by then; any other does so later.
-DROP_LIMIT = timedelta(seconds=30)
+DROP_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 
 # Actions and undos, in the order of the steps.
 

@@ -24,10 +24,11 @@ from shared.migration import MigrationJournal
 from shared.model import Node, Operation, Vm
 from shared.problems import problem
 from shared.standby_rules import copy_nodes
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vm_properties import may_have_run
 
 # A node that is away counts as silent within seconds, and is not chosen again.
-ASK_LIMIT = timedelta(seconds=60)
+ASK_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 
 
 def is_cold(operation: Operation) -> bool:

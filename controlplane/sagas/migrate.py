@@ -56,21 +56,22 @@ from shared.model import AttemptState, ObservedPower, Power, Vm
 from shared.ovn import OvnState
 from shared.problems import problem
 from shared.protocol import MigrationReport
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vm_properties import LOCATED, condition, moves_by_file, ovn_nics
 
 # Parameters.
 
 # Both agents answer reads within a second; one that takes this long will not manage a migration.
-PRECHECK_LIMIT = timedelta(seconds=60)
+PRECHECK_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 # Creating empty disks takes seconds on a slow pool.
-PREPARE_LIMIT = timedelta(seconds=120)
+PREPARE_LIMIT = timedelta(seconds=120) * TIMEOUT_FACTOR
 # Merging files after a snapshot was deleted, or fetching an image, takes minutes.
 FILES_LIMIT = timedelta(hours=1)
 # After the switch the source finishes within two seconds. A source that is away is cleaned up
 # later.
-FINALIZE_LIMIT = timedelta(seconds=30)
+FINALIZE_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 # A destination that was only prepared cleans up within a second; one that is away does so later.
-CLEAN_LIMIT = timedelta(seconds=30)
+CLEAN_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 
 # Actions and undos, in the order of the steps.
 

@@ -40,6 +40,7 @@ from shared.errors import NovacronError, Unavailable
 from shared.model import NodeState, Vm
 from shared.problems import problem
 from shared.protocol import FilesToDelete, Query, QueryKind
+from shared.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
@@ -48,7 +49,7 @@ log = logging.getLogger(__name__)
 # A node that rebooted is back by then, and copies again.
 SILENT_LIMIT = timedelta(minutes=10)
 # A node that is away, or whose pool hangs, deletes the copies later.
-CLEAN_LIMIT = timedelta(seconds=30)
+CLEAN_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 # The node holds each answer back for a moment, and gives it as soon as the copies are ready.
 QUESTIONS_IN_A_ROW = 20
 

@@ -19,11 +19,12 @@ from controlplane.sagas.preflight import arrival_blockers
 from shared.errors import FieldError, NodeUnreachable, Overloaded
 from shared.migration import DrainJournal
 from shared.model import Vm
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vm_properties import may_have_run
 
 # A node that is away counts as silent within seconds and is not chosen again, and a restarted
 # libvirtd is back as soon. A node that has not answered for this long is given up.
-ASK_LIMIT = timedelta(seconds=60)
+ASK_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 
 
 async def release_at_rest(context: StepContext, vm: Vm, new_node: str | None) -> Outcome:

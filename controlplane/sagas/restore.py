@@ -50,6 +50,7 @@ from shared.backups import BackupTarget
 from shared.errors import BackupDamaged, NotFound, NovacronError, Unavailable
 from shared.model import AttemptState, NodeState, Power, Problem, Vm
 from shared.problems import problem
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vault import Accepted, EndWork, OfferDisks, Stage, VaultPlace, WorkState
 from shared.vm_properties import disks_change, reverts_disks
 from shared.volumes import Volume
@@ -59,14 +60,14 @@ log = logging.getLogger(__name__)
 # Parameters.
 
 # Vault and node answer within seconds; one that takes this long is away.
-BEGIN_LIMIT = timedelta(minutes=2)
+BEGIN_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
 # A node that rebooted is back by then; its fetch fails as soon as it says so.
 SILENT_LIMIT = timedelta(minutes=10)
 # A node that is away deletes the files later.
-CLEAN_LIMIT = timedelta(minutes=1)
+CLEAN_LIMIT = timedelta(minutes=1) * TIMEOUT_FACTOR
 # Most guests run within seconds. The disks are restored, whatever keeps this one from running.
-START_LIMIT = timedelta(minutes=5)
-ATTACH_LIMIT = timedelta(minutes=2)
+START_LIMIT = timedelta(minutes=5) * TIMEOUT_FACTOR
+ATTACH_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
 
 # Actions and undos, in the order of the steps.
 

@@ -33,17 +33,18 @@ from shared.model import AttemptState, Node, Power, Vm
 from shared.problems import problem, problem_of
 from shared.standby_orders import ConfirmCopy
 from shared.standbys import StandbySeries
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vault import Stage
 from shared.volumes import Volume
 
 # An agent that restarts is back by then.
-BEGIN_LIMIT = timedelta(minutes=2)
+BEGIN_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
 # The leader ends the attempts and migrations of a node within moments of the proof that it is off.
 SETTLE_LIMIT = timedelta(seconds=5)
 # Most guests run within seconds. The VM has its new disks, whatever keeps this one from running.
-START_LIMIT = timedelta(minutes=5)
+START_LIMIT = timedelta(minutes=5) * TIMEOUT_FACTOR
 # Any node that shares the pool salvages a disk within seconds, but there may be none.
-SALVAGE_LIMIT = timedelta(seconds=15)
+SALVAGE_LIMIT = timedelta(seconds=15) * TIMEOUT_FACTOR
 
 
 async def _switch(context: StepContext) -> Outcome:

@@ -50,13 +50,14 @@ from shared.file_orders import (
 from shared.migration import MigrationJournal, MovedFile
 from shared.model import Node, Operation, Vm
 from shared.problems import problem
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vault import Stage
 from shared.vm_properties import may_run_elsewhere, stopped_move_of
 
 # An agent or a libvirtd that restarts is back within this.
-AWAY_LIMIT = timedelta(seconds=120)
+AWAY_LIMIT = timedelta(seconds=120) * TIMEOUT_FACTOR
 # A node deletes files within seconds; one that is away does so later.
-CLEANUP_LIMIT = timedelta(seconds=30)
+CLEANUP_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 
 
 def is_stopped_move(operation: Operation) -> bool:

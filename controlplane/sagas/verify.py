@@ -52,6 +52,7 @@ from shared.model import AttemptState, Node, Operation, Problem, Vm, VmSpec
 from shared.problems import problem
 from shared.protocol import Query, QueryKind
 from shared.spec_parts import HaSpec
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vault import (
     Accepted,
     EndWork,
@@ -71,7 +72,7 @@ AWAY_LIMIT = timedelta(minutes=10)
 # Other restores come first, and a full cluster has no room for a trial.
 PLACE_LIMIT = timedelta(minutes=30)
 # Without KVM, a guest with many services takes several minutes.
-BOOT_LIMIT = timedelta(minutes=10)
+BOOT_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
 # What a guest writes to its serial port once its services run, or for a login.
 SIGNS_OF_LIFE = re.compile(rb"login:|Reached target|Startup finished")
 CONSOLE_BYTES = 65536

@@ -71,6 +71,7 @@ from shared.protocol import (
     Welcome,
 )
 from shared.tasks import until_one_ends
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tls import Identity
 from shared.tracing import fields_of, trace
 from shared.vm_properties import images_of, nodes_of
@@ -86,7 +87,7 @@ GREETINGS_MAX = 16
 # 5 ms each before the first one times out. Further agents are rejected and retry with back-off.
 GREETINGS_WAITING_MAX = 4000
 # Queries wait for an agent this long; a console log is read in well under a second.
-QUERY_TIMEOUT_S = 10.0
+QUERY_TIMEOUT_S = 10.0 * TIMEOUT_FACTOR
 QUERIES_PER_NODE_MAX = 16
 # Retry interval for reports that etcd refused because it was full; an operator must free space.
 STORE_FULL_PAUSE_S = 5.0

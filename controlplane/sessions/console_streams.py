@@ -26,11 +26,12 @@ from shared.consoles import (
 from shared.errors import Disconnected, Forbidden, NodeUnreachable
 from shared.model import Vm
 from shared.protocol import Query, QueryKind
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tls import Identity
 
 # Time for the agent to get the request and connect to this replica.
-MEETING_TIMEOUT_S = 10.0
-HELLO_TIMEOUT_S = 5.0
+MEETING_TIMEOUT_S = 10.0 * TIMEOUT_FACTOR
+HELLO_TIMEOUT_S = 5.0 * TIMEOUT_FACTOR
 # Idle consoles send keepalives: the agent must know that the user is still connected, and a gRPC
 # server that sends nothing itself treats a client's keepalives as an attack.
 SIGN_OF_LIFE_S = 10.0

@@ -16,6 +16,7 @@ from shared.disk_merges import has_mergeable_files
 from shared.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import AttemptState, Node, Operation, Power, Term, Vm
 from shared.protocol import Desired, Intent, MigrationOrder, MigrationRole
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.units import KIB
 from shared.vm_properties import (
     attempt_generation,
@@ -39,8 +40,8 @@ _ADOPTION_INTENTS: dict[AdoptionStage, Intent] = {
 }
 # The time limit of a transfer grows with its size. A slow disk and a shared link of 1 Gbit/s copy a
 # GiB in 20 s, and a guest that keeps writing makes them copy it several times.
-TIMEOUT_MIN_S = 300.0
-TIMEOUT_S_PER_GIB = 150.0
+TIMEOUT_MIN_S = 300.0 * TIMEOUT_FACTOR
+TIMEOUT_S_PER_GIB = 150.0 * TIMEOUT_FACTOR
 SIZE_MIN_GIB = 2.0
 
 NodeName = Callable[[str], str]

@@ -35,6 +35,7 @@ from shared.errors import (
 )
 from shared.problems import error_of
 from shared.protocol import Query
+from shared.timeouts import TIMEOUT_FACTOR
 
 Result = TypeVar("Result")
 Answer = TypeVar("Answer")
@@ -45,7 +46,7 @@ EXECUTE_LIMIT_S = 6.0
 # A leader itself refuses a command that takes too long; this margin is for its answer to arrive.
 ANSWER_MARGIN_S = 1.0
 # A query waits 10 s for its agent (``agent_sessions.QUERY_TIMEOUT_S``).
-ASK_LIMIT_S = 12.0
+ASK_LIMIT_S = 12.0 * TIMEOUT_FACTOR
 # Interval at which a waiting request checks for a leader; a new leader is known to the other
 # replicas a few milliseconds after its election.
 LOOK_S = 0.05

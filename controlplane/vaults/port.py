@@ -6,10 +6,11 @@ from typing import Protocol
 
 from shared.backups import Vault
 from shared.errors import Unavailable
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vault import VaultAnswer, VaultRequest
 
 # A vault answers at once: what takes long is work whose state is asked for again.
-CALL_LIMIT_S = 10.0
+CALL_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 
 
 class VaultCalls(Protocol):

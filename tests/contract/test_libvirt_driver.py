@@ -190,7 +190,16 @@ async def test_an_emulated_guest_boots_with_each_level(world: LibvirtWorld, mode
     await until_counts(world.driver)
 
 
-def test_the_probes_guest_gets_through_all_its_stages(libvirtd: LibvirtProcess) -> None:
+def test_the_probes_guest_gets_through_all_its_stages_after_a_slow_start_of_qemu(
+    libvirtd: LibvirtProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    info = libvirt.virDomain.info
+
+    def info_with_an_hour_of_cpu_time(domain: libvirt.virDomain) -> list[int]:
+        *others, cpu_ns = info(domain)
+        return [*others, cpu_ns + 3600 * 10**9]
+
+    monkeypatch.setattr(libvirt.virDomain, "info", info_with_an_hour_of_cpu_time)
     connection = libvirt.open(libvirtd.uri)
     pool = "novacron-console"
     try:

@@ -81,6 +81,7 @@ A variable overrides the login in `~/.config/novacron/config.toml`.
 | `NOVACRON_TOKEN` | The token itself, not a file. |
 | `NOVACRON_TENANT` | The tenant to work in, as `--tenant` does. |
 | `NOVACRON_OUTPUT` | `table`, `json` or `name`, if `--output` is left out. |
+| `NOVACRON_TIMEOUT_FACTOR` | Longer waits on [slow machines](configuration.md#slow-machines). |
 """
 
 EXITS = {

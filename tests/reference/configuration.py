@@ -16,6 +16,7 @@ from agent.config import AgentConfig
 from controlplane.config import ControlPlaneConfig
 from shared.config import PREFIX
 from shared.open_enum import OpenEnum
+from shared.timeouts import FACTOR_MAX, VARIABLE
 from tests.reference.markdown import fill
 from vault.config import VaultConfig
 
@@ -34,6 +35,25 @@ A process with a faulty file does not start, and lists every fault with its plac
 on this page are faults. Here, `key = value` shows a default.
 
 The environment variable `{PREFIX}SECTION__KEY`, such as `{PREFIX}API__LISTEN`, overrides the file.
+
+## Slow machines
+
+On an emulated or overloaded machine, `{VARIABLE}` multiplies the time limits for slow
+work. It is a whole number from 1 (the default) to {FACTOR_MAX}. Give the same value to every agent,
+replica and vault, and to the command:
+
+```sh
+sudo {VARIABLE}=5 novacron up   # passes it on; with --install, to the services
+sudo systemctl edit novacron-agent           # add Environment={VARIABLE}=5 under [Service]
+```
+
+- **Stretched:** calls to libvirt, storage pools, guest agents and vaults; the leader's calls to
+  agents; steps of migrations, backups and restores; how long a guest may stay frozen or paused for
+  a snapshot or a disk move; the KVM probe; the start of `novacron up`; the command's waits.
+- **Never stretched:** heartbeats, fencing, the waits before a VM starts on another node, leader
+  election, calls to etcd, and times that you set, such as `--timeout`.
+
+So processes with different factors are safe together; the one with the lower factor gives up first.
 """
 FILES = (
     ("/etc/novacron/agent.toml", AgentConfig),

@@ -37,15 +37,16 @@ from controlplane.cli.core.views import Listing, Page
 from shared import client_tls, http_answer
 from shared.errors import SourceUnreachable, TooManyRequests, Unauthenticated
 from shared.retry import Backoff
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tls import SCHEME, ProcessRole, clock_remedy, parse_identity
 
 BASE = "/api/v1"
 JSON = "application/json"
-CONNECT_TIMEOUT_S = 5.0
+CONNECT_TIMEOUT_S = 5.0 * TIMEOUT_FACTOR
 # Longer than the API takes for any request; the wait time of a long poll is added.
-ANSWER_TIMEOUT_S = 30.0
+ANSWER_TIMEOUT_S = 30.0 * TIMEOUT_FACTOR
 # A replica writes an upload to disk and checks it before it responds.
-UPLOAD_TIMEOUT_S = 600.0
+UPLOAD_TIMEOUT_S = 600.0 * TIMEOUT_FACTOR
 # Enough to bridge one election (5 s) before a person sees an error.
 ATTEMPTS = 6
 BACKOFF = Backoff(first_s=0.4, cap_s=4.0)

@@ -30,11 +30,12 @@ from controlplane.cli.core.output import Format, Output, printable
 from controlplane.cli.core.rebalance_moves import ENDED, line_of, run_of, summary_of
 from controlplane.cli.core.terminal import Terminal
 from shared.rebalancing import REBALANCE
+from shared.timeouts import TIMEOUT_FACTOR
 
 # One long poll: short enough to show each phase, long enough to cause little load.
 POLL_S = 2
 # An election or a replica's restart takes less than this; the API may not respond meanwhile.
-PATIENCE_S = 60.0
+PATIENCE_S = 60.0 * TIMEOUT_FACTOR
 # Minimum time between two polls, for responses that come back at once.
 POLL_PERIOD_MIN_S = 0.5
 # A placement that takes longer than this waits for free resources.

@@ -17,10 +17,11 @@ from controlplane.cli.core.invocation import (
     yes_option,
 )
 from controlplane.cli.core.output import Format, Table, render_table
+from shared.timeouts import TIMEOUT_FACTOR
 
 LOST = ("lost", "true")
 # Clearing away a hundred VMs takes a second.
-CLEARED_WITHIN_S = 60.0
+CLEARED_WITHIN_S = 60.0 * TIMEOUT_FACTOR
 LOOK_AGAIN_S = 0.5
 
 

@@ -35,6 +35,7 @@ from shared.standby_orders import (
 )
 from shared.standby_starts import StandbyJournal
 from shared.standbys import StandbyCopy, StandbySeries
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vault import Stage
 
 log = logging.getLogger(__name__)
@@ -44,9 +45,9 @@ POLL_FIRST_S = 0.05
 POLL_MAX_S = 1.0
 POLL_GROWTH = 1.3
 # Work that tells no progress for so long hangs in a pool or a link; a flush may take minutes.
-STALL_LIMIT_S = 300.0
+STALL_LIMIT_S = 300.0 * TIMEOUT_FACTOR
 # An agent that restarts has lost its work, but one that was only cut off for a moment has not.
-AWAY_LIMIT_S = 20.0
+AWAY_LIMIT_S = 20.0 * TIMEOUT_FACTOR
 
 
 class WorkFailed(HypervisorError):

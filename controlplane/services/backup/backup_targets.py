@@ -28,12 +28,13 @@ from controlplane.state import Versioned
 from shared.backups import BackupTarget, Vault
 from shared.errors import FieldError, NovacronError, ValidationFailed
 from shared.names import Name, Reference
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.vault import ForgetTarget, MakeTarget, TargetMade
 
 log = logging.getLogger(__name__)
 
 # A vault makes a repository, or asks a host behind ssh for one.
-MAKE_LIMIT_S = 25.0
+MAKE_LIMIT_S = 25.0 * TIMEOUT_FACTOR
 TargetUrl = Annotated[
     str,
     Meta(

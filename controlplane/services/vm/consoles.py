@@ -24,12 +24,13 @@ from shared.consoles import ConsoleClose, ConsoleKind, ConsolePass
 from shared.errors import NodeUnreachable, PayloadTooLarge, StateConflict
 from shared.model import Vm
 from shared.states import RUNNING_POWERS, check_managed
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.units import MIB
 from shared.vm_properties import is_moving
 
 # The PNG of a 4K screen full of noise has 24 MiB.
 PICTURE_BYTES_MAX = 32 * MIB
-PICTURE_TIMEOUT_S = 20.0
+PICTURE_TIMEOUT_S = 20.0 * TIMEOUT_FACTOR
 # Every PNG ends with these bytes.
 PNG_END = b"IEND\xaeB`\x82"
 # Separates the name of the replica that has issued a ticket from the rest, which has no dot.
