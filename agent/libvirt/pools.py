@@ -24,8 +24,9 @@ from agent.libvirt import storage
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import ConnectionPool, Work
 from agent.libvirt.direct_io import file_system_of, takes_direct_io
+from agent.libvirt.pool_check import write_fault
 from agent.libvirt.pool_mounts import PoolMounts
-from shared.errors import HypervisorUnavailable, PoolSilent
+from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork, PoolSilent
 from shared.inventory import PoolFacts
 from shared.timeouts import TIMEOUT_FACTOR
 
@@ -70,6 +71,9 @@ class LibvirtPools:
         self._last_facts: dict[str, PoolFacts] = {}
         self._directories: dict[str, Path] = {}
         self._file_systems: dict[str, str] = {}
+        # Pools that have taken a new volume, and in which nothing has failed since.
+        self._writable: set[str] = set()
+        self._write_faults: dict[str, str] = {}
 
     def ensure(self) -> None:
         """Create and start each missing pool; blocks, but not for a pool that does not answer.
@@ -116,7 +120,11 @@ class LibvirtPools:
                 self._mounts.check(connection, pool, directory)
             return work(connection)
 
-        return await self._call(self._pools.get(pool, self._all), mounted)
+        try:
+            return await self._call(self._pools.get(pool, self._all), mounted)
+        except HypervisorError:
+            self._writable.discard(pool)
+            raise
 
     async def ask_all(self, work: Work[T]) -> T:
         """Run ``work``, which uses all of libvirt's pools, in a thread. Raises PoolSilent."""
@@ -153,7 +161,7 @@ class LibvirtPools:
         return tuple(each for each in found if each is not None)
 
     async def _facts(self, name: str, shared: bool) -> PoolFacts | None:
-        read = functools.partial(storage.read_pool, name=name, shared=shared)
+        read = functools.partial(self._read, name=name, shared=shared)
         # The first report waits longer: without it, no VM that needs the pool could be placed here.
         wait_s = GREETING_WAIT_S if name in self._last_facts else FIRST_FACTS_WAIT_S
         try:
@@ -166,9 +174,28 @@ class LibvirtPools:
             known = self._last_facts.get(name)
             return None if known is None else replace(known, free_gib=0.0)
         self.faults.pop(name, None)
-        if facts is not None:
-            self._last_facts[name] = facts
+        if facts is None:
+            return None
+        if fault := self._write_faults.get(name):
+            # Calls are still made: guests may use the disks that the pool has.
+            self.faults[name], facts = fault, replace(facts, free_gib=0.0)
+        self._last_facts[name] = facts
         return facts
+
+    def _read(self, connection: libvirt.virConnect, name: str, *, shared: bool) -> PoolFacts | None:
+        """Return a pool's facts, after a check that it takes new disks unless that is known."""
+        facts = storage.read_pool(connection, name, shared=shared)
+        if facts is None or name in self._writable:
+            return facts
+        with contextlib.suppress(PoolAtWork):  # the last result stays, until the next check
+            fault = write_fault(connection, name)
+            if not fault:
+                self._writable.add(name)
+            elif fault != self._write_faults.get(name):
+                _log.error("%s", fault)
+            self._write_faults[name] = fault
+        # The check has started a pool that was stopped.
+        return storage.read_pool(connection, name, shared=shared)
 
     async def _call(self, pool: _Pool, work: Work[T]) -> T:
         await self._acquire(pool)

@@ -69,12 +69,14 @@ Countable = TypeVar("Countable", str, int)
 class PoolView(Struct, frozen=True):
     """A node's storage pool in GiB: ``promised_gib`` is the maximum size of its VMs' disks.
 
-    For a shared pool that is the node's part; the whole is ``Snapshot.promised_gib``.
+    For a shared pool that is the node's part; the whole is ``Snapshot.promised_gib``. ``fault``
+    says why the pool takes no new disks; it then reports no free space.
     """
 
     capacity_gib: float
     reported_free_gib: float
     promised_gib: int = 0
+    fault: str = ""
 
 
 class DeviceView(Struct, frozen=True):
@@ -502,7 +504,9 @@ def _empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
         bridges={bridge.name: bridge.vlans for bridge in inventory.bridges},
         subnets=tuple(each for each in inventory.subnets if each.active),
         artefacts=frozenset(inventory.artefacts),
-        pools={pool.name: _pool_view(pool, node) for pool in inventory.pools},
+        pools={
+            pool.name: _pool_view(pool, node, inventory.pool_faults) for pool in inventory.pools
+        },
         shared_pools=frozenset(pool.name for pool in inventory.pools if pool.shared),
         devices={
             each.name: DeviceView(each.count * DEVICE, faults=each.faults)
@@ -520,8 +524,9 @@ def _empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
     )
 
 
-def _pool_view(pool: PoolFacts, node: Node) -> PoolView:
-    return PoolView(pool.capacity_gib, pool.free_gib, node.standby_gib.get(pool.name, 0))
+def _pool_view(pool: PoolFacts, node: Node, faults: dict[str, str]) -> PoolView:
+    promised_gib = node.standby_gib.get(pool.name, 0)
+    return PoolView(pool.capacity_gib, pool.free_gib, promised_gib, faults.get(pool.name, ""))
 
 
 def _with_load(view: NodeView, load: Load, sign: int) -> NodeView:

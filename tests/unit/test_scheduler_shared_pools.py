@@ -169,3 +169,14 @@ def test_a_node_that_comes_to_share_its_pool_brings_what_it_has_promised() -> No
     assert (apart.shared_gib, together.shared_gib) == ({"san": 50}, {"san": 90})
     assert together == three(*vms)
     assert together.with_node(node("c", LOCAL), [vms[1]]) == apart
+
+
+def test_a_pool_that_takes_no_new_disks_is_refused_with_its_fault() -> None:
+    full, fault = node("a", "san:100:0:shared"), "storage pool 'san' takes no new disks"
+    assert full.inventory is not None
+    faulty = replace(full, inventory=replace(full.inventory, pool_faults={"san": fault}))
+    snapshot = build_snapshot([faulty], [vm("old", "san:10", on="a")], SETTINGS)
+
+    (candidate,) = plan(snapshot, request_of(vm("new", "san:1"))).candidates
+
+    assert [reason.message for reason in candidate.reasons] == [fault]

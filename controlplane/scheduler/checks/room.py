@@ -108,7 +108,8 @@ def disk_space(
         which = "shared pool" if name in node.shared_pools else "pool"
         return Reason(
             ReasonCode.INSUFFICIENT_DISK,
-            f"the VM needs {needed_gib} GiB in {which} {name}, but only {free_gib:.1f} of "
+            node.pools[name].fault
+            or f"the VM needs {needed_gib} GiB in {which} {name}, but only {free_gib:.1f} of "
             f"{node.pools[name].capacity_gib:.1f} GiB are not promised to other VMs",
             needed_gib,
             free_gib,

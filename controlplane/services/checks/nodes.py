@@ -117,7 +117,7 @@ def _guests(node: Node, versions: Collection[str]) -> Iterator[Issue]:
             node,
             FindingCode.POOL_UNUSABLE,
             fault,
-            f"VMs with disks there wait; look at df and mount on {NAME}",
+            f"VMs that need it wait; check df and mount on {NAME}, and the server's export",
             verdict=FindingVerdict.FAILED,
         )
     version = inventory.versions.agent

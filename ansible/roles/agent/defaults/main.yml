@@ -15,13 +15,12 @@ agent_ovn_address: "{{ agent_address }}"
 # The data path of Open vSwitch: system is the kernel's. netdev runs in user space and is slow; you put the tunnels'
 # address on a bridge of Open vSwitch for it.
 agent_ovn_datapath: system
-# libvirt pools for disks; a missing one is created as a directory.
+# libvirt pools for disks; a missing one is created as a directory. Pools on NFS need no_root_squash.
 agent_pools:
   - default
 # The pools on storage that is shared with other nodes.
 agent_shared_pools: []
-# Turns on virtlockd, which prevents two nodes from using the same disk. Only shared pools need it. It does not work
-# on storage that a node's root cannot write to (NFS with root_squash).
+# Turns on virtlockd, which prevents two nodes from using the same disk. Only shared pools need it.
 agent_disk_leases: "{{ agent_shared_pools | length > 0 }}"
 # Limits for VMs; null allows all of the machine.
 agent_cpus: null
