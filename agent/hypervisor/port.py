@@ -14,7 +14,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from shared.attachments import BridgeFacts, DiskState, PoolFile, Port, UsedSubnet
-from shared.errors import FieldError
+from shared.errors import FieldError, HypervisorError
 from shared.foreign_domains import ForeignDomain
 from shared.inventory import CpuFacts, DeviceFacts, ForeignLoad, HugePageFacts, NumaCell, PoolFacts
 from shared.migration import EndState, MigrationFigures
@@ -47,7 +47,9 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     reboots since the driver started. ``rebooted``: it is STOPPED because its guest has rebooted
     while it was armed, or nobody saw whether that was a reboot or a power-off. ``size``: the vCPUs
     and MiB of memory that NovaCron has defined it with; None if unknown. ``migrated``: libvirt says
-    that it is paused or stopped because of a migration.
+    that it is paused or stopped because of a migration. ``starting``: libvirt is still starting it,
+    or preparing it for an incoming migration, so ``power`` is no result yet. ``start_error``: why
+    it is CRASHED, if libvirt has given up its start.
     """
 
     name: str
@@ -59,6 +61,8 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     reboots: int = 0
     rebooted: bool = False
     migrated: bool = False
+    starting: bool = False
+    start_error: HypervisorError | None = None
     size: tuple[int, int] | None = None
     virtualization: str = ""
 
@@ -232,7 +236,8 @@ class Hypervisor(Protocol):
     async def start(self, name: str, generation: int) -> None:
         """Start a defined domain. Raises DomainNotFound, GenerationMismatch, HypervisorError.
 
-        Raises SwitchUnavailable if Open vSwitch does not take a NIC, which may take 10 s.
+        Raises SwitchUnavailable if Open vSwitch does not take a NIC, which may take 10 s. After
+        HypervisorUnavailable the start may go on: see ``DomainInfo.starting``.
         """
         ...
 

@@ -32,6 +32,7 @@ from shared.states import RUNNING_POWERS
 from shared.units import KIB
 
 DomainAct = Callable[[libvirt.virDomain], None]
+Describe = Callable[[libvirt.virDomain, DomainInfo | None], DomainInfo | None]
 
 # The possible actions of libvirt when a guest powers off.
 _LIFECYCLE_ACTIONS = {
@@ -69,8 +70,8 @@ _MIGRATED = frozenset(
         (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_POSTCOPY_FAILED),
     }
 )
+_STARTING = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP)
 _NO_METADATA = (libvirt.VIR_ERR_NO_DOMAIN_METADATA, libvirt.VIR_ERR_NO_DOMAIN)
-_NONE_KNOWN: Mapping[str, DomainInfo] = {}
 # The ways in which a running guest stops.
 _ENDS = frozenset({ObservedPower.SHUT_OFF, ObservedPower.CRASHED})
 _FORGET_FLAGS = (
@@ -81,7 +82,7 @@ _FORGET_FLAGS = (
 
 
 def list_domains(
-    connection: libvirt.virConnect, known: Mapping[str, DomainInfo] = _NONE_KNOWN
+    connection: libvirt.virConnect, known: Mapping[str, DomainInfo], describe: Describe
 ) -> tuple[DomainInfo | None, ...]:
     """Return every domain, sorted by name; None stands for one that was deleted meanwhile.
 
@@ -145,6 +146,7 @@ def describe(domain: libvirt.virDomain, before: DomainInfo | None = None) -> Dom
         generation=0 if metadata is None else metadata.generation,
         power=power,
         migrated=(state, reason) in _MIGRATED and (metadata is None or metadata.begun or runs),
+        starting=(state, reason) == _STARTING,
         load=load,
         virtualization=virtualization,
         size=None if metadata is None else metadata.size,

@@ -60,16 +60,12 @@ from agent.libvirt.releases import LibvirtReleases
 from agent.libvirt.restores import LibvirtRestores
 from agent.libvirt.samples import SampleReader
 from agent.libvirt.settings import LibvirtSettings
+from agent.libvirt.slow_starts import SlowStarts
 from agent.libvirt.standbys import LibvirtStandbys
 from agent.libvirt.uefi_variables import LibvirtUefiVariables
 from shared.attachments import PoolFile
 from shared.clock import Clock
-from shared.errors import (
-    FieldError,
-    HypervisorError,
-    HypervisorUnavailable,
-    PoolSilent,
-)
+from shared.errors import FieldError, HypervisorError, HypervisorUnavailable, PoolSilent
 from shared.foreign_domains import ForeignDomain
 from shared.migration import MigrationFigures
 from shared.model import ObservedPower
@@ -115,6 +111,7 @@ class LibvirtDriver:
         self._figures_came = asyncio.Event()
         self._incoming = IncomingDomains()
         self._departed = MigratedDomains()
+        self._starts = SlowStarts()
         self._ends = reboot_ends.GuestEnds()
         self._link = LibvirtLink(
             settings.uri,
@@ -194,7 +191,7 @@ class LibvirtDriver:
 
     async def domains(self) -> tuple[DomainInfo, ...]:
         def read(connection: libvirt.virConnect) -> list[tuple[DomainInfo, str]]:
-            found = libvirt_domains.list_domains(connection, self._last_seen)
+            found = libvirt_domains.list_domains(connection, self._last_seen, self._starts.describe)
             ours = (info for info in found if info and not is_internal(info.name))
             return [(info, reboot_ends.note_at_end(connection, info)) for info in ours]
 
@@ -208,7 +205,7 @@ class LibvirtDriver:
             domain = libvirt_domains.find_domain(connection, name)
             if domain is None:
                 return None
-            info = libvirt_domains.describe(domain, self._last_seen.get(name))
+            info = self._starts.describe(domain, self._last_seen.get(name))
             return None if info is None else (info, reboot_ends.note_at_end(connection, info))
 
         found = await self._link.read(read)
@@ -241,7 +238,7 @@ class LibvirtDriver:
     async def start(self, name: str, generation: int) -> None:
         def start(domain: libvirt.virDomain) -> None:
             end_helper(domain.connect(), name)
-            libvirt_domains.start(domain)
+            self._starts.start(domain, generation)
             checkpoints.delete_broken(domain)
 
         try:
@@ -293,6 +290,7 @@ class LibvirtDriver:
             libvirt_domains.undefine(connection, name, generation)
 
         await self._link.act(undefine)
+        self._starts.forget(name)
         self._adopted.forget(name)
         await self.delete_volume(self._settings.console_pool, storage.seed_name(name))
         if keep_log:

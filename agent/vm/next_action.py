@@ -71,7 +71,9 @@ def next_action(
         return _while_not_running(desired, facts, boot_id, request)
     if desired.intent in (Intent.STOP, Intent.REMOVE):
         if running:
-            return _towards_stop(desired, request, shutdown)
+            # A guest that has not begun to run cannot shut down.
+            is_starting = domain is not None and domain.starting
+            return Action.STOP if is_starting else _towards_stop(desired, request, shutdown)
         return _after_stop(desired, facts, request)
     return Action.SETTLED
 

@@ -32,7 +32,7 @@ from agent.vm.outside_migrations import OutsideMigrations
 from agent.vm.own_reboots import OwnReboots
 from agent.vm.power_requests import PowerRequests
 from agent.vm.restarts import Restarts
-from agent.vm.starts import Starts
+from agent.vm.starts import START_POLL_S, Starts
 from agent.vm.strays import Strays
 from agent.vm.unused_networks import UnusedNetworks
 from agent.vm.vm_reports import VmReports
@@ -192,7 +192,8 @@ class VmReconciler:
         """Return reports on the managed domains, and the foreign ones.
 
         A VM that was worked on while libvirt was asked is left out: it may have been started
-        meanwhile. So is one whose guest may be restarted after its reboot.
+        meanwhile. So is one whose guest may be restarted after its reboot, and one whose start
+        has no result yet: its own work reports that.
         """
         epoch = self._fence.term.epoch
         with self._queue.touched() as touched:
@@ -210,7 +211,9 @@ class VmReconciler:
         for domain in domains:
             if domain.vm_id is None:
                 foreign.append(domain)
-            elif domain.vm_id not in touched and not self._restarts.is_withheld(domain):
+            elif not (
+                domain.vm_id in touched or domain.starting or self._restarts.is_withheld(domain)
+            ):
                 report = self._reports.describe(domain.vm_id, domain.generation, domain, 0)
                 self._restarts.note_report(report)
                 reports.append(replace(report, epoch=epoch))
@@ -316,6 +319,9 @@ class VmReconciler:
             ran = self._powers.get(desired.vm_id) in RUNNING_POWERS
             if await self._outside.has_departed(desired, domain, ran=ran):
                 self._report_state(desired, domain, Action.SETTLED)
+                return
+            if self._starts.follow(desired, domain):
+                self._queue.add_after(desired.vm_id, START_POLL_S)
                 return
             if await self._adoptions.repair(desired, domain):
                 continue

@@ -9,15 +9,18 @@ from msgspec.structs import replace
 from agent.definition import check_ovn, definition_of, put_seed
 from agent.fence import Fence
 from agent.guest.uefi_variables import put_uefi_variables
-from agent.hypervisor.port import Hypervisor
+from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.node_health import NodeHealth
 from agent.storage.disks import Disks
 from shared.errors import DiskElsewhere, HypervisorError, HypervisorUnavailable
 from shared.model import Problem
 from shared.problems import problem_of
-from shared.protocol import Desired
+from shared.protocol import Desired, Intent
 
 log = logging.getLogger(__name__)
+
+# libvirt sends no event when it gives up a start.
+START_POLL_S = 1.0
 
 
 class Starts:
@@ -58,7 +61,25 @@ class Starts:
             raise  # try again: the outcome is unknown, or an operator has to act first
         except HypervisorError as error:
             await self._fence.use_generation(desired.vm_id, desired.generation)
-            self.faults[desired.vm_id] = problem_of(error)
-            self._health.note_refused_start(error)
-            log.warning("%s: the start failed: %s", desired.name, error)
+            self._note_failure(desired, error)
         return True
+
+    def follow(self, desired: Desired, domain: DomainInfo | None) -> bool:
+        """Return whether libvirt is still starting a guest; note the fault of a start that failed.
+
+        Such a domain is neither paused nor stopped, and is not reported. A start that the leader
+        takes for over is: the leader must know at once that the domain is active.
+        """
+        attempt = (desired.vm_id, desired.generation)
+        if domain is None or (domain.vm_id, domain.generation) != attempt:
+            return False
+        if domain.start_error and desired.permitted and desired.vm_id not in self.faults:
+            self._note_failure(desired, domain.start_error)
+        restarts = self._fence.facts(desired.vm_id).restarting == desired.generation
+        is_awaited = desired.permitted or (restarts and desired.intent is Intent.RUN)
+        return domain.starting and is_awaited
+
+    def _note_failure(self, desired: Desired, error: HypervisorError) -> None:
+        self.faults[desired.vm_id] = problem_of(error)
+        self._health.note_refused_start(error)
+        log.warning("%s: the start failed: %s", desired.name, error)
