@@ -77,21 +77,23 @@ echo ready
 exec env --ignore-signal=CHLD cat
 """
 
-_LIBVIRTD_CONF = """\
+LIBVIRTD_CONF = """\
 host_uuid = "{uuid}"
+auth_unix_ro = "none"
 auth_unix_rw = "none"
 unix_sock_rw_perms = "0770"
 log_filters = "3:util"
 log_outputs = "2:stderr"
 """
 
-# One namespace on one kernel: no cgroups of its own, no security driver, logs as plain files.
-_QEMU_CONF = """\
+# `tests/unit/test_libvirt_settings.py` says why these differ from the settings that users have.
+QEMU_CONF = """\
 cgroup_controllers = []
 namespaces = []
 security_driver = "none"
 stdio_handler = "file"
 """
+LEASES_CONF = 'lock_manager = "lockd"\n'
 
 
 class LibvirtProcess:
@@ -131,26 +133,17 @@ class LibvirtProcess:
                 raise RuntimeError((self.root / "libvirtd.log").read_text(errors="replace"))
             time.sleep(_POLL_S)
 
-    @contextlib.contextmanager
-    def disk_leases(self) -> Iterator[None]:
-        """Restart libvirtd with a virtlockd that leases every disk, as the role ``agent`` does."""
-        self.kill()
-        with (self.root / "etc/libvirt/qemu.conf").open("a") as settings:
-            settings.write('lock_manager = "lockd"\n')
-        (self.root / "etc/libvirt/qemu-lockd.conf").write_text("auto_disk_leases = 1\n")
+    def start_virtlockd(self) -> subprocess.Popen[bytes]:
+        """Start virtlockd and wait until it listens; it ends with the namespaces."""
         command = [*self.inside, *self._program[:-1], "virtlockd"]
-        with subprocess.Popen(command, stdin=subprocess.DEVNULL) as daemon:
-            try:
-                deadline = time.monotonic() + _START_TIMEOUT_S
-                while not (self.root / "run/libvirt/virtlockd-sock").exists():
-                    assert daemon.poll() is None, "virtlockd has ended"
-                    assert time.monotonic() < deadline, "virtlockd does not listen"
-                    time.sleep(_POLL_S)
-                self.start()
-                yield
-            finally:
-                if daemon.poll() is None:
-                    os.kill(_only_child(daemon.pid), signal.SIGKILL)
+        with (self.root / "libvirtd.log").open("ab") as log:
+            daemon = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        deadline = time.monotonic() + _START_TIMEOUT_S
+        while not (self.root / "run/libvirt/virtlockd-sock").exists():
+            assert daemon.poll() is None, "virtlockd has ended"
+            assert time.monotonic() < deadline, "virtlockd does not listen"
+            time.sleep(_POLL_S)
+        return daemon
 
     def signal_libvirtd(self, number: signal.Signals) -> None:
         """Send libvirtd a signal."""
@@ -226,12 +219,13 @@ class LibvirtProcess:
 
 @contextlib.contextmanager
 def libvirt_process(
-    debian_root: Path | None = None, name: str = "node"
+    debian_root: Path | None = None, name: str = "node", *, disk_leases: bool = True
 ) -> Iterator[LibvirtProcess]:
     """Run a private libvirtd for the length of the block; nothing of it is left afterwards.
 
     It and its QEMUs are this machine's own, or those of the root that is given. ``name`` is its
-    node's: libvirt moves nothing between two nodes of one name.
+    node's: libvirt moves nothing between two nodes of one name. ``disk_leases`` are on, as on a
+    node with a shared pool.
     """
     # Short and outside any test's own directory: a unix socket's path holds 107 bytes only, and
     # QEMU's user must be able to pass through.
@@ -241,14 +235,20 @@ def libvirt_process(
         holder = _hold_namespaces(root, name, debian_root)
         process = LibvirtProcess(root, holder, debian_root)
         cache, kind = root / "var/cache/libvirt", "other-debian" if debian_root else "contract"
+        virtlockd = None
         try:
             restore_capabilities(cache, kind)
+            (root / "etc/libvirt/qemu.conf").write_text(QEMU_CONF + LEASES_CONF * disk_leases)
+            if disk_leases:
+                virtlockd = process.start_virtlockd()
             process.start()
             yield process
             save_capabilities(cache, kind)
         finally:
             process.end()
             _end(holder)
+            if virtlockd is not None:
+                virtlockd.wait(_END_TIMEOUT_S)
     finally:
         shutil.rmtree(root)
 
@@ -267,8 +267,7 @@ def _hold_namespaces(root: Path, name: str, debian_root: Path | None) -> subproc
     for directory in ("run/lock", "var/lib/libvirt", "var/log/libvirt", "var/cache/libvirt"):
         (root / directory).mkdir(parents=True)
     (root / "etc/libvirt/qemu").mkdir(parents=True)
-    (root / "etc/libvirt/libvirtd.conf").write_text(_LIBVIRTD_CONF.format(uuid=uuid.uuid4()))
-    (root / "etc/libvirt/qemu.conf").write_text(_QEMU_CONF)
+    (root / "etc/libvirt/libvirtd.conf").write_text(LIBVIRTD_CONF.format(uuid=uuid.uuid4()))
     (root / "hosts").write_text(f"127.0.0.1 localhost {name}\n")
     command = ["unshare", "--mount", "--uts", "--net", "--pid", "--fork", "--mount-proc"]
     holder = subprocess.Popen(

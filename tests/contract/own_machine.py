@@ -32,7 +32,7 @@ done
 @contextlib.contextmanager
 def own_machine() -> Iterator[LibvirtProcess]:
     """Run it for the length of the block; commands run there behind ``inside``."""
-    with libvirt_process(name="tower") as process:
+    with libvirt_process(name="tower", disk_leases=False) as process:
         process.kill()
         with (process.root / "etc/libvirt/libvirtd.conf").open("a") as settings:
             settings.write('unix_sock_group = "libvirt"\n')  # as Debian has it

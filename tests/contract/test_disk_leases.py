@@ -42,7 +42,7 @@ _LEASE_BYTES = 1
 
 @pytest.fixture(scope="module")
 def libvirtd(debian_root: Path | None) -> Iterator[LibvirtProcess]:
-    with libvirt_process(debian_root) as process, process.disk_leases():
+    with libvirt_process(debian_root) as process:
         yield process
 
 

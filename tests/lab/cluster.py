@@ -50,7 +50,7 @@ REPLICA_READY_LIMIT_S = 60.0
 class LabPlan(Struct, frozen=True, kw_only=True):
     """The size of a lab; ``cpus`` and ``memory_mib`` are the capacity that each node reports.
 
-    ``disk_leases``: a virtlockd on each node keeps two nodes from running guests on one disk.
+    ``disk_leases``: virtlockd runs on each node, as the role ``agent`` has it with a shared pool.
     ``previous`` names replicas, and nodes whose agents, begin as the previous release.
     ``webhook``: the ``host:port`` to which replicas may send alerts.
     ``vault``: a machine that keeps backups belongs to the cell. ``guest_agent``: the tiny guest has
@@ -64,7 +64,7 @@ class LabPlan(Struct, frozen=True, kw_only=True):
     cpus: int = 4
     memory_mib: int = 2048
     artefacts: bool = True
-    disk_leases: bool = False
+    disk_leases: bool = True
     previous: frozenset[str] = frozenset()
     webhook: str = ""
     vault: bool = False

@@ -63,15 +63,9 @@ unix_sock_ro_perms = "0770"
 unix_sock_rw_perms = "0770"
 auth_unix_ro = "none"
 auth_unix_rw = "none"
-log_level = 3
 """
-# Namespaces, cgroups and AppArmor profiles belong to the machine, not to a node of the lab; the
-# log daemon would be one more process for each node. Whoever connects to a migration port has to
-# show a certificate: that is the default's meaning of `verify`, written down since all rests on it.
+# `tests/unit/test_libvirt_settings.py` says why these differ from the settings that users have.
 QEMU_CONF = """\
-user = "{user}"
-group = "{group}"
-dynamic_ownership = 1
 cgroup_controllers = []
 namespaces = []
 security_driver = "none"
@@ -81,9 +75,7 @@ default_tls_x509_verify = 1
 migrate_tls_x509_cert_dir = "{pki}"
 migrate_tls_x509_verify = 1
 """
-# Locks go to the disks' files themselves: two paths to one file are then one lock, and equal paths
-# on two nodes without a file system in common are two.
-LOCKD_CONF = "auto_disk_leases = 1\n"
+LEASES_CONF = 'lock_manager = "lockd"\n'
 POOL_XML = "<pool type='dir'><name>{name}</name><target><path>{path}</path></target></pool>\n"
 
 # /dev/kvm becomes what udev makes of it. Where root alone may open it, libvirtd (which asks as
@@ -261,10 +253,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
         etc.joinpath("libvirtd.conf").write_text(
             LIBVIRTD_CONF.format(uuid=own, group=LIBVIRT_GROUP)
         )
-        conf = QEMU_CONF.format(user=QEMU_USER, group=QEMU_GROUP, pki=NODE_QEMU_PKI_DIR)
-        if self.disk_leases:
-            conf += 'lock_manager = "lockd"\n'
-            etc.joinpath("qemu-lockd.conf").write_text(LOCKD_CONF)
+        conf = QEMU_CONF.format(pki=NODE_QEMU_PKI_DIR) + LEASES_CONF * self.disk_leases
         etc.joinpath("qemu.conf").write_text(conf)
         autostart = etc / "storage" / "autostart"
         autostart.mkdir(parents=True)

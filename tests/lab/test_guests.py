@@ -65,7 +65,7 @@ class Guest:
 
 @pytest.fixture(scope="module")
 def guest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guest]:
-    with Lab(LabPlan(nodes=2, disk_leases=True)) as lab:
+    with Lab(LabPlan(nodes=2)) as lab:
         novacron = Novacron(lab.state())
         shell = make_debian_vm(novacron, tmp_path_factory.mktemp("keys") / "key")
         assert ADDRESS in novacron("vm", "ls")

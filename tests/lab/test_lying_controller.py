@@ -24,7 +24,7 @@ PATIENCE_S = 20.0
 
 
 def test_no_guest_runs_twice_beside_one_whose_disk_is_locked(tmp_path: Path) -> None:
-    with LossCell(tmp_path, LabPlan(nodes=3, disk_leases=True)) as cell:
+    with LossCell(tmp_path, LabPlan(nodes=3)) as cell:
         cell.give_device(LOST)
         cell.novacron("cluster", "settings", "--set", "node_loss.off_after_s=12")
         (vm,) = create_on(cell.trial, LOST, [with_disks("ledger", SHARED)])

@@ -62,7 +62,7 @@ VICTIMS = [
 @pytest.fixture(scope="module")
 def cell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MigrationCell]:
     scratch = tmp_path_factory.mktemp("cell")
-    with MigrationCell(scratch, LabPlan(nodes=2, disk_leases=True)) as cell:
+    with MigrationCell(scratch, LabPlan(nodes=2)) as cell:
         cell.create(
             speaking_vm(BARE),
             speaking_vm(STRICT, pool="default", migration=MigrationSpec(strict=True)),

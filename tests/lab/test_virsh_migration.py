@@ -38,7 +38,7 @@ COUNTS_BEFORE = 3
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(LabPlan(nodes=2, replicas=0, disk_leases=True)) as built:
+    with Lab(LabPlan(nodes=2, replicas=0)) as built:
         yield built
 
 

@@ -44,7 +44,7 @@ DOMAIN = """<domain type='qemu'><name>{name}</name><title>Größer's shop</title
 
 @pytest.fixture(scope="module")
 def libvirt() -> Iterator[LibvirtProcess]:
-    with libvirt_process() as running:
+    with libvirt_process(disk_leases=False) as running:
         yield running
 
 
