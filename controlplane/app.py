@@ -48,7 +48,7 @@ from controlplane.services.node import admission
 from controlplane.services.passwords import Passwords
 from controlplane.services.public_urls import public_url_or
 from controlplane.services.refusals import Refusals
-from controlplane.services.vm.consoles import take_picture
+from controlplane.services.vm.consoles import ask_serial, take_picture
 from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.sessions.console_streams import ConsoleStreams
 from controlplane.sessions.follower_sync import Following
@@ -308,6 +308,7 @@ class ControlPlane:
             ),
             ledger_times=settings.ledger,
             picture=lambda vm: take_picture(self.consoles.open, vm),
+            serial=lambda vm, typed, answer: ask_serial(self.consoles.open, vm, typed, answer),
             vaults=ports.vaults,
             own_backup=OwnBackup(self._own_backup, settings.keys_file),
             ovn=ports.ovn,

@@ -93,7 +93,7 @@ from controlplane.reconcilers.standby.placement import PlaceStandbys
 from controlplane.reconcilers.standby.salvage import SalvageVolumes
 from controlplane.reconcilers.standby.transfers import TransferCopies
 from controlplane.reconcilers.term_parts import TermParts
-from controlplane.sagas.context import Picture, SagaDependencies, no_picture
+from controlplane.sagas.context import Picture, SagaDependencies, Serial, no_picture, no_serial
 from controlplane.sagas.engine import SagaEngine
 from controlplane.sagas.fence_facts import SilentNodes
 from controlplane.sagas.workflows import SAGAS
@@ -165,6 +165,7 @@ class LeaderDependencies(Struct, frozen=True):
     replica: str = ""
     url: str = ""
     picture: Picture = no_picture
+    serial: Serial = no_serial
     vaults: VaultCalls = no_vaults
     own_backup: OwnBackup = NO_BACKUP
     ovn: Databases = NoOvn()
@@ -345,6 +346,7 @@ class Leader:
             fencing=self._fencing(term),
             ovn=Connections(term.state, ovn),
             picture=parts.picture,
+            serial=parts.serial,
             vaults=term.vaults,
             progress=parts.progress,
             addresses=self._replica_addresses,

@@ -86,7 +86,8 @@ class BackupSeries(Record, frozen=True, kw_only=True):
 
     It outlives the VM. ``base`` is the backup whose checkpoint the VM's disks have: the next one
     reads what has changed since. ``base_change`` is the number of the disks' last change then.
-    ``failure`` is None after a good backup.
+    ``failure`` is None after a good backup. ``expired``: the VM was a self-test's, and all its
+    backups are deleted as soon as their vault allows it.
     """
 
     vm: str
@@ -97,6 +98,7 @@ class BackupSeries(Record, frozen=True, kw_only=True):
     base: str = ""
     base_change: int = 0
     failure: BackupFailure | None = None
+    expired: bool = False
 
 
 class ArchivedVm(Struct, frozen=True, kw_only=True):

@@ -87,7 +87,9 @@ AUDIT_ACTIONS = _kinds(
     "backup: delete verify",
     "backup_plan: change create delete",
     "backup_target: adopt create delete",
-    "cluster: backup change_settings finalize_upgrade rebalance repair_store restore step_down",
+    """cluster:
+        backup change_settings finalize_upgrade rebalance repair_store restore selftest
+        step_down""",
     "event_sink: create delete replay test",
     "flavor: create delete share",
     "identity_provider: change create delete grant_role revoke_role unlock",

@@ -10,6 +10,7 @@ from shared.import_work import WayBackJournal
 from shared.migration import DrainJournal, MigrationJournal
 from shared.node_power import PowerTestJournal
 from shared.rebalancing import RebalanceJournal
+from shared.selftests import SelftestJournal
 from shared.standby_starts import StandbyJournal
 
 Journal = (
@@ -25,4 +26,5 @@ Journal = (
     | StandbyJournal
     | WayBackJournal
     | RebalanceJournal
+    | SelftestJournal
 )

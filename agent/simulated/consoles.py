@@ -8,6 +8,7 @@ from agent.hypervisor.consoles import ConsoleEnd
 from agent.simulated.guest import COUNT_PERIOD_S, SimulatedDomain
 from agent.simulated.node import SimulatedNodeState
 from agent.simulated.screen import SimulatedScreen, picture
+from agent.simulated.selftest_guest import answer_digits
 from shared.errors import (
     DomainNotFound,
     GenerationMismatch,
@@ -84,7 +85,11 @@ class SimulatedSerial:
         return b""
 
     async def write(self, data: bytes) -> None:
-        if not self._closed.is_set() and self._domain.executes:
+        if self._closed.is_set() or not self._domain.executes:
+            return
+        if self._domain.is_selftest:
+            answer_digits(self._domain, self._state.storage, data)
+        else:
             self._domain.console.append(data.decode("latin-1").replace("\r", "\r\n"))
 
     async def close(self) -> None:

@@ -4,7 +4,8 @@ A guest's own time passes while it runs and stops while it is paused. It behaves
 of the tests does on real nodes, and supports the same switches on its kernel command line:
 ``nova.exit=poweroff@S`` (also ``reboot@S``, ``panic@S``), S seconds after its boot;
 ``nova.watchdog=S``, which starts the watchdog without feeding it, so that it fires S seconds later;
-``nova.address=A/B``; and ``nova.agent``, which starts a guest agent.
+``nova.address=A/B``; and ``nova.agent``, which starts a guest agent. A guest with the disk of a
+self-test also behaves as that test's guest (``selftest_guest.py``).
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ from shared.inventory import ForeignLoad
 from shared.migration import EndState
 from shared.model import ObservedPower, VmSpec
 from shared.samples import Sample
+from shared.selftest_guest import READY
+from shared.selftests import TEST_DISK
 from shared.spec_parts import Watchdog
 from shared.units import KIB, MIB
 from shared.virtualization import EMULATION
@@ -136,6 +139,8 @@ class SimulatedDomain:
         self.max_downtime_ms = 300
         self._booted = False
         self._counted = 0
+        # The blocks that the guest of a self-test has in its memory.
+        self.test_blocks: set[int] = set()
         self._due: list[tuple[float, str]] = []
         self._reboots = 0
         # A reboot ends its guest; one has; it has powered off while a reboot would have ended it.
@@ -179,6 +184,10 @@ class SimulatedDomain:
 
     def is_active(self) -> bool:
         return self.power in _RUNNING
+
+    @property
+    def is_selftest(self) -> bool:
+        return self.spec is not None and [disk.name for disk in self.spec.disks] == [TEST_DISK]
 
     @property
     def is_captured(self) -> bool:
@@ -285,6 +294,7 @@ class SimulatedDomain:
         self._guest_s = origin._guest_s
         self._booted = origin._booted
         self._counted = origin._counted
+        self.test_blocks = set(origin.test_blocks)
         self._halted_at = origin._halted_at
         self.behind_s = origin.behind_s
         self.needs_pause_ms = origin.needs_pause_ms
@@ -360,6 +370,7 @@ class SimulatedDomain:
         if not self._booted:
             self._booted = True
             lines.append(f"boot {BOOT_S:.2f}\r\nStartup finished\r\n")
+            lines += [READY.decode()] if self.is_selftest else []
         total = int((guest_s - BOOT_S) / COUNT_PERIOD_S) + 1
         first = max(self._counted + 1, total - _LINES_MAX + 1)
         lines += [f"count {number}\r\n" for number in range(first, total + 1)]
@@ -399,6 +410,7 @@ class SimulatedDomain:
         self.behind_s = 0.0
         self._booted = False
         self._counted = 0
+        self.test_blocks = set()
         self._due = []
         cmdline = self.spec.boot.cmdline if self.spec else ""
         if asked := _EXIT.search(cmdline):

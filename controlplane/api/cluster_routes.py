@@ -6,7 +6,15 @@ from controlplane.api.answer import BYTES, Response, json_answer
 from controlplane.api.pacing import Pace
 from controlplane.api.route import Call, Route, get, patch, post
 from controlplane.services.checks import findings
-from controlplane.services.cluster import backups, cluster, scrape, settings, summary, usage
+from controlplane.services.cluster import (
+    backups,
+    cluster,
+    scrape,
+    selftests,
+    settings,
+    summary,
+    usage,
+)
 from controlplane.services.schemas.requests import DryRunQuery
 from controlplane.telemetry.exposition import CONTENT_TYPE
 
@@ -73,6 +81,14 @@ ROUTES: tuple[Route, ...] = (
         "/cluster/actions/repair-store",
         cluster.repair_store,
         "Free space in etcd: compact, defragment, clear its alarm",
+    ),
+    get("/selftests", selftests.list_selftests, "List the reports of self-tests, newest first"),
+    get("/selftests/{selftest}", selftests.get_selftest, "Get the report of a self-test"),
+    post(
+        "/selftests",
+        selftests.start_selftest,
+        "Test nodes and pools with small VMs, which are deleted afterwards",
+        plan=selftests.plan_selftest,
     ),
     Route(
         method="GET",

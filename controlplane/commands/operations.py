@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from controlplane.commands.dismissals import delete_with_dismissals
 from controlplane.commands.rebalance_journal import note_child_end
 from controlplane.commands.rest import while_idle
+from controlplane.commands.selftest_journal import note_failed_check
 from controlplane.commands.transaction import Author, Transaction
 from shared.adoption import AdoptionStage
 from shared.attachments import DiskState
@@ -248,6 +249,7 @@ def end_operation(
     transaction.finish(ended)
     if ended.parent is not None:
         note_child_end(transaction, ended)
+        note_failed_check(transaction, ended)
 
 
 def request_failed(

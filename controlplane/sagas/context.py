@@ -7,6 +7,7 @@ write only through the engine, and one step passes its results to another only t
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from typing import Protocol, TypeVar
@@ -102,6 +103,22 @@ async def no_picture(vm: Vm) -> bytes:
     raise NodeUnreachable(f"this replica cannot reach the screen of {vm.name!r}")
 
 
+class Serial(Protocol):
+    """Types on a running VM's serial console, and returns the first output that matches.
+
+    Returns None if the guest prints no such output within seconds. Raises NodeUnreachable.
+    """
+
+    async def __call__(
+        self, vm: Vm, typed: bytes, answer: re.Pattern[bytes]
+    ) -> re.Match[bytes] | None: ...
+
+
+async def no_serial(vm: Vm, typed: bytes, answer: re.Pattern[bytes]) -> re.Match[bytes] | None:
+    """Type nothing, for a replica that reaches no consoles. Raises NodeUnreachable."""
+    raise NodeUnreachable(f"this replica cannot reach the console of {vm.name!r}")
+
+
 def _ignore(progress: MigrationProgress) -> None:
     """Report progress to nobody."""
 
@@ -125,6 +142,7 @@ class SagaDependencies(Struct, frozen=True):
     fencing: Fencing
     ovn: OvnConnections | None = None
     picture: Picture = no_picture
+    serial: Serial = no_serial
     vaults: VaultCalls = no_vaults
     progress: Callable[[MigrationProgress], None] = _ignore
     addresses: Callable[[], dict[str, str]] = dict

@@ -15,6 +15,7 @@ from controlplane.sagas.move_disk import MOVING_DISK
 from controlplane.sagas.power_test import POWER_TESTING
 from controlplane.sagas.rebalance import REBALANCING
 from controlplane.sagas.restore import RESTORING, RESTORING_VOLUME
+from controlplane.sagas.selftest import SELFTESTING
 from controlplane.sagas.standby_start import STARTING_FROM_STANDBY
 from controlplane.sagas.stopped_moves import STOPPED_MIGRATION, is_stopped_move
 from controlplane.sagas.verify import VERIFYING
@@ -27,6 +28,7 @@ SAGAS: dict[str, Saga] = {
         *(BACKING_UP, RESTORING, RESTORING_VOLUME, VERIFYING),
         STARTING_FROM_STANDBY,
         CLONING,
+        SELFTESTING,
         *(COPYING, STARTING, GOING_BACK),
     )
 }

@@ -22,6 +22,8 @@ def surplus(series: BackupSeries, plans: Mapping[str, BackupPlan]) -> tuple[str,
     that was deleted or is paused, and the one that the next backup goes on from. A copy of many
     moments is of no other use than that. A backup that lacks disks displaces no complete one.
     """
+    if series.expired:
+        return tuple(backup.id for backup in series.backups)
     of_plan: dict[str, list[Backup]] = defaultdict(list)
     for backup in series.backups:
         of_plan[backup.plan].append(backup)

@@ -132,6 +132,16 @@ def drop_between(anchor_pid: int, address: str) -> None:
     run(*inside, "; ".join(rules))
 
 
+def block_ports(anchor_pid: int, address: str, ports: str, verdict: str) -> None:
+    """Let the node ``drop`` or ``reject`` connections from one address to ports; see ``heal``."""
+    rules = (
+        "add table ip lab",
+        "add chain ip lab input { type filter hook input priority 0 ; }",
+        f"add rule ip lab input ip saddr {address} tcp dport {ports} {verdict}",
+    )
+    run("nsenter", "--target", anchor_pid, "--net", "--", "nft", "; ".join(rules))
+
+
 def heal(anchor_pid: int) -> None:
     """Forget every drop rule of a node."""
     attempt("nsenter", "--target", anchor_pid, "--net", "--", "nft", "delete", "table", "ip", "lab")

@@ -1,5 +1,5 @@
 """The story that both demos tell: VMs are placed, run, moved live, stopped, started, deleted; a
-node is drained, another one loses its power; with times.
+node is drained, another one loses its power, and the cluster tests itself; with times.
 
 It speaks to the API as any client does, and knows nothing of what is behind it but the plugs of the
 nodes. Every figure it prints was measured while it ran.
@@ -100,6 +100,7 @@ STORE = "db-1"
 UNTOUCHED = ("web-2", "web-3")
 # One whose disk every node can reach.
 LEDGER = _small("ledger", disks=(DiskSpec(name="data", size_gib=1, pool="shared"),))
+SELFTEST = ("cluster", "selftest", "--node", "n1", "--pool", "default")
 GIANT = NewVm(name="giant", spec=VmSpec(vcpus=8, memory_mib=1024 * 1024, boot=BOOT))
 
 
@@ -139,6 +140,9 @@ class Story:
         self._show_untouched(untouched, counts[untouched])
         self._chapter("A node loses its power")
         self._lose_a_node()
+        self._chapter("The cluster tests a node and a pool with a VM of its own")
+        self._say(f"$ novacron {' '.join(SELFTEST)}")
+        self._say(self._novacron(*SELFTEST).rstrip())
 
     def summary(self) -> list[str]:
         """Return the measurements, a line for each kind of operation."""

@@ -56,6 +56,7 @@ def test_the_demo_tells_its_story_and_leaves_nothing() -> None:
     assert re.search(r"^web-\d +BLOCKED: n\d: .*web.*; n\d: ", output, re.MULTILINE)
     assert re.search(r"^n\d +drained: empty and cordoned after [\d.]+ s", output, re.MULTILINE)
     _check_lost_node(output)
+    assert re.search(r"^8 passed, 0 failed, 2 skipped ", output, re.MULTILINE)
     assert re.search(r"^create +6 time\(s\): median [\d.]+ s", output, re.MULTILINE)
     assert "nothing is left" in done.stderr
 

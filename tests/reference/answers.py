@@ -16,6 +16,7 @@ from msgspec import Struct, inspect
 from controlplane.api.routes import ROUTES
 from controlplane.api.stream import Place
 from controlplane.services.schemas.rebalances import RebalancePlanView, RebalanceView
+from controlplane.services.schemas.selftests import SelftestPlanView
 from controlplane.services.schemas.views import PlanView
 from shared.model import Problem
 
@@ -34,6 +35,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "capacity": ("CapacityView", "FitView", "SummaryView"),
     "forecast": ("ForecastsView",),
     "rebalance": ("RebalancePlanView", "RebalanceView"),
+    "selftest": ("SelftestPlanView", "SelftestView"),
     "cost": ("CostsView",),
     "recommendation": ("AppliedView", "DismissedView", "RecommendationList"),
     "usage": ("SeriesView", "UsageView"),
@@ -104,7 +106,7 @@ def places() -> dict[type[Struct], str]:
 
 def _answers() -> list[type[Struct]]:
     views = [view for route in ROUTES for view in (route.view, route.rows) if view is not None]
-    return [*views, PlanView, RebalancePlanView, RebalanceView, Place, Problem]
+    return [*views, PlanView, RebalancePlanView, RebalanceView, SelftestPlanView, Place, Problem]
 
 
 def _parts_of(kinds: list[type[Struct]]) -> dict[type[Struct], None]:

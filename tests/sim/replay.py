@@ -17,6 +17,7 @@ from shared.history_entries import AuditRecord, FinishedOperation, HistoryEntry
 from shared.idempotency import IdempotencyRecord
 from shared.migration import MigrationStage
 from shared.model import DEFAULT_TENANT, AttemptState, Node, Operation, Power, Record, Vm
+from shared.selftests import SelftestJournal
 from shared.standbys import StandbySeries
 from shared.vm_properties import attempt_generation, files_of, is_deleted
 from shared.volumes import Volume
@@ -498,6 +499,9 @@ class Replay:
             self._begin_anew()
 
     def _record(self, kind: type[Record], record_id: str, record: Record | None) -> None:
+        if isinstance(record, Operation) and isinstance(record.saga, SelftestJournal):
+            for case in record.saga.cases:  # Whoever starts a self-test asks for their deletion.
+                self.delete_asked |= dict.fromkeys(filter(None, (case.vm, case.restored_vm)))
         if isinstance(record, Vm):
             if record.status.backup is not None and record_id not in self.vms:
                 self.on_trial[record_id] = None

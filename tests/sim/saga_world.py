@@ -32,6 +32,7 @@ from controlplane.sagas.workflows import SAGAS
 from controlplane.services.backup.backup_requests import back_up_vm
 from controlplane.services.backup.restores import restore_backup
 from controlplane.services.backup.verification import verify_backup
+from controlplane.services.cluster.selftests import start_selftest
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.drains import drain_node
 from controlplane.services.node.fencing import fence_node
@@ -46,6 +47,7 @@ from controlplane.services.schemas.backups import (
 )
 from controlplane.services.schemas.rebalances import NewRebalance
 from controlplane.services.schemas.requests import CordonOrder, DrainOrder, MigrateOrder, NewVm
+from controlplane.services.schemas.selftests import NewSelftest
 from controlplane.services.standby.standbys import NewStandby, create_standby
 from controlplane.services.standby.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.vm.clones import CloneOrder, clone_vm
@@ -66,6 +68,7 @@ from shared.model import (
 )
 from shared.problems import problem
 from shared.rebalancing import REBALANCE
+from shared.selftests import SELFTEST
 from shared.states import OPERATION_ENDS, VmAction
 from tests.sim import saga_imports
 from tests.sim.backups import TARGETS, add_vault
@@ -401,6 +404,11 @@ async def _start_from_standby(world: SagaWorld, target: str) -> None:
     await start_from_standby(world.cluster.context(), ADMIN, target, StandbyStartOrder())
 
 
+async def _selftest(world: SagaWorld, target: str) -> None:
+    new = NewSelftest(nodes=(world.home,), pools=("default",))
+    await start_selftest(world.cluster.context(), ADMIN, new)
+
+
 SETUPS: dict[str, Setup] = {
     MIGRATE: Setup(_one_vm, _migrate, back=("web",)),
     CLONE: Setup(_one_disk, _clone, back=("web",)),
@@ -414,6 +422,7 @@ SETUPS: dict[str, Setup] = {
     RESTORE_VOLUME: Setup(_backed_up_and_running, _restore_volume, back=("web",)),
     STANDBY_START: Setup(_lost_with_a_standby, _start_from_standby, back=("web",)),
     VERIFY: Setup(_backed_up_and_running, _verify, back=("web",)),
+    SELFTEST: Setup(_written_vm, _selftest, back=("web",)),
     COPY: Setup(saga_imports.old_vm, saga_imports.copy),
     START: Setup(saga_imports.copied_vm, saga_imports.start),
     BACK: Setup(saga_imports.started_vm, saga_imports.take_back, back=("web",)),

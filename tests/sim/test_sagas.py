@@ -16,6 +16,7 @@ from controlplane.commands.imports.standing import BACK, COPY, START
 from controlplane.sagas.context import Step
 from controlplane.sagas.workflows import SAGAS
 from shared.model import OperationState
+from shared.selftests import SELFTEST
 from tests.sim.saga_world import (
     INJECTED,
     SETUPS,
@@ -39,7 +40,8 @@ FAILURES: dict[str, Wrap] = {"at once": fails_at_once, "after its effect": fails
 KILLED_AFTER_S = (0.0, 0.02)
 WAYS = list(product(FAILURES, KILLED_AFTER_S))
 # Of imports, the short suite has the steps that act on a guest, failed and cancelled, and the
-# leader's death in the two sagas that have such steps.
+# leader's death in the two sagas that have such steps. A self-test contains most other sagas, and
+# is left to the long suite.
 IMPORTS = (COPY, START, BACK)
 SHORT_STEPS = ((START, "stop"), (START, "use"), (BACK, "stop"), (BACK, "start"))
 SHORT_KILLS = ((START, 0.0), (BACK, 0.0))
@@ -47,7 +49,7 @@ SHORT_KILLS = ((START, 0.0), (BACK, 0.0))
 
 def case(kind: str, *values: object, short: bool = True, short_import: bool = False) -> Any:
     """Return the parameters of a test; it belongs to the long suite unless it is short."""
-    is_short = short_import if kind in IMPORTS else short
+    is_short = short_import if kind in IMPORTS else short and kind != SELFTEST
     return pytest.param(kind, *values, marks=() if is_short else pytest.mark.long)
 
 

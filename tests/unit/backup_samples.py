@@ -36,6 +36,7 @@ BACKUPS: tuple[Struct, ...] = (
         base="backup-1",
         base_change=4,
         failure=backups.BackupFailure(at=AT, code="target_full", detail="it is full", count=2),
+        expired=True,
     ),
     backups.Vault(
         id="vault-1",

@@ -8,6 +8,7 @@ from controlplane.cli.answers.cluster import ClusterView, LeaderView, RestoreVie
 from controlplane.cli.cluster.backup import backup
 from controlplane.cli.cluster.rebalance import rebalance
 from controlplane.cli.cluster.restore import restore
+from controlplane.cli.cluster.selftest import selftest
 from controlplane.cli.cluster.settings import settings
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Response
@@ -28,7 +29,7 @@ REPAIR_EXTRA_S = 900.0
 
 @click.group()
 def cluster() -> None:
-    """Inspect, back up, restore and upgrade the control plane; even out the load."""
+    """Inspect, back up, restore and upgrade the control plane; rebalance and test nodes."""
 
 
 @cluster.command()
@@ -126,6 +127,7 @@ def repair_store(invocation: Invocation, form: str | None) -> None:
 cluster.add_command(backup)
 cluster.add_command(rebalance)
 cluster.add_command(restore)
+cluster.add_command(selftest)
 cluster.add_command(settings)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from datetime import timedelta
 
 from controlplane.commands.read_barrier import ReadBarrier
@@ -31,6 +32,10 @@ from shared.vm_properties import is_moving
 # The PNG of a 4K screen full of noise has 24 MiB.
 PICTURE_BYTES_MAX = 32 * MIB
 PICTURE_TIMEOUT_S = 20.0 * TIMEOUT_FACTOR
+# QEMU notices a new client of a serial port within a second.
+SERIAL_TIMEOUT_S = 5.0 * TIMEOUT_FACTOR
+# Of a guest's output, the end that is searched for an answer.
+_SERIAL_BYTES_MAX = 4096
 # Every PNG ends with these bytes.
 PNG_END = b"IEND\xaeB`\x82"
 # Separates the name of the replica that has issued a ticket from the rest, which has no dot.
@@ -151,6 +156,32 @@ async def take_picture(open_line: OpenConsole, vm: Vm) -> bytes:
     if not picture.endswith(PNG_END):
         raise NodeUnreachable("the node sent an incomplete screenshot: try again")
     return bytes(picture)
+
+
+async def ask_serial(
+    open_line: OpenConsole, vm: Vm, typed: bytes, answer: re.Pattern[bytes]
+) -> re.Match[bytes] | None:
+    """Type on a VM's serial console, and return the first output that matches; None if none does.
+
+    Raises NodeUnreachable, Disconnected.
+    """
+    attempt = vm.status.attempt
+    if vm.status.node is None or attempt is None:
+        raise NodeUnreachable(f"{vm.name!r} is not running")
+    line = await open_line(vm, vm.status.node, ConsoleKind.SERIAL, attempt.generation)
+    printed = b""
+    try:
+        async with asyncio.timeout(SERIAL_TIMEOUT_S):
+            await line.send(typed)
+            while part := await line.receive():
+                printed = printed[-_SERIAL_BYTES_MAX:] + part
+                if found := answer.search(printed):
+                    return found
+    except TimeoutError:
+        return None
+    finally:
+        line.close()
+    return None
 
 
 def _pass(vm: Vm, principal: Principal, kind: ConsoleKind) -> ConsolePass:

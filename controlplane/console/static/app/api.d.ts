@@ -172,6 +172,9 @@ export interface Answers {
   "POST /cluster/actions/finalize-upgrade": ClusterView;
   "POST /cluster/actions/step-down": ClusterView;
   "POST /cluster/actions/repair-store": ClusterView;
+  "GET /selftests": SelftestList;
+  "POST /selftests": OperationView | SelftestPlanView;
+  "GET /selftests/{}": SelftestView;
   "GET /alerts": AlertList;
   "GET /alerts/{}": AlertView;
   "GET /webhooks/{}/dead-letters": DeadLetterList;
@@ -315,6 +318,7 @@ export interface Bodies {
   "POST /event-sinks": NewEventSinkInput;
   "POST /placement-rules/actions/check": ExpressionCheckInput;
   "PATCH /cluster/settings": SettingsPatchInput;
+  "POST /selftests": NewSelftestInput;
   "POST /webhooks/{}/actions/replay": ReplayInput;
   "POST /webhooks/{}/actions/rotate-secret": SecretRotationInput;
   "POST /event-sinks/{}/actions/replay": SinkReplayInput;
@@ -883,6 +887,13 @@ export interface CapacityView {
   waiting_count: number;
 }
 
+/** The checks of one pool on one node, in their order. */
+export interface CaseView {
+  node: string;
+  pool: string;
+  checks: CheckView[];
+}
+
 /**
  * A CD drive with an image in it, by id or name, or empty. `pinned` is the image's id, which is
  * looked up when the image is inserted.
@@ -910,6 +921,28 @@ export interface Check {
   ok: boolean;
   detail: string;
   needed: boolean;
+}
+
+/** The checks of a test case, in their order. */
+export type CheckKind = "backup" | "console" | "delete" | "merge" | "migrate" | "move-back" | "move-disk" | "restore" | "snapshot" | "start" | "unknown";
+
+/** SKIPPED: the check was not made, which proves nothing. */
+export type CheckState = "failed" | "passed" | "pending" | "skipped" | "unknown";
+
+/**
+ * `destination` names the pool, node or backup target that the check uses, and `operation` is
+ * the id of the operation that it has started. `detail` says why it failed or was skipped. A
+ * failed check has a `code` and a `remedy`.
+ */
+export interface CheckView {
+  kind: CheckKind;
+  destination: string;
+  state: CheckState;
+  operation: string;
+  duration_s: number | null;
+  code: string;
+  detail: string;
+  remedy: string;
 }
 
 /**
@@ -2968,6 +3001,16 @@ export interface NewRebalanceInput {
   use_spare_capacity?: boolean;
 }
 
+/**
+ * `nodes` and `pools` limit the test; by default it covers every pool of every node. `target`
+ * gets the backups; by default the first usable backup target by name.
+ */
+export interface NewSelftestInput {
+  nodes?: string[];
+  pools?: string[];
+  target?: string | null;
+}
+
 export interface NewServiceAccountInput {
   name: string;
   description?: string;
@@ -3455,7 +3498,7 @@ export interface OperationView {
   cancellable: boolean;
   parent: string | null;
   notes: string[];
-  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | DiskMoveJournal | VerifyJournal | CloneJournal | StandbyJournal | WayBackJournal | RebalanceJournal | null;
+  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | DiskMoveJournal | VerifyJournal | CloneJournal | StandbyJournal | WayBackJournal | RebalanceJournal | SelftestJournal | null;
   trace: string;
   waits: string;
 }
@@ -4357,6 +4400,87 @@ export interface SecondFactorSecret {
 export interface SecretRotationInput {
   secret?: string | null;
   keep?: KeptSecretInput | null;
+}
+
+/**
+ * The checks of one pool on one node, both by name. `vm`, `backup` and `restored_vm` are the ids
+ * of what the checks have created.
+ */
+export interface SelftestCase {
+  node: string;
+  pool: string;
+  checks: SelftestCheck[];
+  vm: string;
+  backup: string;
+  restored_vm: string;
+}
+
+/**
+ * `destination` names the pool, node or backup target that the check uses. `operation` is the id
+ * of the operation that it has started. `detail` says why it failed or was skipped.
+ */
+export interface SelftestCheck {
+  kind: CheckKind;
+  destination: string;
+  state: CheckState;
+  operation: string;
+  duration_s: number | null;
+  code: string;
+  detail: string;
+}
+
+/**
+ * `image` is the id of the test guest's image, and `tenant` owns it and the VMs. The first
+ * pending check is in progress, and has been `since` that time.
+ */
+export interface SelftestJournal {
+  type: "selftest";
+  tenant: string;
+  image: string;
+  cases: SelftestCase[];
+  nodes: SelftestNode[];
+  since: string;
+}
+
+export interface SelftestList {
+  items: SelftestView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/** A node's hardware and software at the start of a self-test, for bug reports. */
+export interface SelftestNode {
+  name: string;
+  virtualization: string;
+  cpu: string;
+  agent: string;
+  libvirt: string;
+  qemu: string;
+  kernel: string;
+}
+
+/** The checks that a self-test would make (`pending`) or skip. */
+export interface SelftestPlanView {
+  cases: CaseView[];
+}
+
+/**
+ * The report of a self-test; `id` is that of its operation. It holds no secret. The first
+ * pending check is in progress. `version` is the release of the replica that answers. `notes`
+ * say what the cleanup has not deleted.
+ */
+export interface SelftestView {
+  id: string;
+  state: OperationState;
+  error: Problem | null;
+  by: string;
+  created_at: string;
+  updated_at: string;
+  trace: string;
+  version: string;
+  notes: string[];
+  nodes: SelftestNode[];
+  cases: CaseView[];
 }
 
 /**

@@ -63,6 +63,7 @@ const TABS = [
   ["/cluster?tab=joining", "Nodes to let in", "cluster:read", "add join tokens approve"],
   ["/cluster?tab=settings", "Settings", "cluster:read", "configuration"],
   ["/cluster?tab=upkeep", "Backup and upgrade", "cluster:read"],
+  ["/cluster?tab=selftest", "Self-test", "cluster:read", "selftest check hardware"],
   ["/costs", "Report", "costs:read"],
   ["/costs?tab=prices", "Price lists", "costs:read", "prices"],
   ["/library?tab=template", "Templates", "templates:read"],

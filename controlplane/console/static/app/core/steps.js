@@ -47,12 +47,15 @@ const WORDS = {
   rest: "copying the rest",
   ask: "asking its source",
   start: "starting the old guest",
+  image: "preparing the test image",
+  check: "running its checks",
 };
 /** What a step means in operations of one kind only. @type {Record<string, string>} */
 const WORDS_OF_KIND = {
   "vm.backup prepare": "preparing the vault",
   "vm.backup transfer": "reading its disks",
   "backup.verify look": "watching the guest",
+  "cluster.selftest clean": "deleting the test VMs",
   "vm.move_disk copy": "copying its disk",
   "vm.move_disk finish": "clearing up",
   "vm.clone copy": "copying the disks of the original",

@@ -1,10 +1,11 @@
-/** The control plane: its replicas and store, nodes to let in, settings, backup and upgrade. */
+/** The control plane: its replicas and store, nodes to let in, settings, backup, upgrade, self-test. */
 
 import { h } from "../../vendor/ui.js";
 import { place } from "../core/router.js";
 import { PageHead, Tabs } from "../parts/page.js";
 import { ControlPlane } from "./cluster/control_plane.js";
 import { Joining } from "./cluster/joining.js";
+import { Selftest } from "./cluster/selftest.js";
 import { Settings } from "./cluster/settings.js";
 import { Maintenance } from "./cluster/upkeep.js";
 
@@ -23,6 +24,7 @@ const TABS = [
     draw: Maintenance,
     command: "novacron cluster backup",
   },
+  { id: "selftest", label: "Self-test", draw: Selftest, command: "novacron cluster selftest" },
 ];
 
 export default function Cluster() {

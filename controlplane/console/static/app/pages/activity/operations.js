@@ -154,6 +154,10 @@ function Line({ operation, moves, waits }) {
           " · ",
           h("a", { href: "/balance" }, "see Balance"),
         ],
+        operation.kind === "cluster.selftest" && [
+          " · ",
+          h("a", { href: "/cluster?tab=selftest" }, "see the report"),
+        ],
       ),
       !isOver && !isDrain && h(Now, { operation, waits }),
       h(

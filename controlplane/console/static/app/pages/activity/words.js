@@ -36,6 +36,7 @@ const VERBS = {
   "import.confirm_off": "Confirm that the old guest is off:",
   "import.delete": "End",
   "backup.verify": "Check the backup",
+  "cluster.selftest": "Run a self-test of",
   "vault.joined": "Let in",
   "node.cordoned": "Cordon",
   "node.uncordoned": "Uncordon",
