@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.storage import SimulatedStorage
+from controlplane.services.cluster.selftest_remedies import remedy_for
 from controlplane.services.cluster.selftests import get_selftest, start_selftest
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.nodes import set_cordon
@@ -24,7 +25,7 @@ from shared.backups import BackupSeries
 from shared.errors import StateConflict
 from shared.images import Image
 from shared.model import OperationState
-from shared.selftests import CheckKind, CheckState
+from shared.selftests import CheckKind, CheckState, SelftestCase, SelftestCheck
 from tests.sim.backups import add_vault
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.node import SHARED_POOL
@@ -189,6 +190,13 @@ def test_a_refused_start_fails_on_its_own_node_and_the_next_case_runs() -> None:
         assert in_state(report, CheckState.PASSED, case=1).keys() >= {"start", "restore"}
 
     play(story)
+
+
+def test_a_start_without_permission_in_the_pool_names_root_squash() -> None:
+    detail = "qemu-img: Could not create '/pool/disk.qcow2': Permission denied"
+    check = SelftestCheck(kind=CheckKind.START, code="hypervisor", detail=detail)
+
+    assert "no_root_squash" in remedy_for(SelftestCase(node="n1", pool="nfs", checks=()), check)
 
 
 def test_an_unusable_pool_fails_with_its_fault_and_is_no_destination() -> None:

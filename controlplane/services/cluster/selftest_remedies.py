@@ -57,6 +57,8 @@ def remedy_for(case: SelftestCase, check: SelftestCheck) -> str:
     """Return what an operator can do about a failed check."""
     if check.kind is CheckKind.MIGRATE and check.code in ("unschedulable", "migration_blocked"):
         text = _REFUSED_MIGRATION
+    elif check.kind is CheckKind.START and "Permission denied" in check.detail:
+        text = _BY_CODE[codes.POOL_UNUSABLE]  # An export has changed since the agent tried it.
     else:
         text = _BY_CODE.get(check.code) or _BY_KIND.get(check.kind, _LOGS)
     return text.format(node=case.node, pool=case.pool, destination=check.destination)
