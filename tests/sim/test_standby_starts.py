@@ -12,7 +12,7 @@ from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.requests import MigrateOrder, NewSnapshot
 from controlplane.services.standby.standbys import STANDBYS
 from controlplane.services.standby.starts import StandbyStartOrder, start_from_standby
-from controlplane.services.vm.disks import take_snapshot
+from controlplane.services.vm.disks import remove_disk, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, delete_vm
 from controlplane.services.vm.volumes import (
@@ -320,5 +320,25 @@ def test_copy_that_lacks_a_file_is_struck_and_the_one_before_it_starts() -> None
         assert ended.error.code == "disk_missing"
         await bench.start_from()
         assert bench.data() == copied
+
+    run(story)
+
+
+def test_disk_whose_removal_is_pending_is_salvaged_and_deleted_with_its_volume() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect((*LOCAL, DiskSpec(name="data", size_gib=1)))
+        context, old = bench.cluster.context(), bench.node
+        await bench.succeeds(act_on_vm(context, ADMIN, "web-1", VmAction.STOP))
+        old.lose_power()
+        await remove_disk(context, ADMIN, "web-1", "data")
+        await until_silent(bench, old)
+        await confirm(bench, old)
+        await bench.start_from()
+        bench.witness.write()
+        old.boot()
+        await bench.settled()
+        await delete_salvaged(bench)
+        await bench.settled()
+        assert not [name for name in old.found().volumes if name.startswith(f"{bench.vm_id}-")]
 
     run(story)

@@ -66,7 +66,10 @@ class NoteSalvaged(Struct, frozen=True, kw_only=True):
 def salvage_disks(
     transaction: Transaction, vm: Vm, replaced: tuple[DiskSpec, ...], by: Author
 ) -> tuple[SalvagedOn, ...]:
-    """Write a volume for each disk of a VM that a copy replaces, and return them."""
+    """Write a volume for each disk of a VM that a copy replaces, and return them.
+
+    A disk whose removal its node has not reported gets one too: no other record names its files.
+    """
     node_id = vm.status.node or ""
     made = []
     for old in _old_disks(vm, {(disk.name, disk.volume) for disk in replaced}):
@@ -108,9 +111,11 @@ def _is_in_other_pool(transaction: Transaction, volume: Volume, salvage: Salvage
 def _old_disks(vm: Vm, replaced: set[tuple[str, str | None]]) -> list[_OldDisk]:
     """Return what the node may have of disks; of one that was changing its pool, both ends."""
     found: dict[tuple[str, str], _OldDisk] = {}
+    present = {disk.name for disk in vm.spec.disks}
     for disks, state in _states(vm):
         for disk in disks:
-            if (disk.name, disk.volume) not in replaced:
+            is_removed = disk.volume is None and disk.name not in present
+            if (disk.name, disk.volume) not in replaced and not is_removed:
                 continue
             spec = replace(vm.spec, disks=(disk,))
             old = found.setdefault(
