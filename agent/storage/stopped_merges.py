@@ -41,11 +41,12 @@ from agent.storage.disk_copy import watch_merge_space
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.protocol import Desired, Intent
 from shared.tasks import until_one_ends
+from shared.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
 # A start waits so long for merges that began while the VM was stopped: enough for several GiB.
-START_WAIT_S = 60.0
+START_WAIT_S = 60.0 * TIMEOUT_FACTOR
 # A merge that fails, as in a full pool, starts from its beginning again.
 RETRY_S = 600.0
 # A libvirtd that restarts is back within this.

@@ -113,7 +113,7 @@ async def test_killed_merge_loses_neither_data_nor_changes(
     assert isinstance(node.world, LibvirtWorld)
     process, disks, take_step = node.world.process, node.driver.disks, getattr(resting_merges, step)
     await stop_with_three_files(node)
-    expected = await data_of(node, ROOT_2)
+    expected, has_died = await data_of(node, ROOT_2), threading.Event()
 
     def die_after_step(*arguments: Any) -> None:
         take_step(*arguments)
@@ -121,11 +121,13 @@ async def test_killed_merge_loses_neither_data_nor_changes(
             process.signal_qemu(HELPER, signal.SIGKILL)
         else:
             process.kill()
+        has_died.set()
         raise HypervisorError(f"{victim} has died")
 
     monkeypatch.setattr(resting_merges, step, die_after_step)
     with pytest.raises(HypervisorError):
         await disks.merge_stopped(NAME, disk(ROOT, ROOT_1, ROOT_2), FIRST)
+    assert await asyncio.to_thread(has_died.wait, 60)
     monkeypatch.undo()
     if victim == "libvirtd":
         process.start()
