@@ -21,7 +21,7 @@ pytestmark = pytest.mark.lab
 def test_stop_and_start_merge_the_files_that_leases_have_left(tmp_path: Path) -> None:
     content = tmp_path / "image"
     content.write_bytes(os.urandom(MIB))
-    with Lab(LabPlan(nodes=2, guest_agent=True, disk_leases=True)) as lab:
+    with Lab(LabPlan(nodes=2, guest_agent=True)) as lab:
         vm, novacron = Original(lab, content), Novacron(lab.state())
         with contextlib.closing(vm.api) as api:
             for name in ("s1", "s2", "s3"):
