@@ -23,7 +23,7 @@ from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.contract.test_hypervisor import until
 from tests.lab.guest_image import ensure_guest_artefacts
 
-pytestmark = [pytest.mark.libvirt, pytest.mark.both_debians]
+pytestmark = pytest.mark.libvirt
 
 
 @pytest.fixture(scope="module")
