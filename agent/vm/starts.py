@@ -67,8 +67,8 @@ class Starts:
     def follow(self, desired: Desired, domain: DomainInfo | None) -> bool:
         """Return whether libvirt is still starting a guest; note the fault of a start that failed.
 
-        Such a domain is neither paused nor stopped, and is not reported. A start that the leader
-        takes for over is: the leader must know at once that the domain is active.
+        A starting domain is neither paused nor stopped, and is not reported. If the leader has
+        already ended the attempt, this returns False: it must learn that the domain is active.
         """
         attempt = (desired.vm_id, desired.generation)
         if domain is None or (domain.vm_id, domain.generation) != attempt:
