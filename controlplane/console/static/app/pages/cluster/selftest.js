@@ -27,11 +27,15 @@ export function Selftest() {
   const key = useMemo(newKey, [data?.items[0]?.id]);
   const isRunning = data?.items.some(currentCheck);
   const not = forbidden("nodes:write") || (isRunning ? "a self-test is running" : "");
-  const onClick = () => attempt("Start the self-test", () => send("POST", "/selftests", {}, { key }));
+  const onClick = () =>
+    attempt("Start the self-test", () => send("POST", "/selftests", {}, { key }));
   return [
     h(
       Card,
-      { title: "Self-test", actions: h(Button, { look: "primary", not, onClick }, "Run self-test") },
+      {
+        title: "Self-test",
+        actions: h(Button, { look: "primary", not, onClick }, "Run self-test"),
+      },
       h(
         "p",
         null,
@@ -74,11 +78,17 @@ function Report({ report }) {
         `${check.detail}. Remedy: ${check.remedy}.`,
       ),
     ),
-    report.error && !failed.length && h(Band, { look: "warn" }, sentence(report.error.detail ?? "")),
+    report.error &&
+      !failed.length &&
+      h(Band, { look: "warn" }, sentence(report.error.detail ?? "")),
     report.notes.map((text) => h(Band, { look: "warn" }, h(Words, { text }))),
     h(Rows, {
       label: `Checks of ${report.id}`,
-      titles: ["Node", "Pool", ...(report.cases[0]?.checks ?? []).map(({ kind }) => sentence(kind))],
+      titles: [
+        "Node",
+        "Pool",
+        ...(report.cases[0]?.checks ?? []).map(({ kind }) => sentence(kind)),
+      ],
       rows: report.cases.map(({ node, pool, checks }) => [
         node,
         pool,
@@ -86,7 +96,9 @@ function Report({ report }) {
       ]),
     }),
     [...new Set(skipped.map((check) => check.detail))].map((reason) => {
-      const kinds = new Set(skipped.filter(({ detail }) => detail === reason).map(({ kind }) => kind));
+      const kinds = new Set(
+        skipped.filter(({ detail }) => detail === reason).map(({ kind }) => kind),
+      );
       return h("p", { class: "quiet" }, `Skipped ${[...kinds].join(", ")}: ${reason}.`);
     }),
   );
@@ -94,7 +106,8 @@ function Report({ report }) {
 
 /** @param {{check: CheckView, isCurrent: boolean}} props */
 function Result({ check, isCurrent }) {
-  if (check.state === "passed") return h(Badge, { look: "good" }, `${check.duration_s?.toFixed(1)} s`);
+  if (check.state === "passed")
+    return h(Badge, { look: "good" }, `${check.duration_s?.toFixed(1)} s`);
   if (check.state === "failed") return h(Badge, { look: "bad" }, "Failed");
   if (isCurrent) return h(Badge, { look: "moving" }, "Running");
   return h("span", { class: "quiet" }, sentence(check.state));
