@@ -15,6 +15,7 @@ from controlplane.commands.alert.alerts import FireAlerts
 from controlplane.commands.alert.silences import AddSilence
 from controlplane.commands.backup.backup_plans import CreateBackupPlan
 from controlplane.commands.backup.backup_targets import CreateBackupTarget
+from controlplane.commands.cluster.selftests import RequestSelftest
 from controlplane.commands.costs.price_lists import CreatePriceList
 from controlplane.commands.identity.accounts import CreateAccount, SetRole
 from controlplane.commands.identity.tenants import CreateTenant
@@ -24,7 +25,7 @@ from controlplane.commands.outbound.webhooks import CreateWebhook
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.rebalance.requests import RequestRebalance
 from controlplane.commands.resources.flavors import CreateFlavor
-from controlplane.commands.resources.images import RegisterImage
+from controlplane.commands.resources.images import RegisterImage, StoreContent
 from controlplane.commands.resources.networks import CreateNetwork
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
 from controlplane.commands.resources.placement_rules import AddPlacementRule
@@ -61,6 +62,7 @@ from shared.identity import (
     Trust,
     User,
 )
+from shared.images import ImageFormat
 from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower, VmSpec
 from shared.networks import Network
 from shared.ovn import OvnFacts
@@ -319,8 +321,22 @@ class Cluster:
             world.apply(SetRole(account_id=somebody, tenant=tenant, role=Role.VIEWER, by=SYSTEM))
         plan = BackupPlan(id="", name="all", created_at=BORN, targets=(TARGET.id,))
         rebalance = RequestRebalance(order=RebalanceOrder(), steps=("plan",), by=SYSTEM)
+        content = StoreContent(
+            image_id="image-selftest",
+            replica="r1",
+            format=ImageFormat.RAW,
+            size_bytes=1,
+            virtual_bytes=1,
+            sha256="0",
+            segments_sha256="0",
+            by=SYSTEM,
+        )
+        selftest = RequestSelftest(
+            tenant="default", cases=(), nodes=(), content=content, steps=("image",), by=SYSTEM
+        )
         return {
             "rebalance": world.apply(rebalance),
+            "selftest": world.apply(selftest),
             "vault": VAULT.id,
             "import_source": SOURCE.id,
             "import": COPIED.id,

@@ -168,6 +168,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
         names |= {"silence": "n1", "alert_route": "ops", "volume": "data", "flavor": "large"}
         names |= {"webhook": "cmdb", "event_sink": "logs"}
         names["rebalance"] = (await client.post("/api/v1/rebalances", json={})).json()["id"]
+        names["selftest"] = (await client.post("/api/v1/selftests", json={})).json()["id"]
         names |= {"user": "ada", "service_account": "ci", "identity_provider": "company"}
         names |= {"import_source": SOURCE.name, "import": COPIED.name} | {
             "network": "lan",
