@@ -82,7 +82,7 @@ def selftest(
 
 
 def _last_id(invocation: Invocation) -> str:
-    for item in invocation.client.collect(path_of("selftests"), (("limit", 1),), 1).items:
+    for item in invocation.client.collect(path_of("selftests"), at_most=1).items:
         return msgspec.json.decode(item, type=SelftestView).id
     raise CliError("the cluster has no report of a self-test", "novacron cluster selftest")
 
