@@ -1,8 +1,9 @@
-"""Chooses and cuts the suites: ``--long``, ``--shard i/n`` and ``--resume FILE``.
+"""Chooses and cuts the suites: ``--long``, ``--machines``, ``--shard i/n`` and ``--resume FILE``.
 
-Without ``--long`` the tests marked ``long`` are left out; with it, only they run. A shard is chosen
-by a hash of each test's name, so that it stays the same whatever else is added. The resume file
-lists the tests that passed, one a line; a later run with the same file leaves them out.
+Without ``--long`` the tests marked ``long`` are left out; with it, only they run. The same goes for
+``--machines``. A shard is chosen by a hash of each test's name, so that it stays the same whatever
+else is added. The resume file lists the tests that passed, one a line; a later run with the same
+file leaves them out.
 
 With ``-n 2`` each worker has a slot for labs of its own, and the process that started them writes
 the resume file. `./dev test` runs whole suites with its own runner instead (`tests/suite`).
@@ -50,6 +51,9 @@ providers._get_local_constants = lambda: providers._local_constants
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("novacron")
     group.addoption("--long", action="store_true", help="run the long tests, and only them")
+    group.addoption("--machines", action="store_true", help="run the stories on full machines")
+    group.addoption("--debian", type=int, choices=(12, 13), default=13, help="of these machines")
+    group.addoption("--keep-machines", action="store_true", help="leave them running at the end")
     group.addoption("--shard", type=_shard, metavar="I/N", help="run the I-th of N parts")
     group.addoption("--resume", type=Path, metavar="FILE", help="leave out what passed before")
 
@@ -113,13 +117,13 @@ def _on_virtual_clock(test: Callable[..., Any]) -> Callable[..., None]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    wants_long = bool(config.getoption("long"))
+    wanted = {mark: bool(config.getoption(mark)) for mark in ("long", "machines")}
     shard: tuple[int, int] | None = config.getoption("shard")
     done = _done(config)
     chosen: list[pytest.Item] = []
     left: list[pytest.Item] = []
     for item in items:
-        fits = (item.get_closest_marker("long") is not None) == wants_long
+        fits = wanted == {mark: item.get_closest_marker(mark) is not None for mark in wanted}
         fits = fits and item.nodeid not in done
         fits = fits and (shard is None or _part(item.nodeid, shard[1]) == shard[0])
         (chosen if fits else left).append(item)

@@ -9,6 +9,7 @@ import ctypes
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 from tests.lab.commands import run
 from tests.lab.layout import require_root
@@ -34,6 +35,19 @@ def own_network() -> Iterator[None]:
             _check(libc.setns(before, CLONE_NEWNET))
     finally:
         os.close(before)
+
+
+@contextmanager
+def network_of(pid: int) -> Iterator[None]:
+    """Move this thread, and all that it starts from now on, into a process's network namespace."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    own, other = Path("/proc/thread-self/ns/net"), Path(f"/proc/{pid}/ns/net")
+    with own.open() as before, other.open() as target:
+        _check(libc.setns(target.fileno(), CLONE_NEWNET))
+        try:
+            yield
+        finally:
+            _check(libc.setns(before.fileno(), CLONE_NEWNET))
 
 
 def _check(result: int) -> None:

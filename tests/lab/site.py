@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
+from collections.abc import Mapping
 from http import HTTPStatus
 from pathlib import Path
 from types import TracebackType
@@ -81,9 +82,9 @@ class Outcome(Struct, frozen=True):
 
 
 class Site:
-    """``control`` are the nodes with etcd and a replica; all nodes have an agent.
+    """``control`` are the machines with etcd and a replica; all ``nodes`` have an agent.
 
-    ``version`` is the one that the inventory names.
+    ``version`` is the one that the inventory names, and ``settings`` are its other variables.
     """
 
     def __init__(
@@ -92,6 +93,7 @@ class Site:
         control: tuple[FullNode, ...],
         archive_dir: Path,
         version: str = VERSION,
+        settings: Mapping[str, object] = SETTINGS,
     ) -> None:
         self.nodes = nodes
         self.keeper = control[0]
@@ -110,9 +112,10 @@ class Site:
         everyone: dict[str, dict[str, object]] = {
             node.name: {"novacron_address": node.address} for node in nodes
         }
+        replicas = {node.name: {"novacron_address": node.address} for node in control}
         groups: dict[str, dict[str, Any]] = {
             "novacron_etcd": {"hosts": {node.name: {} for node in control}},
-            "novacron_controlplane": {"hosts": {node.name: {} for node in control}},
+            "novacron_controlplane": {"hosts": replicas},
             "novacron_agents": {"hosts": everyone},
         }
         common = {
@@ -120,7 +123,7 @@ class Site:
             "ansible_host": "{{ novacron_address }}",
             "ansible_user": "root",
             "ansible_python_interpreter": "/usr/bin/python3",
-            **SETTINGS,
+            **settings,
         }
         self._groups, self._common, self._everyone = groups, common, everyone
         self.name_version(version)
@@ -146,17 +149,18 @@ class Site:
         self._groups["novacron_monitoring"] = {"hosts": {node.name: {}}}
         self.name_version(VERSION)
 
-    def keep_backups_on(self, machine: FullNode, certificate: Path) -> None:
+    def keep_backups_on(self, machine: FullNode, certificate: Path | None = None) -> None:
         """Add a vault to the inventory; the CAs' keys are kept there for a certificate's owner."""
         place = {"novacron_address": machine.address}
         self._groups["novacron_vaults"] = {"hosts": {machine.name: place}}
-        self._common["novacron_backup_certificate"] = str(certificate)
+        if certificate is not None:
+            self._common["novacron_backup_certificate"] = str(certificate)
         self.name_version(VERSION)
 
-    def play(self, playbook: str, *options: str) -> Outcome:
+    def play(self, playbook: str, *options: str, limit_s: float = PLAYBOOK_LIMIT_S) -> Outcome:
         """Run a playbook of the collection, to its end or its failure."""
         process = self._started(playbook, options)
-        text, _ = process.communicate(timeout=PLAYBOOK_LIMIT_S)
+        text, _ = process.communicate(timeout=limit_s)
         return self._outcome(process.returncode, text)
 
     def play_for(self, seconds: float, playbook: str) -> Outcome:

@@ -24,7 +24,9 @@ FLAKY_LOGS = Path(".cache/flaky")
 # Each worker may run a lab, with a few GiB of guests.
 WORKERS_MAX = 4
 # With one of these options, or with a path, the arguments go to a single pytest process.
-_PYTEST_SELECTION = re.compile(r"--(long|collect-only|co)|--(shard|resume)(=.*)?|-[km].*|tests/.*")
+_PYTEST_SELECTION = re.compile(
+    r"--(long|machines|collect-only|co)|--(shard|resume)(=.*)?|-[km].*|tests/.*"
+)
 
 
 def parser() -> argparse.ArgumentParser:
@@ -34,7 +36,8 @@ def parser() -> argparse.ArgumentParser:
         description="Run the default suite: all unit tests, a slice of the simulation, and one "
         "path through each real component.",
         epilog="Other options go to pytest; -x stops all workers. With a path, -k, -m, --long, "
-        "--shard I/N or --resume FILE, one pytest process runs that selection of all tests.",
+        "--machines, --shard I/N or --resume FILE, one pytest process runs that selection of all "
+        "tests. --machines also takes --debian 12 and --keep-machines.",
     )
     suite = parser.add_mutually_exclusive_group()
     suite.add_argument("--quick", action="store_true", help="tests without libvirt, QEMU or etcd")
@@ -111,6 +114,8 @@ def _exec_pytest(arguments: argparse.Namespace, options: list[str]) -> None:
             "--changed, --budget, --list and --record-times work on whole suites: "
             "leave them out, or leave out the paths and options that select tests"
         )
+    if "--machines" in options:
+        options = [*selection.MACHINES_OPTIONS, *options]
     os.execv(sys.executable, [sys.executable, "-m", "pytest", *options])
 
 

@@ -41,6 +41,13 @@ SIMULATION_SLICE = (
     "tests/sim/test_webhooks.py",
 )
 
+# The stories on full machines belong to no other suite. Each takes minutes, and has its own limits.
+MACHINES = "tests/machines"
+MACHINES_OPTIONS = (
+    *("-o", f"testpaths={MACHINES}", "-o", "faulthandler_timeout=0"),
+    *("--verbose", "--durations=0", "--durations-min=1"),
+)
+
 
 def module_of(target: str) -> str:
     return target.partition("::")[0]
@@ -52,7 +59,8 @@ def contains(target: str, test: str) -> bool:
 
 
 def all_modules(root: Path) -> list[str]:
-    return sorted(str(path.relative_to(root)) for path in (root / "tests").rglob("test_*.py"))
+    modules = (str(path.relative_to(root)) for path in (root / "tests").rglob("test_*.py"))
+    return sorted(module for module in modules if not module.startswith(f"{MACHINES}/"))
 
 
 def quick_suite(modules: Iterable[str]) -> list[str]:

@@ -1,0 +1,90 @@
+"""Tests operations on the disks of running guests, with AppArmor and disk leases."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.machines.cluster import BACKUP_TARGET, TWO_DISKS, Cluster, files_of
+from tests.machines.emulator import M1, M2, wait_for
+
+pytestmark = pytest.mark.machines
+
+
+def test_files_of_deleted_snapshots_are_merged(cluster: Cluster) -> None:
+    guest = cluster.create_guest("db", M2, TWO_DISKS)
+    checksums = []
+    for number in range(3):
+        checksums.append(guest.write(number))
+        cluster.novacron(f"vm snapshot take db s{number}")
+    newest = guest.write(3)
+    assert len(files_of(guest)) == 2 * 4
+
+    cluster.novacron("vm snapshot rm db s1 --yes")
+    wait_for(lambda: len(files_of(guest)) < 2 * 4, "the first disk's merge")
+    assert guest.checksums() == newest
+    cluster.novacron("vm stop db")
+    wait_for(lambda: len(files_of(guest)) == 2 * 3, "the second disk's merge")
+    # After its first merge, libvirt's profile denies the guest all writes to lower files.
+    cluster.read_journals()
+    refusals = cluster.journals.take_refusals()
+    assert len(refusals) <= 1, refusals
+    assert all("block-commit" in line for line in refusals), refusals
+
+    cluster.novacron("vm snapshot revert db s2 --yes")
+    for name in ("s0", "s2"):
+        cluster.novacron(f"vm snapshot rm db {name} --yes")
+    wait_for(lambda: len(files_of(guest)) == 2, "all files to be merged")
+    cluster.novacron("vm start db")
+    assert cluster.guest("db").checksums() == checksums[2]
+
+
+def test_disk_moves_to_nfs_while_its_guest_writes(cluster: Cluster) -> None:
+    guest = cluster.create_guest("db", M2, TWO_DISKS)
+    checksums, boot_id = guest.write(), guest.boot_id()
+    guest.keep_writing()
+
+    cluster.novacron("vm move-disk db root --pool shared")
+
+    guest.require_blocks(guest.wait_for_writes())
+    assert (guest.checksums(), guest.boot_id()) == (checksums, boot_id)
+    assert len(files_of(guest, "shared")) == 1
+    wait_for(lambda: len(files_of(guest)) == 1, "the old file to be deleted")
+
+
+def test_clone_of_a_running_vm_has_its_data(cluster: Cluster) -> None:
+    guest = cluster.create_guest("db", M1, TWO_DISKS)
+    checksums = guest.write()
+
+    cluster.novacron("vm clone db copy --to m2")
+
+    assert guest.write() != checksums
+    assert cluster.guest("copy").checksums() == checksums
+
+
+def test_vm_with_local_disks_migrates_live(cluster: Cluster) -> None:
+    guest = cluster.create_guest("db", M1, TWO_DISKS)
+    checksums, boot_id = guest.write(), guest.boot_id()
+    guest.keep_writing()
+
+    cluster.novacron("vm migrate db --to m2")
+
+    guest = cluster.guest("db")
+    assert (guest.machine, guest.boot_id()) == (M2, boot_id)
+    guest.require_blocks(guest.wait_for_writes())
+    assert guest.checksums() == checksums
+    wait_for(lambda: not files_of(guest, machine=M1), "the old files to be deleted")
+
+
+def test_backups_are_restored_in_full_and_at_once(cluster: Cluster) -> None:
+    guest = cluster.create_guest("db", M1, TWO_DISKS)
+    backups = []
+    for number in range(2):
+        checksums = guest.write(number)
+        cluster.novacron(f"backup run db --target {BACKUP_TARGET}")
+        backups.append((cluster.novacron("backup ls --vm db -o name").split()[0], checksums))
+    cluster.novacron("vm rm db --yes")
+
+    for (backup, checksums), option in zip(backups, ("", "--at-once"), strict=True):
+        cluster.novacron(f"backup restore {backup} --name restored {option}")
+        assert cluster.guest("restored").checksums() == checksums
+        cluster.novacron("vm rm restored --yes")

@@ -1,0 +1,61 @@
+"""Tests that VMs of a node without power start on the other one, from NFS or from a standby."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+
+import pytest
+
+from agent.hypervisor.standbys import CAPTURE_PREFIX
+from controlplane.cli.answers.standby import StandbyCopyView, VmCopiesView
+from controlplane.cli.core.client import path_of
+from tests.machines.cluster import TWO_DISKS, Cluster
+from tests.machines.emulator import M1, M2, wait_for
+
+pytestmark = pytest.mark.machines
+
+REOPENING = re.compile(rf'operation="open" .*/{CAPTURE_PREFIX}.* requested_mask="r" ')
+
+
+def next_copy(cluster: Cluster, vm: str) -> StandbyCopyView:
+    """Return the first standby copy that is captured after this call."""
+    now = datetime.now(UTC)
+
+    def later_copies() -> list[StandbyCopyView]:
+        view = cluster.api.client.get_as(VmCopiesView, path_of("vms", vm, "standby"))
+        assert view.standby is None or view.standby.state != "failing", view.standby
+        return [copy for copy in view.copies if copy.at and copy.at > now]
+
+    return wait_for(later_copies, f"a copy of {vm}")[-1]
+
+
+def test_vm_starts_from_its_standby(cluster: Cluster) -> None:
+    guest = cluster.create_guest("db", M2, TWO_DISKS)
+    guest.write(0)
+    cluster.novacron("standby create db --vm db --every 90s")
+    next_copy(cluster, "db")
+    checksums = guest.write(1)
+    assert not next_copy(cluster, "db").why_whole
+
+    cluster.lose_node(M2)
+    cluster.novacron("standby start db")
+
+    guest = cluster.guest("db")
+    assert (guest.machine, guest.checksums()) == (M1, checksums)
+    # When the first disk is captured, libvirt drops all capture files from the profile. QEMU writes
+    # on to those that it has open, and then cannot reopen them read-only, which it does not need.
+    cluster.read_journals()
+    refusals = cluster.journals.take_refusals()
+    assert [line for line in refusals if not REOPENING.search(line)] == []
+
+
+def test_vm_on_nfs_restarts_on_the_other_node(cluster: Cluster) -> None:
+    guest = cluster.create_guest("db", M2, "--disk root=1@shared")
+    guest.keep_writing()
+    written = guest.wait_for_writes()
+
+    cluster.lose_node(M2)
+
+    wait_for(lambda: cluster.api.vm("db").status.node_name == M1.name, "the HA restart")
+    cluster.guest("db").require_blocks(written)
