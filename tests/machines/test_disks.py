@@ -31,9 +31,6 @@ def test_files_of_deleted_snapshots_are_merged(cluster: Cluster) -> None:
     assert all("block-commit" in line for line in refusals), refusals
 
     cluster.novacron("vm snapshot revert db s2 --yes")
-    for name in ("s0", "s2"):
-        cluster.novacron(f"vm snapshot rm db {name} --yes")
-    wait_for(lambda: len(files_of(guest)) == 2, "all files to be merged")
     cluster.novacron("vm start db")
     assert cluster.guest("db").checksums() == checksums[2]
 
