@@ -40,10 +40,14 @@ class CaptureSource(Struct, frozen=True, kw_only=True):
 
 
 class DiskNeed(Struct, frozen=True, kw_only=True):
-    """The room that the capture of a disk takes, roughly, and why it has to be whole, if so."""
+    """The space that the capture of a disk takes, roughly, and why it has to be whole, if so.
+
+    The name of its file must end with ``suffix``.
+    """
 
     needed_bytes: int
     why_whole: str = ""
+    suffix: str = ""
 
 
 class CaptureProgress(Struct, frozen=True, kw_only=True):

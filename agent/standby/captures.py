@@ -279,7 +279,8 @@ class Captures:
             pools = [disk.pool, *local] if disk.pool in local else [*local, disk.pool]
             pool = await self._find_room(disk.name, need, list(dict.fromkeys(pools)), promised)
             promised[pool] += need.needed_bytes
-            file = PoolFile(pool=pool, name=f"{self._prefix}{vm_id}.{disk.name}.{source.copy}")
+            name = f"{self._prefix}{vm_id}.{disk.name}.{source.copy}{need.suffix}"
+            file = PoolFile(pool=pool, name=name)
             files.append(CapturedDisk(disk=disk.name, file=file, why_whole=need.why_whole))
         return tuple(files)
 

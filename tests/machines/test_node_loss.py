@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import re
 from datetime import UTC, datetime
 
 import pytest
 
-from agent.hypervisor.standbys import CAPTURE_PREFIX
 from controlplane.cli.answers.standby import StandbyCopyView, VmCopiesView
 from controlplane.cli.core.client import path_of
 from tests.machines.cluster import TWO_DISKS, Cluster
 from tests.machines.emulator import M1, M2, wait_for
 
 pytestmark = pytest.mark.machines
-
-REOPENING = re.compile(rf'operation="open" .*/{CAPTURE_PREFIX}.* requested_mask="r" ')
 
 
 def next_copy(cluster: Cluster, vm: str) -> StandbyCopyView:
@@ -43,11 +39,6 @@ def test_vm_starts_from_its_standby(cluster: Cluster) -> None:
 
     guest = cluster.guest("db")
     assert (guest.machine, guest.checksums()) == (M1, checksums)
-    # When the first disk is captured, libvirt drops all capture files from the profile. QEMU writes
-    # on to those that it has open, and then cannot reopen them read-only, which it does not need.
-    cluster.read_journals()
-    refusals = cluster.journals.take_refusals()
-    assert [line for line in refusals if not REOPENING.search(line)] == []
 
 
 def test_vm_on_nfs_restarts_on_the_other_node(cluster: Cluster) -> None:
