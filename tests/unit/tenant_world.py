@@ -96,6 +96,22 @@ LONG_AGO = BORN - timedelta(days=40)
 MACS = {"red": "52:54:00:00:00:01", "blue": "52:54:00:00:00:02"}
 
 
+def _selftest() -> RequestSelftest:
+    content = StoreContent(
+        image_id="image-selftest",
+        replica="r1",
+        format=ImageFormat.RAW,
+        size_bytes=1,
+        virtual_bytes=1,
+        sha256="0",
+        segments_sha256="0",
+        by=SYSTEM,
+    )
+    return RequestSelftest(
+        tenant="default", cases=(), nodes=(), content=content, steps=("image",), by=SYSTEM
+    )
+
+
 class Cluster:
     """Two tenants with one thing of each kind, and the users; ``reached`` are decided changes.
 
@@ -321,22 +337,9 @@ class Cluster:
             world.apply(SetRole(account_id=somebody, tenant=tenant, role=Role.VIEWER, by=SYSTEM))
         plan = BackupPlan(id="", name="all", created_at=BORN, targets=(TARGET.id,))
         rebalance = RequestRebalance(order=RebalanceOrder(), steps=("plan",), by=SYSTEM)
-        content = StoreContent(
-            image_id="image-selftest",
-            replica="r1",
-            format=ImageFormat.RAW,
-            size_bytes=1,
-            virtual_bytes=1,
-            sha256="0",
-            segments_sha256="0",
-            by=SYSTEM,
-        )
-        selftest = RequestSelftest(
-            tenant="default", cases=(), nodes=(), content=content, steps=("image",), by=SYSTEM
-        )
         return {
             "rebalance": world.apply(rebalance),
-            "selftest": world.apply(selftest),
+            "selftest": world.apply(_selftest()),
             "vault": VAULT.id,
             "import_source": SOURCE.id,
             "import": COPIED.id,

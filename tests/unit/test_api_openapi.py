@@ -166,9 +166,9 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
         names = {"vm": "web-1", "node": "n1", "operation": moved["id"], "image": "debian-12"}
         names |= {"recommendation": _recommendation(world), "price_list": PRICES["name"]}
         names |= {"silence": "n1", "alert_route": "ops", "volume": "data", "flavor": "large"}
-        names |= {"webhook": "cmdb", "event_sink": "logs"}
-        names["rebalance"] = (await client.post("/api/v1/rebalances", json={})).json()["id"]
-        names["selftest"] = (await client.post("/api/v1/selftests", json={})).json()["id"]
+        names |= {"webhook": "cmdb", "event_sink": "logs", "kind": "node", "name": "n1"}
+        for kind in ("rebalance", "selftest"):
+            names[kind] = (await client.post(f"/api/v1/{kind}s", json={})).json()["id"]
         names |= {"user": "ada", "service_account": "ci", "identity_provider": "company"}
         names |= {"import_source": SOURCE.name, "import": COPIED.name} | {
             "network": "lan",
@@ -183,8 +183,6 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             "template": "web",
             "tenant": "default",
             "api_key": "nightly",
-            "kind": "node",
-            "name": "n1",
         }
         for route in ROUTES:
             if route.method != "GET" or route.view is None:
