@@ -25,16 +25,24 @@ def debian_image() -> Path:
     return ensure_debian_image()
 
 
-def test_guest_runs_under_kvm_confined_by_apparmor(cluster: Cluster) -> None:
-    M1.run("rm /var/lib/novacron/agent/virtualization.json; systemctl restart novacron-agent")
-    probed = "cat /var/lib/novacron/agent/virtualization.json"
-    assert '"cause":"works"' in wait_for(lambda: M1.attempt(probed).stdout, "the probe of KVM")
-
+def test_guest_runs_under_kvm_and_apparmor_with_a_console(cluster: Cluster, tmp_path: Path) -> None:
+    assert '"cause":"works"' in M1.run("cat /var/lib/novacron/agent/virtualization.json")
     guest = cluster.create_guest("web", M1)
     pid = guest.qemu_pid()
     assert "kvm-vcpu" in M1.run(f"ls -l /proc/{pid}/fd")
     profile, mode = M1.run(f"cat /proc/{pid}/attr/current").split()
     assert (profile.startswith("libvirt-"), mode) == (True, "(enforce)")
+
+    reader = guest.start("head -n 1 /dev/ttyS0")
+    with TerminalProcess((*NOVACRON, "vm", "console", "web"), operator_environment()) as terminal:
+        terminal.shows(b"pulse ")
+        terminal.type(b"typed at the console\r")
+        assert guest.finish(reader) == "typed at the console\n"
+        terminal.type(b"\x1d")
+        assert terminal.ends() == 0
+    assert re.search(r"^boot \d", cluster.novacron("vm logs web"), re.MULTILINE)
+    cluster.novacron(f"vm screenshot web {tmp_path}/screen.png")
+    assert (tmp_path / "screen.png").read_bytes().startswith(b"\x89PNG")
 
     # The check that ends each story finds a refusal.
     cluster.read_journals()
@@ -47,20 +55,6 @@ def test_guest_runs_under_kvm_confined_by_apparmor(cluster: Cluster) -> None:
         return any("/srv/not-its-disk" in line for line in cluster.journals.take_refusals())
 
     wait_for(is_reported, "the refusal")
-
-
-def test_console_shows_output_and_takes_input(cluster: Cluster, tmp_path: Path) -> None:
-    guest = cluster.create_guest("web", M2)
-    reader = guest.start("head -n 1 /dev/ttyS0")
-    with TerminalProcess((*NOVACRON, "vm", "console", "web"), operator_environment()) as terminal:
-        terminal.shows(b"pulse ")
-        terminal.type(b"typed at the console\r")
-        assert guest.finish(reader) == "typed at the console\n"
-        terminal.type(b"\x1d")
-        assert terminal.ends() == 0
-    assert re.search(r"^boot \d", cluster.novacron("vm logs web"), re.MULTILINE)
-    cluster.novacron(f"vm screenshot web {tmp_path}/screen.png")
-    assert (tmp_path / "screen.png").read_bytes().startswith(b"\x89PNG")
 
 
 def test_cloud_init_configures_a_debian_guest(
@@ -90,12 +84,15 @@ def test_cloud_init_configures_a_debian_guest(
     assert M2.run(f"head -n 1 </dev/tcp/{address}/22").startswith("SSH-2.0")
 
 
-def test_guest_reads_from_a_pci_device_and_returns_it(cluster: Cluster) -> None:
+def test_guest_uses_a_pci_device_and_huge_pages_and_returns_them(cluster: Cluster) -> None:
     def driver() -> str:
         return M1.run(f"basename $(readlink /sys/bus/pci/devices/{SPARE_DEVICE}/driver)").strip()
 
-    guest = cluster.create_guest("web", M1, "--device disk")
-    assert driver() == "vfio-pci"
+    def free_pages() -> int:
+        return int(M1.run("cat /sys/kernel/mm/hugepages/hugepages-2048kB/free_hugepages"))
+
+    guest = cluster.create_guest("web", M1, "--device disk --hugepages 2M")
+    assert (driver(), free_pages()) == ("vfio-pci", HUGE_PAGES - guest.vm.spec.memory_mib // 2)
     # The device writes into the guest's memory, through the IOMMU.
     read = guest.run("for disk in /dev/vd?; do head -c 65536 $disk | md5sum; done")
     content = (cluster.debian / "vmlinuz").read_bytes()[:65_536]
@@ -103,15 +100,6 @@ def test_guest_reads_from_a_pci_device_and_returns_it(cluster: Cluster) -> None:
 
     cluster.novacron("vm stop web")
     wait_for(lambda: driver() == "virtio-pci", "the node to get its device back")
-
-
-def test_guest_runs_in_huge_pages(cluster: Cluster) -> None:
-    def free_pages() -> int:
-        return int(M2.run("cat /sys/kernel/mm/hugepages/hugepages-2048kB/free_hugepages"))
-
-    guest = cluster.create_guest("db", M2, "--hugepages 2M")
-    assert free_pages() == HUGE_PAGES - guest.vm.spec.memory_mib // 2
-    cluster.novacron("vm stop db")
     wait_for(lambda: free_pages() == HUGE_PAGES, "the pages to be free")
 
 

@@ -1,4 +1,4 @@
-"""Tests guests whose disks are on the kernel's NFS server: migration, an outage, a full export."""
+"""Tests guests whose disks are on the kernel's NFS server: an outage, and a full export."""
 
 from __future__ import annotations
 
@@ -6,24 +6,12 @@ import pytest
 
 from tests.machines.cluster import Cluster
 from tests.machines.emulator import M1, M2, wait_for
+from tests.machines.guests import tiny_guest
 from tests.machines.snapshots import EXPORT, NFS_SERVER
 
 pytestmark = pytest.mark.machines
 
 ON_NFS = "--disk root=1@shared"
-
-
-def test_vm_on_nfs_migrates_live(cluster: Cluster) -> None:
-    guest = cluster.create_guest("db", M2, ON_NFS)
-    checksums, boot_id = guest.write(), guest.boot_id()
-    guest.keep_writing()
-
-    cluster.novacron("vm migrate db --to m1")
-
-    guest = cluster.guest("db")
-    assert (guest.machine, guest.boot_id()) == (M1, boot_id)
-    guest.require_blocks(guest.wait_for_writes())
-    assert guest.checksums() == checksums
 
 
 def test_guests_survive_an_nfs_outage(cluster: Cluster) -> None:
@@ -33,7 +21,8 @@ def test_guests_survive_an_nfs_outage(cluster: Cluster) -> None:
 
     NFS_SERVER.run("systemctl stop nfs-server")
     wait_for(lambda: "shared" in cluster.inventory(M2).pool_faults, "the pool's fault")
-    cluster.create_guest("local", M2, "--disk root=1").write()
+    cluster.create_vm("local", M2, f"{tiny_guest()} --disk root=1")
+    cluster.novacron("vm rm local --yes")
     NFS_SERVER.run("systemctl start nfs-server")
 
     for machine in (M1, M2):

@@ -41,12 +41,20 @@ def test_vm_starts_from_its_standby(cluster: Cluster) -> None:
     assert (guest.machine, guest.checksums()) == (M1, checksums)
 
 
-def test_vm_on_nfs_restarts_on_the_other_node(cluster: Cluster) -> None:
-    guest = cluster.create_guest("db", M2, "--disk root=1@shared")
+def test_vm_on_nfs_migrates_live_and_restarts_on_the_other_node(cluster: Cluster) -> None:
+    guest = cluster.create_guest("db", M1, "--disk root=1@shared")
+    checksums, boot_id = guest.write(), guest.boot_id()
     guest.keep_writing()
+
+    cluster.novacron("vm migrate db --to m2")
+
+    guest = cluster.guest("db")
+    assert (guest.machine, guest.boot_id()) == (M2, boot_id)
     written = guest.wait_for_writes()
 
     cluster.lose_node(M2)
 
     wait_for(lambda: cluster.api.vm("db").status.node_name == M1.name, "the HA restart")
-    cluster.guest("db").require_blocks(written)
+    guest = cluster.guest("db")
+    guest.require_blocks(written)
+    assert guest.checksums() == checksums
