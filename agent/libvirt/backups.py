@@ -63,6 +63,8 @@ _CLOSE_PERIOD_S = 0.02
 _HELPER_PREFIX = f"{HELPER_PREFIX}backup-"
 CAPTURE_HELPER_PREFIX = f"{HELPER_PREFIX}capture-"
 _SCRATCH_PREFIX = "novacron-scratch-"
+# A file's name has 255 bytes at most, and an adopted domain's can have nearly as many.
+_NAME_MAX = 63
 _SOCKET_NAME = "novacron-backup.sock"
 # By this name QEMU tells the reader of a disk what has changed.
 _BITMAP = "dirty"
@@ -110,14 +112,7 @@ class LibvirtBackups:
         return self._locks.setdefault(name, asyncio.Lock())
 
     async def begin(self, source: BackupSource) -> OpenDisks:
-        scratch = {
-            disk.name: PoolFile(pool=disk.pool, name=self._own_scratch + disk.files[-1])
-            for disk in source.disks
-        }
-        await self._check_room({file.pool for file in scratch.values()})
-        await self._delete(scratch.values())
-        self._scratch[source.name] = tuple(scratch.values())
-        paths = {disk: await self._path(file) for disk, file in scratch.items()}
+        await self._check_room({disk.pool for disk in source.disks})
         domain = source.name
         if not source.generation:
             domain = await self.start_helper(_HELPER_PREFIX, source.name, source.disks)
@@ -127,6 +122,14 @@ class LibvirtBackups:
                 functools.partial(on_domain, name=domain, generation=source.generation, work=work)
             )
 
+        prefix, suffix = self._own_scratch + source.name[:_NAME_MAX], await on_it(profile_suffix)
+        scratch = {
+            disk.name: PoolFile(pool=disk.pool, name=f"{prefix}.{disk.name}{suffix}")
+            for disk in source.disks
+        }
+        await self._delete(dict.fromkeys((*self._scratch.get(source.name, ()), *scratch.values())))
+        self._scratch[source.name] = tuple(scratch.values())
+        paths = {disk: await self._path(file) for disk, file in scratch.items()}
         prepared = await on_it(functools.partial(_prepare, source=source))
         await self._make_scratch(scratch, prepared.sizes_bytes)
         directory = await on_it(self._directory)
@@ -289,6 +292,15 @@ class LibvirtBackups:
             await self._pools.call(
                 pool, functools.partial(storage.delete_volumes, pool=pool, names=names)
             )
+
+
+def profile_suffix(domain: libvirt.virDomain) -> str:
+    """Return how the names of the files must end that QEMU writes for a backup or a capture.
+
+    When one disk's job ends, libvirt drops all these files from the domain's AppArmor profile. The
+    role `agent` lets QEMU reopen those whose names end with the name of its own profile.
+    """
+    return f".libvirt-{domain.UUIDString()}"
 
 
 def end_helper(connection: libvirt.virConnect, name: str, only: str = "") -> None:

@@ -157,10 +157,7 @@ def _prepare(domain: libvirt.virDomain, source: CaptureSource) -> dict[str, Disk
         why_whole = backups.record_base(domain, based, base)
     finally:
         checkpoints.forget_records(domain)
-    # When one disk is done, libvirt drops all capture files from the domain's AppArmor profile.
-    # The role `agent` lets QEMU reopen those whose names end with the name of its own profile.
-    suffix = f".libvirt-{domain.UUIDString()}"
-    needs = {}
+    needs, suffix = {}, backups.profile_suffix(domain)
     for name, disk in disks.items():
         why = why_whole.get(name, "") if name in based else NO_BASE
         # A guest that discards all its free space changes much, and that takes no room.

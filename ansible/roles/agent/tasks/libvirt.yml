@@ -145,10 +145,10 @@
       {% endfor %}
 
 # AppArmor lets a QEMU use the files of its domain only. libvirt does not count sockets of NBD disks among them,
-# and forgets the files of a standby's capture before QEMU has closed them; their names end with the profile's.
+# and forgets temporary files of backups and standbys before QEMU has closed them; their names end with the profile's.
 # A rule for all directories would triple the time in which each profile is compiled.
 # libvirt's rules include the first file up to Debian 13, and the second one in later releases.
-- name: Let QEMU use the agent's relays to vaults, and its own captures
+- name: Let QEMU use the agent's relays to vaults, and its own temporary files
   ansible.builtin.blockinfile:
     path: /etc/apparmor.d/{{ item }}
     create: true
@@ -158,7 +158,7 @@
     marker: "# {mark} NovaCron"
     block: |
       /run/novacron/disks/* rw,
-      /{data,mnt,srv,var/lib}/**/novacron-capture-*.@{profile_name} rk,
+      /{data,mnt,srv,var/lib}/**/novacron-*.@{profile_name} rk,
   loop:
     - local/abstractions/libvirt-qemu
     - abstractions/libvirt-qemu.d/novacron
