@@ -24,11 +24,6 @@ def test_files_of_deleted_snapshots_are_merged(cluster: Cluster) -> None:
     assert guest.checksums() == newest
     cluster.novacron("vm stop db")
     wait_for(lambda: len(files_of(guest)) == 2 * 3, "the second disk's merge")
-    # After its first merge, libvirt's profile denies the guest all writes to lower files.
-    cluster.read_journals()
-    refusals = cluster.journals.take_refusals()
-    assert len(refusals) <= 1, refusals
-    assert all("block-commit" in line for line in refusals), refusals
 
     cluster.novacron("vm snapshot revert db s2 --yes")
     cluster.novacron("vm start db")

@@ -29,10 +29,13 @@ def next_copy(cluster: Cluster, vm: str) -> StandbyCopyView:
 def test_vm_starts_from_its_standby(cluster: Cluster) -> None:
     guest = cluster.create_guest("db", M2, TWO_DISKS)
     guest.write(0)
-    cluster.novacron("standby create db --vm db --every 90s")
-    next_copy(cluster, "db")
+    cluster.novacron("standby create db --vm db --every 90s --keep 1")
+    first = next_copy(cluster, "db")
+    first_file = f"{first.id}.qcow2"
+    assert first_file in M1.run("ls /var/lib/libvirt/images")
     checksums = guest.write(1)
     assert not next_copy(cluster, "db").why_whole
+    wait_for(lambda: first_file not in M1.run("ls /var/lib/libvirt/images"), "the copies' merge")
 
     cluster.lose_node(M2)
     cluster.novacron("standby start db")
