@@ -13,8 +13,8 @@ import libvirt
 from lxml import etree
 
 from agent.libvirt.facts import ARCHITECTURE
-from agent.libvirt.probe import PROBE_NAME
 
+PROBE_NAME = "novacron-kvm-probe"
 HELPER_PREFIX = "novacron-disks-"
 MERGE_HELPER_PREFIX = f"{HELPER_PREFIX}merge-"
 # QEMU itself needs no more, and its firmware never starts.

@@ -19,6 +19,7 @@ from msgspec import Struct
 from agent.kvm.device import CPU_FILE, KVM_CLASS, diagnose_missing_kvm
 from agent.kvm.probe_guest import Stage, disk_image, stage_of
 from agent.libvirt.connection_pool import is_alive
+from agent.libvirt.disk_domains import PROBE_NAME
 from agent.libvirt.facts import ARCHITECTURE, kvm_is_offered
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import (
@@ -34,7 +35,6 @@ from shared.errors import HypervisorError, PoolAtWork
 from shared.timeouts import TIMEOUT_FACTOR
 from shared.virtualization import KVM, KvmCause, KvmFinding
 
-PROBE_NAME = "novacron-kvm-probe"
 PROBE_DISK = f"{PROBE_NAME}.img"
 
 # With KVM the guest is done after 0.3 s, mostly spent in its BIOS and in QEMU.

@@ -18,6 +18,7 @@ from lxml import etree
 from msgspec import Struct
 
 from agent.libvirt.streams import download, upload
+from agent.libvirt.unlink import is_unlink_denied, unlink_as_root
 from shared.attachments import PoolFile
 from shared.errors import DiskMissing, FieldError, HypervisorError, PoolAtWork
 from shared.inventory import PoolFacts
@@ -174,6 +175,10 @@ def delete(pool: libvirt.virStoragePool, volume: libvirt.virStorageVol) -> None:
     try:
         volume.delete(0)
     except libvirt.libvirtError as error:
+        if is_unlink_denied(error):
+            unlink_as_root(pool.connect(), volume.path())
+            volume.delete(0)  # libvirt forgets a volume whose file is gone
+            return
         if error.get_error_code() != libvirt.VIR_ERR_OPERATION_INVALID or not pool.isActive():
             raise
         raise PoolAtWork(f"pool {pool.name()!r}: {error}") from error

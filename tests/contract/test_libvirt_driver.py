@@ -16,7 +16,8 @@ from msgspec.structs import replace
 
 from agent.hypervisor.port import Hypervisor
 from agent.kvm.probe_guest import Stage
-from agent.libvirt.probe import PROBE_NAME, refusal_of_guest
+from agent.libvirt.disk_domains import PROBE_NAME
+from agent.libvirt.probe import refusal_of_guest
 from agent.libvirt.probe import run_guest as run_guest_of_probe
 from agent.libvirt.storage import ensure_pool
 from shared.cpu_models import EMULATED_LEVELS, QEMU64
