@@ -71,6 +71,7 @@ from shared.relay.credentials import TlsFiles
 from shared.reload import Reload
 from shared.systemd import Systemd
 from shared.tasks import run_until_asked_to_stop
+from shared.timeouts import TIMEOUT_FACTOR
 from shared.tls import load_material
 from shared.version import VERSION
 
@@ -119,7 +120,8 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
     windows, points = Windows(), PointFolder(metrics_directory(config.data_dir))
     metrics = Metrics(CollectorRegistry(), replica=config.name, version=VERSION, windows=windows)
     store = TimedStore(
-        connect(config.etcd.endpoints, etcd_tls(config.etcd.tls)), metrics.etcd_request
+        connect(config.etcd.endpoints, etcd_tls(config.etcd.tls), TIMEOUT_FACTOR),
+        metrics.etcd_request,
     )
     peers = PeerDialler(tls)
     encryptor = read_key_ring(config.sealing)

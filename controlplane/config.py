@@ -17,6 +17,7 @@ from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.store.port import ETCD_QUOTA_BYTES
 from controlplane.telemetry.prometheus_query import PrometheusSettings
 from shared.config import Address, LogLevel, Url
+from shared.timeouts import TIMEOUT_FACTOR
 
 DEFAULT_CONFIG = Path("/etc/novacron/controlplane.toml")
 
@@ -96,7 +97,7 @@ class ControlPlaneConfig(Struct, frozen=True, kw_only=True, forbid_unknown_field
     bootstrap: BootstrapConfig
     enrolment: EnrolmentConfig | None = None
     sealing: SealingConfig | None = None
-    election: ElectionSettings = ElectionSettings()
+    election: ElectionSettings = ElectionSettings().stretched(TIMEOUT_FACTOR)
     sessions: AgentSessionSettings = AgentSessionSettings()
     scheduler: SchedulerSettings = SchedulerSettings()
     migrations: MigrationLimits = MigrationLimits()

@@ -59,6 +59,15 @@ class ElectionSettings(Struct, frozen=True, kw_only=True):
     # or be moving to another member of etcd.
     follower_look_s: float = 1.0
 
+    def stretched(self, factor: int) -> ElectionSettings:
+        """Return longer times in the same ratio. Replicas may differ: etcd times each lease."""
+        return replace(
+            self,
+            lease_ttl_s=self.lease_ttl_s * factor,
+            renew_period_s=self.renew_period_s * factor,
+            suspend_after_s=self.suspend_after_s * factor,
+        )
+
 
 class SteppedDown(LeadershipLost):
     """The holder of the term was asked to give it up."""

@@ -2,7 +2,8 @@
 
 Only a limit on how long a process waits for slow work may be stretched. Processes of one cluster
 can have different factors, so no time from which one of them concludes what another has done may
-be: leases, heartbeats, fencing, and the waits before a VM starts elsewhere.
+be: heartbeats, fencing, and the waits before a VM starts elsewhere. The leader's lease is no such
+time, because etcd ends it after the time that its holder has asked for.
 
 The factor is read once, as this module is loaded, so that limits stay constants. Relay processes
 load it too, so it needs only the standard library.

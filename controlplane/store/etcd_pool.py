@@ -14,6 +14,7 @@ import random
 from collections.abc import AsyncGenerator, Sequence
 
 from msgspec import structs
+from msgspec.structs import astuple
 
 from controlplane.store import etcd_watch, keys
 from controlplane.store.etcd_grpc import EtcdTls, GrpcMember
@@ -72,10 +73,14 @@ DEFRAGMENT_S = 180.0
 AWAY = "has an alarm, and is unreachable or missing in this replica's configuration"
 
 
-def connect(endpoints: Sequence[str], tls: EtcdTls | None) -> EtcdStore:
-    """Return the store of the cluster at ``host:port`` endpoints; call it in a running loop."""
+def connect(endpoints: Sequence[str], tls: EtcdTls | None, factor: int = 1) -> EtcdStore:
+    """Return the store of the cluster at ``host:port`` endpoints; call it in a running loop.
+
+    ``factor`` multiplies the time limits of calls. A call that times out proves nothing either way.
+    """
     members = [GrpcMember(endpoint, tls) for endpoint in endpoints]
-    return EtcdStore(members, random.Random())
+    limits = Limits(*(limit_s * factor for limit_s in astuple(Limits())))
+    return EtcdStore(members, random.Random(), limits)
 
 
 class EtcdStore:

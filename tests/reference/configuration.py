@@ -50,8 +50,10 @@ sudo systemctl edit novacron-agent           # add Environment={VARIABLE}=5 unde
 - **Stretched:** calls to libvirt, storage pools, guest agents and vaults; the leader's calls to
   agents; steps of migrations, backups and restores; how long a guest may stay frozen or paused for
   a snapshot or a disk move; the KVM probe; the start of `novacron up`; the command's waits.
-- **Never stretched:** heartbeats, fencing, the waits before a VM starts on another node, leader
-  election, calls to etcd, and times that you set, such as `--timeout`.
+  So are a replica's calls to etcd and, without an `[election]` section, the leader's lease: a
+  failed leader is replaced that much later.
+- **Never stretched:** heartbeats, fencing, the waits before a VM starts on another node, the
+  revocation of tokens, and times that you set, such as `--timeout`.
 
 So processes with different factors are safe together; the one with the lower factor gives up first.
 """

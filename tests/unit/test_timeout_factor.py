@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from controlplane.cli.core.terminal import Terminal
 from controlplane.cli.main import run
+from controlplane.election import ElectionSettings
 from shared.config import load_config
 from shared.errors import ConfigInvalid
 from shared.timeouts import VARIABLE, read_factor
@@ -77,6 +78,12 @@ def test_the_factor_stretches_waits_for_slow_work_and_reaches_the_programs_of_up
     found = json.loads(printed)
     assert found.pop(passed_on)[VARIABLE] == "3"
     assert {name: str(value) for name, value in found.items()} == STRETCHED | FIXED
+
+
+def test_a_stretched_leader_still_suspends_its_writes_before_its_lease_ends() -> None:
+    settings = ElectionSettings().stretched(10)
+
+    assert (settings.lease_ttl_s, settings.suspend_after_s, settings.renew_period_s) == (50, 30, 10)
 
 
 def test_no_module_on_whose_timing_safety_rests_uses_the_factor() -> None:
