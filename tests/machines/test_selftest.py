@@ -40,6 +40,9 @@ def test_selftest_names_the_remedy_for_root_squash(cluster: Cluster) -> None:
     NFS_SERVER.run("exportfs -r")
     for machine in NODES:
         cluster.wait_for_node(machine)
+    # These refusals are the NFS server's.
+    cluster.read_journals()
+    assert [line for line in cluster.journals.take_refusals() if "write-test" not in line] == []
 
 
 def test_selftest_names_the_remedy_for_a_blocked_migration_port(cluster: Cluster) -> None:
