@@ -119,10 +119,8 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
     history = History(history_file(config.data_dir), history_thread, archive)
     windows, points = Windows(), PointFolder(metrics_directory(config.data_dir))
     metrics = Metrics(CollectorRegistry(), replica=config.name, version=VERSION, windows=windows)
-    store = TimedStore(
-        connect(config.etcd.endpoints, etcd_tls(config.etcd.tls), TIMEOUT_FACTOR),
-        metrics.etcd_request,
-    )
+    etcd = connect(config.etcd.endpoints, etcd_tls(config.etcd.tls), TIMEOUT_FACTOR)
+    store = TimedStore(etcd, metrics.etcd_request)
     peers = PeerDialler(tls)
     encryptor = read_key_ring(config.sealing)
     agents_ca = b"" if issuer is None else issuer.agents_ca

@@ -251,6 +251,8 @@ def test_only_wiring_reads_the_environment() -> None:
         "agent/__main__.py",
         "controlplane/__main__.py",
         "controlplane/cli/main.py",
+        # Time limits are constants, so their factor is read as modules load.
+        "shared/timeouts.py",
         "standalone/login.py",
         "vault/__main__.py",
         # borg reads its settings there.

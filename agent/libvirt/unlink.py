@@ -8,12 +8,11 @@ undefined. The helper never starts; one that a crash has left is replaced by the
 
 from __future__ import annotations
 
-import uuid
-
 import libvirt
 from lxml import etree
 
 from agent.libvirt.disk_domains import HELPER_PREFIX, helper_xml
+from shared.ids import domain_uuid
 
 
 def is_unlink_denied(error: libvirt.libvirtError) -> bool:
@@ -23,9 +22,9 @@ def is_unlink_denied(error: libvirt.libvirtError) -> bool:
 
 def unlink_as_root(connection: libvirt.virConnect, path: str) -> None:
     """Delete a file, if it exists. Blocks. Raises libvirtError."""
-    identity = uuid.uuid5(uuid.NAMESPACE_URL, path)
+    identity = domain_uuid(path)
     root = etree.fromstring(helper_xml(f"{HELPER_PREFIX}unlink-{identity}", ()))
-    etree.SubElement(root, "uuid").text = str(identity)
+    etree.SubElement(root, "uuid").text = identity
     etree.SubElement(etree.SubElement(root, "features"), "acpi")
     (boot,) = root.iterfind("os")
     etree.SubElement(boot, "loader", type="pflash", readonly="yes").text = "/nonexistent"
