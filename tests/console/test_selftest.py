@@ -24,10 +24,10 @@ def test_a_selftest_runs_from_the_page_and_its_report_can_be_downloaded(open_pag
 
         page.get_by_role("button", name="Run self-test").click()
 
-        expect(page.get_by_role("heading", name="Succeeded")).to_be_visible(timeout=RUN_MS)
+        expect(page.get_by_role("heading", name="Done")).to_be_visible(timeout=RUN_MS)
         expect(page.get_by_role("row").nth(1)).to_contain_text("n1default")
         expect(page.get_by_text("Skipped migrate: no other node that takes VMs")).to_be_visible()
-        assert barriers(page) == []
+        assert barriers(page) == {}
         with page.expect_download() as download:
             page.get_by_role("link", name="Download report").click()
         assert json.loads(Path(download.value.path()).read_text())["state"] == "succeeded"
