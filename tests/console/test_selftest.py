@@ -31,4 +31,5 @@ def test_a_selftest_runs_from_the_page_and_its_report_can_be_downloaded(open_pag
         with page.expect_download() as download:
             page.get_by_role("link", name="Download report").click()
         assert json.loads(Path(download.value.path()).read_text())["state"] == "succeeded"
-        page.close()
+        # The download has a connection of its own, which must not outlive the server.
+        page.context.close()
