@@ -148,8 +148,9 @@ async def test_cluster_admin_lists_objects_of_one_tenant_or_of_all() -> None:
         async with here.client("cluster-admin", tenant) as client:
             for path in ("vms", "images", "volumes", "templates", "ssh-keys", "service-accounts"):
                 page = (await client.get(f"{BASE}/{path}")).raise_for_status().json()
-                own = (item for item in page["items"] if item.get("tenant") != "default")
-                assert {item["name"].partition("-")[0] for item in own} == expected
+                # All tenants see the images of the tenant default, which has the self-test's.
+                shown = expected | {"selftest"} if path == "images" else expected
+                assert {item["name"].partition("-")[0] for item in page["items"]} == shown
             for path in ("operations", "migrations", "events", "audit-records"):
                 texts = [text async for text in pages(client, f"{BASE}/{path}")]
                 known = {name for name, id_ in here.tenants.items() if id_ in "".join(texts)}
