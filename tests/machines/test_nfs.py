@@ -6,7 +6,6 @@ import pytest
 
 from tests.machines.cluster import Cluster
 from tests.machines.emulator import M1, M2, wait_for
-from tests.machines.guests import tiny_guest
 from tests.machines.snapshots import EXPORT, NFS_SERVER
 
 pytestmark = pytest.mark.machines
@@ -21,8 +20,7 @@ def test_guests_survive_an_nfs_outage(cluster: Cluster) -> None:
 
     NFS_SERVER.run("systemctl stop nfs-server")
     wait_for(lambda: "shared" in cluster.inventory(M2).pool_faults, "the pool's fault")
-    cluster.create_vm("local", M2, f"{tiny_guest()} --disk root=1")
-    cluster.novacron("vm rm local --yes")
+    cluster.create_guest("local", M2, "--disk root=1").write()
     NFS_SERVER.run("systemctl start nfs-server")
 
     for machine in (M1, M2):
