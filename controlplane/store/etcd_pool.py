@@ -14,7 +14,6 @@ import random
 from collections.abc import AsyncGenerator, Sequence
 
 from msgspec import structs
-from msgspec.structs import astuple
 
 from controlplane.store import etcd_watch, keys
 from controlplane.store.etcd_grpc import EtcdTls, GrpcMember
@@ -79,7 +78,7 @@ def connect(endpoints: Sequence[str], tls: EtcdTls | None, factor: int = 1) -> E
     ``factor`` multiplies the time limits of calls. A call that times out proves nothing either way.
     """
     members = [GrpcMember(endpoint, tls) for endpoint in endpoints]
-    limits = Limits(*(limit_s * factor for limit_s in astuple(Limits())))
+    limits = Limits(*(limit_s * factor for limit_s in structs.astuple(Limits())))
     return EtcdStore(members, random.Random(), limits)
 
 
