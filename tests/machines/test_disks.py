@@ -29,6 +29,13 @@ def test_files_of_deleted_snapshots_are_merged(cluster: Cluster) -> None:
     cluster.novacron("vm start db")
     assert cluster.guest("db").checksums() == checksums[2]
 
+    cluster.novacron("vm stop db")
+    for name in ("s0", "s2"):
+        cluster.novacron(f"vm snapshot rm db {name} --yes")
+    wait_for(lambda: len(files_of(guest)) <= 2 * 2, "the merges of the stopped VM")
+    cluster.novacron("vm start db")
+    assert cluster.guest("db").checksums() == checksums[2]
+
 
 def test_disk_moves_to_nfs_while_its_guest_writes(cluster: Cluster) -> None:
     guest = cluster.create_guest("db", M2, TWO_DISKS)
