@@ -9,7 +9,7 @@ from msgspec import Struct
 from shared.model import DEFAULT_TENANT, Record
 from shared.open_enum import OpenEnum
 from shared.placement_policies import PlacementPolicy
-from shared.quotas import Quota
+from shared.quota_limits import Quota
 
 # The key of an account's role in the whole cluster; its other roles are by tenant.
 WHOLE_CLUSTER = ""

@@ -12,11 +12,11 @@ from urllib.parse import urlsplit
 from msgspec import Meta, Struct, field
 
 from shared.hardware import DiskBus, NicModel
+from shared.import_sources import DiskToCopy, SourcePlace
 from shared.mac_addresses import MacText
 from shared.model import NICS_MAX, Record, VmSpec
 from shared.names import Name, Reference
 from shared.open_enum import OpenEnum
-from shared.source_calls import DiskToCopy, SourcePlace
 from shared.spec_parts import Firmware
 
 SOURCES_MAX = 200

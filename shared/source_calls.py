@@ -10,20 +10,13 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from shared.import_sources import DiskToCopy, SourcePlace
 from shared.source_vms import FoundVm, OldGuest
 
 # The epoch and the revision of the records from which a replica has decided a request. The vault
 # carries out none for a VM after it has seen a later one: an order to start an old guest that
 # was delayed must not arrive after the new guest got its right.
 Decided = tuple[int, int]
-
-
-class SourcePlace(Struct, frozen=True, kw_only=True):
-    """``source`` is its id. ``host_key`` is as in known_hosts: its type, a space, and base64."""
-
-    source: str
-    url: str
-    host_key: str
 
 
 class ReadHostKey(Struct, frozen=True, kw_only=True, tag="read_host_key"):
@@ -80,17 +73,6 @@ class ReleaseGuest(Struct, frozen=True, kw_only=True, tag="release_guest"):
     decided: Decided
     start: bool
     autostart: bool = False
-
-
-class DiskToCopy(Struct, frozen=True, kw_only=True, gc=False):
-    """``name`` is that of the disk here, ``ref`` that in the definition at the source.
-
-    The copy has ``size_bytes``: zeros follow the end of a smaller disk, and a larger one fails.
-    """
-
-    name: str
-    ref: str
-    size_bytes: int
 
 
 class CopyDisks(Struct, frozen=True, kw_only=True, tag="copy_disks"):

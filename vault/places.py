@@ -6,7 +6,7 @@ import os.path
 import re
 
 from shared.errors import FieldError, ValidationFailed
-from shared.source_calls import DiskToCopy
+from shared.import_sources import DiskToCopy
 
 FILE = "file://"
 SSH = "ssh://"

@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 from shared import durable_files
 from shared.errors import FieldError, SourceUnreachable, Unavailable, ValidationFailed
-from shared.source_calls import HostKeyRead, SourcePlace
+from shared.import_sources import SourcePlace
+from shared.source_calls import HostKeyRead
 from vault.engine.order_types import Route
 from vault.engines import KEY_NAME, SSH_LIMITS, make_missing_key
 from vault.places import check_ids

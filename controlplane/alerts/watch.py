@@ -12,11 +12,10 @@ import enum
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from msgspec import Struct
-
 from controlplane.alerts.alert import NO_LEADER, subject_of
 from controlplane.alerts.judge import Fault, Judge
 from controlplane.alerts.rules import RULE_BY_NAME, RULES, AlertRule, Reduction, Subject
+from controlplane.ports.faults import FaultReport, SeenFault
 from controlplane.telemetry.figure_table import FigureTable
 from shared.alerts import ALERTS_OF_RULE_MAX, Alert
 from shared.clock import Clock
@@ -30,22 +29,6 @@ _SENT = frozenset(rule.name for rule in RULES if rule.each_its_own and rule.name
 
 # A rule's name, and its subject.
 Key = tuple[str, Subject]
-
-
-class SeenFault(Struct, frozen=True):
-    """A fault, and how long it has lasted."""
-
-    rule: str
-    subject: tuple[str, ...]
-    value: float
-    lasted_s: float
-
-
-class FaultReport(Struct, frozen=True):
-    """What only one replica knows: faults, and the ids of the alerts whose fault is over."""
-
-    faults: tuple[SeenFault, ...] = ()
-    over: tuple[str, ...] = ()
 
 
 class FaultState(enum.Enum):

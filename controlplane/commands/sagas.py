@@ -297,3 +297,21 @@ def _marked(
 
 def _put(transaction: Transaction, operation: Operation) -> None:
     transaction.put(replace(operation, updated_at=transaction.now))
+
+
+def note(text: str) -> Effect:
+    """Tell the user in the operation what is left to do."""
+
+    def effect(transaction: Transaction, operation: Operation) -> Operation:
+        return replace(operation, notes=(*operation.notes, text))
+
+    return effect
+
+
+def note_delay(why: str) -> Effect:
+    """Say in the operation what the backup waits for; empty once it goes on."""
+
+    def effect(transaction: Transaction, operation: Operation) -> Operation:
+        return replace(operation, notes=(why,) if why else ())
+
+    return effect

@@ -217,3 +217,8 @@ def check_spec(records: KnowsCluster, spec: VmSpec) -> None:
 def _behind(pointer: str, code: str, who: str, version: str) -> FieldError:
     is_version = f"{who} is {version}" if version else f"{who} has never reported its version"
     return FieldError(pointer, code, f"{is_version}; upgrade it to {VERSION} or newer")
+
+
+def require_sign_on(records: KnowsCluster) -> None:
+    """Raise UpgradeUnfinished while the previous release may lead."""
+    require_level(records, STORAGE_LEVEL, "identity providers")

@@ -15,12 +15,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.ovn.wiring import Switch, SwitchPort, Wiring
+from controlplane.services.node.nodes import ovn_vm_count
 from controlplane.state import ClusterState
 from shared.migration import MigrationStage
 from shared.model import Node, Vm
 from shared.networks import Network
 from shared.ovn import is_older
-from shared.vm_properties import ovn_nics
 
 _ON_BOTH_NODES = frozenset(
     {MigrationStage.PREPARE, MigrationStage.TRANSFER, MigrationStage.ABORT, MigrationStage.LOOK}
@@ -120,18 +120,6 @@ def tunnels_of(state: ClusterState) -> dict[str, str]:
         for node in nodes
         if node.inventory and node.inventory.ovn and is_admitted(state, node)
     }
-
-
-def ovn_vm_count(state: ClusterState, node: Node) -> int:
-    """Return how many VMs in overlay networks a node has or is getting, running or not."""
-    vms = (stored.record for stored in state.vms_on(node.id))
-    return sum(ovn_nics(vm) > 0 and not _has_left(vm, node) for vm in vms)
-
-
-def _has_left(vm: Vm, node: Node) -> bool:
-    """Return whether one of a VM's nodes only has to clean up after it."""
-    status = vm.status
-    return node.id != status.node and status.migration is None and status.unproven is None
 
 
 def nodes_cut_off_by(state: ClusterState, release: str) -> list[str]:

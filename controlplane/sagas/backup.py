@@ -18,13 +18,11 @@ from controlplane.commands.backup.backups import (
     journal_of,
     kept_checkpoints,
     no_backup_slot,
-    note_delay,
     note_opened,
     read_everything,
-    reason_to_wait,
 )
-from controlplane.commands.sagas import unchanged
-from controlplane.commands.vm.backup_claims import free_vm
+from controlplane.commands.sagas import note_delay, unchanged
+from controlplane.commands.vm.backup_claims import free_vm, reason_to_wait
 from controlplane.sagas.context import (
     AlreadyComplete,
     Done,

@@ -10,7 +10,6 @@ import contextlib
 from collections.abc import Iterator
 from datetime import timedelta
 
-from controlplane.commands.backup.restores import note
 from controlplane.commands.clone.clones import (
     CLONE,
     bind,
@@ -28,7 +27,7 @@ from controlplane.commands.clone.clones import (
     release_clone,
 )
 from controlplane.commands.clone.temporary_snapshots import temporary_snapshot
-from controlplane.commands.sagas import unchanged
+from controlplane.commands.sagas import note, unchanged
 from controlplane.sagas.context import (
     Done,
     Outcome,

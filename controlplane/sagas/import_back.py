@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from controlplane.commands.backup.backups import note_delay
 from controlplane.commands.imports.copies import note_failure
 from controlplane.commands.imports.standing import BACK, why_no_return
 from controlplane.commands.imports.way_back import (
@@ -21,6 +20,7 @@ from controlplane.commands.imports.way_back import (
     why_not_ended,
 )
 from controlplane.commands.rest import LATE_START_MAX
+from controlplane.commands.sagas import note_delay
 from controlplane.sagas.context import (
     Done,
     Outcome,

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from controlplane.commands.backup.backups import journal_of, note_delay
+from controlplane.commands.backup.backups import journal_of
 from controlplane.commands.imports.copies import add_copy, no_copy_slot, note_failure, take_slot
 from controlplane.commands.imports.standing import COPY
+from controlplane.commands.sagas import note_delay
 from controlplane.sagas.context import Done, Outcome, Saga, Step, StepContext, StepFailed, Writes
 from controlplane.sagas.source_work import Visit, is_waiting, waited_for
 from controlplane.sagas.vault_work import look_again

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from controlplane.commands.backup.backups import note_delay
 from controlplane.commands.backup.restores import FETCH, FOLLOW, PLACE, journal_of
 from controlplane.commands.imports.standing import START, why_unstoppable
 from controlplane.commands.imports.starts import (
@@ -22,7 +21,7 @@ from controlplane.commands.imports.starts import (
     touch,
     went_off,
 )
-from controlplane.commands.sagas import unchanged
+from controlplane.commands.sagas import note_delay, unchanged
 from controlplane.sagas.context import (
     Done,
     Outcome,

@@ -24,12 +24,11 @@ from controlplane.commands.backup.restores import (
     copy_disks,
     give_up,
     journal_of,
-    note,
     release_vm,
     release_volume,
     slot_taken,
 )
-from controlplane.commands.sagas import unchanged
+from controlplane.commands.sagas import note, unchanged
 from controlplane.commands.vm.backup_claims import free_vm
 from controlplane.sagas.context import (
     AlreadyComplete,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import TypeVar
 
-from controlplane.commands.backup.backups import note_delay
 from controlplane.commands.imports.standing import NO_ANSWER, archived, import_id_of, source_of
+from controlplane.commands.sagas import note_delay
 from controlplane.sagas.context import Outcome, StepContext, StepFailed, Writes
 from controlplane.sagas.vault_work import ask_vault, look_again, vault_of
 from shared.codec import to_json

@@ -5,8 +5,7 @@ from __future__ import annotations
 import itertools
 from datetime import timedelta
 
-from controlplane.commands.backup.restores import note
-from controlplane.commands.sagas import unchanged
+from controlplane.commands.sagas import note, unchanged
 from controlplane.commands.standby.starts import (
     STANDBY_START,
     Confirmed,

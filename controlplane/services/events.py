@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from controlplane.services.authentication import still_holds
 from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.history.event_filters import event_kinds, kind_errors
 from controlplane.services.history.event_range import (
     EventRange,
     check_reach,
@@ -16,7 +17,6 @@ from controlplane.services.history.event_range import (
     range_after,
 )
 from controlplane.services.object_feed import permission_of, resumed_revision
-from controlplane.services.outbound.selection import event_kinds, kind_errors
 from controlplane.services.pages import walk
 from controlplane.services.revisions import epoch_of, present, seq_after
 from controlplane.services.schemas.requests import EventQuery

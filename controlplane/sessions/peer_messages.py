@@ -12,9 +12,9 @@ from datetime import date
 
 from msgspec import Struct
 
-from controlplane.alerts.watch import FaultReport
 from controlplane.commands.forwardable import Forwardable
 from controlplane.commands.preconditions import Expected, RequestKey
+from controlplane.ports.faults import FaultReport
 from controlplane.telemetry.progress import ProgressFrame
 from controlplane.telemetry.quarter_hours import QuarterTotal
 from controlplane.telemetry.windows import Rates, Series

@@ -11,6 +11,7 @@ import base64
 from msgspec.structs import replace
 
 from shared.errors import SourceFailed, SourceUnreachable, StateConflict
+from shared.import_sources import SourcePlace
 from shared.source_calls import (
     Decided,
     GuestsSeen,
@@ -22,7 +23,6 @@ from shared.source_calls import (
     ReleaseGuest,
     ShutDownGuest,
     SourceAnswer,
-    SourcePlace,
     VmsFound,
 )
 from shared.source_vms import FoundVm, OldGuest, OldPower

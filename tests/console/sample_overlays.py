@@ -17,7 +17,7 @@ from shared.inventory import BridgeFacts
 from shared.model import BootSpec, NicSpec, Node, Power, Vm, VmSpec
 from shared.networks import Network
 from shared.ovn import OvnFacts
-from shared.quotas import Quota
+from shared.quota_limits import Quota
 from shared.vm_properties import CONNECTED
 from tests.unit.api_world import World
 

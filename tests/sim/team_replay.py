@@ -11,7 +11,7 @@ from msgspec import Struct
 from shared.identity import WHOLE_CLUSTER, Role, Tenant, User
 from shared.model import ApiKey, Cluster, Record, Vm
 from shared.networks import Network
-from shared.quotas import Quota
+from shared.quota_limits import Quota
 from shared.standbys import StandbySeries
 from shared.vm_properties import fallback_size, is_deleted
 from shared.volumes import Volume

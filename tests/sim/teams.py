@@ -44,7 +44,8 @@ from controlplane.tokens import Token, digest
 from shared.errors import NovacronError, Unavailable
 from shared.identity import Role, Tenant
 from shared.model import DEFAULT_TENANT, ApiKey, BootSpec, DiskSpec, Power, VmSpec
-from shared.quotas import MEASURES, Quota
+from shared.quota_limits import Quota
+from shared.quotas import MEASURES
 from shared.vm_properties import is_deleted
 from tests.sim.client import Client, has_missed_something, use, write
 from tests.sim.cluster import SimCluster

@@ -33,7 +33,7 @@ from shared.model import (
     VmSpec,
     VmStatus,
 )
-from shared.quotas import Quota
+from shared.quota_limits import Quota
 from shared.standby_starts import Salvage, StandbyStart
 from shared.volumes import Volume
 from tests.sim.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport

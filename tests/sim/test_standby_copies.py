@@ -27,7 +27,7 @@ from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm, delete_vm
 from shared.errors import QuotaExceeded
 from shared.model import DEFAULT_TENANT, BootSpec, DiskSpec, Node, OperationState, VmSpec
-from shared.quotas import Quota
+from shared.quota_limits import Quota
 from shared.standbys import StandbySeries
 from shared.states import VmAction
 from tests.sim.bench import ADMIN

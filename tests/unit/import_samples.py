@@ -5,10 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from shared.hardware import DiskBus, NicModel
+from shared.import_sources import DiskToCopy
 from shared.import_work import Hold, OldSelf
 from shared.imports import AddedNic, Blueprint, Choices, Import, ImportSource, Runs
 from shared.model import DiskSpec, NicSpec, VmSpec
-from shared.source_calls import DiskToCopy
 from shared.source_vms import FoundDisk, FoundNic, FoundVm
 from shared.spec_parts import Firmware
 from shared.units import GIB

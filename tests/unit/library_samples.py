@@ -47,7 +47,7 @@ from shared.node_faults import NodeFault, NodeFaultKind, ReportedFault
 from shared.ovn import OvnNetwork, OvnService, OvnState
 from shared.placement_policies import PlacementPolicy, SpareNodes
 from shared.protocol import FilesKept, FilesToDelete
-from shared.quotas import Quota
+from shared.quota_limits import Quota
 from shared.rebalance_settings import RebalanceMode, RebalanceSettings, Relief
 from shared.recommendations import Dismissal, Dismissals
 from shared.restores import Restored

@@ -13,10 +13,10 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import fields
 
-from controlplane.alerts.watch import FaultReport, SeenFault
 from controlplane.commands.preconditions import Expected, RequestKey
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.vms import CreateVm
+from controlplane.ports.faults import FaultReport, SeenFault
 from controlplane.sessions import peer_messages
 from controlplane.telemetry.progress import Progress, ProgressFrame
 from controlplane.telemetry.quarter_hours import QuarterTotal

@@ -17,7 +17,8 @@ from shared.adoption import Adoption, AdoptionStage
 from shared.attachments import DiskOrigin
 from shared.identity import default_tenant
 from shared.model import ObservedPower, Record, Vm
-from shared.quotas import MEASURES, Quota, amounts_of
+from shared.quota_limits import Quota
+from shared.quotas import MEASURES, amounts_of
 from tests.unit.api_world import BORN
 from tests.unit.test_api_restores import V1, Cell, faults
 

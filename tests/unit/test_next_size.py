@@ -28,7 +28,8 @@ from shared.model import DEFAULT_TENANT, NodeState, ObservedPower, Power
 from shared.next_size import NextSize, Postponed
 from shared.problems import problem
 from shared.protocol import VmReport
-from shared.quotas import MEASURES, Quota
+from shared.quota_limits import Quota
+from shared.quotas import MEASURES
 from shared.states import VmAction
 from tests.unit.api_world import SYSTEM, new_vm
 from tests.unit.balancer_world import EveryNode

@@ -27,7 +27,8 @@ from shared.errors import NovacronError, QuotaExceeded
 from shared.identity import default_tenant
 from shared.model import DEFAULT_TENANT, ApiKey, DiskSpec, NicSpec, ObservedPower
 from shared.networks import Network
-from shared.quotas import COUNTED, MEASURES, NOTHING, Quota, added, amounts_of
+from shared.quota_limits import Quota
+from shared.quotas import COUNTED, MEASURES, NOTHING, added, amounts_of
 from tests.unit.api_world import World, new_vm
 from tests.unit.core_world import BORN, LEADER, USER, CoreWorld, spec
 from tests.unit.test_commands_adoption import adopt

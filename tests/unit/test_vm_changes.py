@@ -15,7 +15,7 @@ from shared.identity import Role
 from shared.migration import MigrationClaim, MigrationStage
 from shared.model import DEFAULT_TENANT, Cluster, ObservedPower, Vm
 from shared.protocol import VmReport
-from shared.quotas import Quota
+from shared.quota_limits import Quota
 from tests.unit.api_world import SYSTEM, World, new_vm
 from tests.unit.tenant_world import make_user, token_of
 

@@ -19,7 +19,8 @@ from typing import TypeVar
 import psutil
 
 from shared.errors import Unavailable
-from shared.source_calls import HostKeyRead, ReadHostKey, SourcePlace
+from shared.import_sources import SourcePlace
+from shared.source_calls import HostKeyRead, ReadHostKey
 from shared.vault import VaultRequest
 from tests.vault.vault_process import VaultProcess
 

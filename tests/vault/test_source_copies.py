@@ -15,16 +15,8 @@ import pytest
 from msgspec.structs import replace
 
 from shared.backups import Backup, BackupMode
-from shared.source_calls import (
-    CopyDisks,
-    DiskToCopy,
-    GuestsSeen,
-    ListVms,
-    LookAtGuests,
-    ReleaseGuest,
-    SourcePlace,
-    VmsFound,
-)
+from shared.import_sources import DiskToCopy, SourcePlace
+from shared.source_calls import CopyDisks, GuestsSeen, ListVms, LookAtGuests, ReleaseGuest, VmsFound
 from shared.source_vms import OldPower
 from shared.vault import (
     Accepted,

@@ -13,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from shared.errors import SourceFailed, SourceUnreachable, StateConflict, Unavailable
+from shared.import_sources import SourcePlace
 from shared.source_calls import (
     GuestsSeen,
     HostKeyRead,
@@ -22,7 +23,6 @@ from shared.source_calls import (
     ReadHostKey,
     ReleaseGuest,
     ShutDownGuest,
-    SourcePlace,
     VmsFound,
 )
 from shared.source_vms import OldGuest, OldPower

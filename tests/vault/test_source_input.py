@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from shared.errors import ValidationFailed
-from shared.source_calls import SourcePlace
+from shared.import_sources import SourcePlace
 from tests.source_tree import files, imports, nodes, text
 from vault.source_answers import decode_guests, decode_vms
 from vault.source_routes import SourceRoutes, SourceUrl, parse_url

@@ -9,16 +9,15 @@ from pathlib import Path
 import pytest
 
 from shared.errors import SourceFailed
+from shared.import_sources import DiskToCopy, SourcePlace
 from shared.source_calls import (
     CopyDisks,
-    DiskToCopy,
     GuestsSeen,
     ListVms,
     LockGuest,
     LookAtGuests,
     ReleaseGuest,
     ShutDownGuest,
-    SourcePlace,
     VmsFound,
 )
 from shared.source_vms import FoundVm, OldGuest, OldPower

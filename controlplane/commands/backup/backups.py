@@ -18,7 +18,7 @@ from controlplane.commands.operations import put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
-from controlplane.commands.vm.backup_claims import free_vm
+from controlplane.commands.vm.backup_claims import free_vm, reason_to_wait
 from shared.backup_orders import BackupWork
 from shared.backup_work import BackupClaim, BackupJournal
 from shared.backups import (
@@ -38,10 +38,8 @@ from shared.vm_properties import (
     AS_RECORDED,
     condition,
     data_elsewhere,
-    disks_change,
     is_watched,
     may_have_run,
-    may_run_elsewhere,
     unknown_node,
     unrecorded_data,
 )
@@ -121,20 +119,6 @@ def backup_blocker(vm: Vm) -> str:
     if vm.spec.power is Power.STOPPED and (why := data_elsewhere(vm)):
         # QEMU would open the recorded files.
         return f"its latest data can be read only while it runs: {why}"
-    return ""
-
-
-def reason_to_wait(vm: Vm) -> str:
-    """Return what a VM's backup has to wait for; empty if it can begin."""
-    status = vm.status
-    if status.backup is not None:
-        return f"{status.backup.operation} works on the VM's disks"
-    if status.migration is not None:
-        return f"{status.migration.operation} migrates the VM"
-    if disks_change(vm):
-        return "the VM's disks are being changed"
-    if status.node is None or may_run_elsewhere(vm):
-        return "the VM's node is not settled"
     return ""
 
 
@@ -251,15 +235,6 @@ def note_opened(opened: BackupWork) -> Effect:
         if has_level(transaction, TOPOLOGY_LEVEL):
             journal = replace(journal, missing_disks=opened.missing_disks)
         return replace(operation, saga=replace(journal, quiesced=opened.quiesced))
-
-    return effect
-
-
-def note_delay(why: str) -> Effect:
-    """Say in the operation what the backup waits for; empty once it goes on."""
-
-    def effect(transaction: Transaction, operation: Operation) -> Operation:
-        return replace(operation, notes=(why,) if why else ())
 
     return effect
 

@@ -25,19 +25,19 @@ from controlplane.commands.vm.disks import (
     AttachVolume,
     changeable,
 )
+from controlplane.commands.vm.lazy_disks import with_own_files
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
-from shared.attachments import DiskFiles, PoolFile
+from shared.attachments import PoolFile
 from shared.backup_work import BackupClaim, RestoredDisk, RestoreJournal
 from shared.backups import Backup, BackupSeries, lack_of, series_id
 from shared.errors import NameTaken, StateConflict
 from shared.model import (
-    DisksBefore,
     Operation,
     Power,
     Record,
     Vm,
 )
-from shared.vm_properties import files_of, first_file, next_file
+from shared.vm_properties import first_file
 from shared.volumes import Volume
 
 R = TypeVar("R", bound=Record)
@@ -239,25 +239,6 @@ def copy_disks(transaction: Transaction, operation: Operation) -> Operation:
     return replace(operation, saga=replace(journal_of(operation), copied=vm.disks.change))
 
 
-def with_own_files(vm: Vm) -> Vm:
-    """Return a VM whose lazily fetched disks follow into files of their own."""
-    change = vm.disks.change + 1
-    disks = {disk.name: disk for disk in vm.spec.disks}
-    recorded = {each.disk for each in vm.disks.files}
-    files: list[DiskFiles] = []
-    discarded = list(vm.disks.discarded)
-    for each in files_of(vm.id, vm.spec, vm.disks):
-        disk = disks[each.disk]
-        if disk.name in vm.disks.lazy:
-            files.append(DiskFiles(disk=disk.name, files=(next_file(vm.id, disk, change),)))
-            discarded += (PoolFile(pool=disk.pool, name=name) for name in each.files)
-        elif disk.name in recorded:
-            files.append(each)
-    state = replace(vm.disks, change=change, files=tuple(files), discarded=tuple(discarded))
-    before = DisksBefore(disks=vm.spec.disks, state=vm.disks, cdroms=vm.spec.cdroms)
-    return replace(vm, disks=state, disks_before=before)
-
-
 def release_volume(transaction: Transaction, operation: Operation) -> Operation:
     """Make a volume usable, whose data is all there."""
     volume, journal = _there(transaction, Volume, operation.target), journal_of(operation)
@@ -284,15 +265,6 @@ def attach(transaction: Transaction, operation: Operation) -> Operation:
         by=Author(operation.by, trace=operation.trace),
     ).decide(transaction)
     return operation
-
-
-def note(text: str) -> Effect:
-    """Tell the user in the operation what is left to do."""
-
-    def effect(transaction: Transaction, operation: Operation) -> Operation:
-        return replace(operation, notes=(*operation.notes, text))
-
-    return effect
 
 
 def give_up(transaction: Transaction, operation: Operation) -> Operation:

@@ -14,7 +14,6 @@ from datetime import timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.backup.backups import reason_to_wait
 from controlplane.commands.clone.temporary_snapshots import (
     DropTemporarySnapshot,
     is_heard,
@@ -27,6 +26,7 @@ from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.attempts import BindVm, NodeCheck
+from controlplane.commands.vm.backup_claims import reason_to_wait
 from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.disks import changeable, snapshot_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm

@@ -9,9 +9,8 @@ from controlplane.commands.restored import is_recovering
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from shared.errors import StateConflict
-from shared.identity import Tenant
 from shared.ledger import Closing, seconds_of
-from shared.ledger_head import DELETED_TENANTS_MAX, LEDGER, LedgerHead
+from shared.ledger_head import LEDGER, LedgerHead
 from shared.model import Vm
 from shared.volumes import Volume
 
@@ -55,14 +54,6 @@ class ContinueBalance(Struct, frozen=True, kw_only=True):
             head = replace(head, has_volume_labels=has_level(transaction, TOPOLOGY_LEVEL))
             transaction.put(replace(head, begun_s=begun_s, epoch=cluster.epoch))
         return rest
-
-
-def keep_tenant_name(transaction: Transaction, tenant: Tenant) -> None:
-    """Record the name of a tenant that is being deleted: the ledger's days have only its id."""
-    head = transaction.find(LedgerHead, LEDGER)
-    if head is not None and has_level(transaction, TOPOLOGY_LEVEL):
-        names = [*head.deleted_tenants.items(), (tenant.id, tenant.name)]
-        transaction.put(replace(head, deleted_tenants=dict(names[-DELETED_TENANTS_MAX:])))
 
 
 class CloseDay(Struct, frozen=True, kw_only=True):

@@ -8,18 +8,25 @@ from itertools import islice
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-from controlplane.commands.cluster.ledger import keep_tenant_name
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, KnowsCluster, require_level
+from controlplane.commands.upgrade import (
+    HARDWARE_LEVEL,
+    STORAGE_LEVEL,
+    TOPOLOGY_LEVEL,
+    KnowsCluster,
+    has_level,
+    require_level,
+)
 from controlplane.record_kinds import RESOURCES
 from controlplane.state import name_of
 from shared.errors import InUse, StateConflict
 from shared.identity import Tenant
+from shared.ledger_head import DELETED_TENANTS_MAX, LEDGER, LedgerHead
 from shared.model import DEFAULT_TENANT, Vm
 from shared.placement_policies import PlacementPolicy
 from shared.problems import NAMED_MAX
-from shared.quotas import Quota
+from shared.quota_limits import Quota
 from shared.vm_properties import is_deleted
 
 _WHAT = "tenants"
@@ -121,3 +128,11 @@ def _owned(transaction: Transaction, tenant_id: str) -> Iterator[str]:
             _, owner, name = name_of(record)
             if owner == tenant_id:
                 yield f"{word} {name}"
+
+
+def keep_tenant_name(transaction: Transaction, tenant: Tenant) -> None:
+    """Record the name of a tenant that is being deleted: the ledger's days have only its id."""
+    head = transaction.find(LedgerHead, LEDGER)
+    if head is not None and has_level(transaction, TOPOLOGY_LEVEL):
+        names = [*head.deleted_tenants.items(), (tenant.id, tenant.name)]
+        transaction.put(replace(head, deleted_tenants=dict(names[-DELETED_TENANTS_MAX:])))

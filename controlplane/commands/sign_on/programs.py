@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from controlplane.commands.identity.accounts import put_changed
 from controlplane.commands.identity.logins import has_lost_provider, store_session
-from controlplane.commands.sign_on.providers import require_sign_on
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import require_sign_on
 from shared.errors import Conflict, NotFound, SignOnRefused, TooManyAttempts
 from shared.identity import ServiceAccount, Session, Trust
 from shared.sign_on import IdentityProvider

@@ -8,7 +8,11 @@ from msgspec.structs import asdict, replace
 from controlplane.commands.identity.held_roles import is_place
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, KnowsCluster, require_level
+from controlplane.commands.upgrade import (
+    TOPOLOGY_LEVEL,
+    require_level,
+    require_sign_on,
+)
 from shared.errors import Conflict, NotFound
 from shared.identity import WHOLE_CLUSTER, Role
 from shared.sign_on import Directory, GroupRole, IdentityProvider
@@ -18,11 +22,6 @@ PROVIDERS_MAX = 50
 # Of one provider, whose record holds them; no tenant can take them all.
 RULES_MAX = 2000
 RULES_OF_TENANT_MAX = 100
-
-
-def require_sign_on(records: KnowsCluster) -> None:
-    """Raise UpgradeUnfinished while the previous release may lead."""
-    require_level(records, STORAGE_LEVEL, "identity providers")
 
 
 class CreateProvider(Struct, frozen=True, kw_only=True, tag="create_provider"):

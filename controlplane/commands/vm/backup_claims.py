@@ -9,6 +9,7 @@ from controlplane.commands.transaction import Transaction
 from shared.backup_work import BackupJournal, RestoreJournal
 from shared.errors import StateConflict
 from shared.model import Operation, Vm
+from shared.vm_properties import disks_change, may_run_elsewhere
 
 
 def free_vm(transaction: Transaction, operation: Operation) -> Operation:
@@ -63,3 +64,17 @@ def deletable(transaction: Transaction, vm: Vm) -> Vm:
 
 def _without_claim(vm: Vm) -> Vm:
     return replace(vm, status=replace(vm.status, backup=None))
+
+
+def reason_to_wait(vm: Vm) -> str:
+    """Return what a VM's backup has to wait for; empty if it can begin."""
+    status = vm.status
+    if status.backup is not None:
+        return f"{status.backup.operation} works on the VM's disks"
+    if status.migration is not None:
+        return f"{status.migration.operation} migrates the VM"
+    if disks_change(vm):
+        return "the VM's disks are being changed"
+    if status.node is None or may_run_elsewhere(vm):
+        return "the VM's node is not settled"
+    return ""

@@ -14,11 +14,12 @@ from datetime import UTC, datetime, timedelta
 
 from msgspec import Struct
 
-from controlplane.commands.backup.backups import RequestBackup, backup_blocker, reason_to_wait
+from controlplane.commands.backup.backups import RequestBackup, backup_blocker
 from controlplane.commands.backup.verification import RequestVerify
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.restored import is_recovering
 from controlplane.commands.transaction import Author
+from controlplane.commands.vm.backup_claims import reason_to_wait
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.sagas.backup import BACKING_UP
 from controlplane.sagas.verify import VERIFYING

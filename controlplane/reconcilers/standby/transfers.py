@@ -13,9 +13,9 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from controlplane.commands.backup.backups import reason_to_wait
 from controlplane.commands.restored import is_recovering
 from controlplane.commands.standby.series import ForgetSeries, NoteProblem
+from controlplane.commands.vm.backup_claims import reason_to_wait
 from controlplane.reconcilers.standby.transfer import (
     Interrupted,
     Transfer,

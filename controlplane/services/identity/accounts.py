@@ -16,8 +16,7 @@ from controlplane.commands.identity.accounts import (
     SetRole,
 )
 from controlplane.commands.identity.held_roles import roles_of, rules_of, strongest
-from controlplane.commands.sign_on.providers import require_sign_on
-from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level, require_sign_on
 from controlplane.record_kinds import RESOURCES
 from controlplane.services.context import (
     Context,
@@ -38,9 +37,9 @@ from controlplane.services.resources.named_resources import (
 from controlplane.services.revisions import ClusterRevision
 from controlplane.services.roles import IN_CLUSTER, IN_TENANT, check_not_above
 from controlplane.services.schemas.login_views import Password, ProviderLoginView
+from controlplane.services.schemas.provider_views import GroupRoleView, Text, TrustView
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import PageQuery
-from controlplane.services.schemas.sign_on import GroupRoleView, Text, TrustView
 from controlplane.services.scope import authorize, find_named, needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import ClusterState, RecordsAt, Versioned

@@ -34,7 +34,8 @@ from shared.identity import Tenant
 from shared.names import Name, OneLine
 from shared.placement_policies import PlacementPolicy
 from shared.price_lists import Money, ambiguity
-from shared.quotas import MEASURES, Quota
+from shared.quota_limits import Quota
+from shared.quotas import MEASURES
 
 
 class NewTenant(Struct, frozen=True, kw_only=True):

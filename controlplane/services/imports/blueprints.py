@@ -24,10 +24,10 @@ from shared.boot_entries import KNOWN_LOADERS
 from shared.errors import FieldError
 from shared.flavors import Flavor
 from shared.hardware import DiskBus, HardwareSpec, NicModel
+from shared.import_sources import DiskToCopy
 from shared.imports import Blueprint, Choices
 from shared.model import NICS_MAX, BootSpec, DiskSpec, NicSpec, VmSpec
 from shared.networks import Network
-from shared.source_calls import DiskToCopy
 from shared.source_vms import BARE_DISK, FoundNic, FoundVm, Loss
 from shared.spec_parts import Firmware
 from shared.units import GIB, KIB

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence, Set
+from collections.abc import Callable
 from functools import partial
 
+from controlplane.services.history.event_filters import event_kinds
 from controlplane.store.history_filter import KINDS_OF_CELL, EntryFilter, Owners, matches
-from shared.errors import FieldError
-from shared.event_kinds import AUDIT_ACTIONS, EVENTS, TENANT_EVENTS, unmatched_terms
+from shared.event_kinds import AUDIT_ACTIONS
 from shared.event_sinks import EventSink
 from shared.history_entries import AuditRecord, Event
 from shared.webhooks import GAP, Subscription, Webhook
@@ -24,10 +24,6 @@ def selection_of(webhook: Webhook) -> Callable[[Event | AuditRecord], bool]:
     return partial(matches, wanted=wanted)
 
 
-def event_kinds(*, of_cluster: bool) -> frozenset[str]:
-    return EVENTS if of_cluster else TENANT_EVENTS
-
-
 def kinds_for(subscription: Subscription) -> frozenset[str]:
     """Return the kinds of all entries that a subscription can get."""
     if isinstance(subscription, Webhook):
@@ -39,11 +35,3 @@ def kinds_for(subscription: Subscription) -> frozenset[str]:
     if subscription.audit:
         kinds |= _TENANT_ACTIONS if subscription.tenants else AUDIT_ACTIONS
     return kinds
-
-
-def kind_errors(pointer: str, terms: Sequence[str], kinds: Set[str]) -> list[FieldError]:
-    """Return an error for each term if no term matches one of ``kinds``; otherwise none."""
-    unmatched = list(unmatched_terms(terms, kinds))
-    if len(unmatched) < len(terms):
-        return []
-    return [FieldError(f"{pointer}/{index}", "not_found", why) for index, why in unmatched]

@@ -22,8 +22,9 @@ from controlplane.services.context import (
     Principal,
     write_permission,
 )
+from controlplane.services.history.event_filters import kind_errors
 from controlplane.services.outbound.replays import LAST_MAX_S, position_at
-from controlplane.services.outbound.selection import kind_errors, kinds_for
+from controlplane.services.outbound.selection import kinds_for
 from controlplane.services.outbound.state import DeliveryView, delivery_view, recording_failure
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
 from controlplane.services.schemas.record_views import view_from

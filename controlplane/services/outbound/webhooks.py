@@ -33,7 +33,8 @@ from controlplane.services.context import (
     Principal,
     write_permission,
 )
-from controlplane.services.outbound.selection import kind_errors, kinds_for
+from controlplane.services.history.event_filters import kind_errors
+from controlplane.services.outbound.selection import kinds_for
 from controlplane.services.outbound.state import DeliveryView, delivery_view, recording_failure
 from controlplane.services.public_urls import public_url
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after

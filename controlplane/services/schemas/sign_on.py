@@ -9,22 +9,21 @@ from msgspec import Meta, Struct
 
 from controlplane.services.context import Permission
 from controlplane.services.schemas.login_views import Password
+from controlplane.services.schemas.provider_views import ONE_LINE, GroupRoleView, Text
 from shared.identity import Role
 from shared.names import Name, OneLine, Reference
 from shared.sign_on import ProviderKind
 
-_LINE = r"^[^\x00-\x1f\x7f]*$"
-Text = Annotated[str, Meta(min_length=1, max_length=255, pattern=_LINE)]
 Url = Annotated[str, Meta(min_length=1, max_length=512)]
 Dn = Annotated[str, Meta(min_length=1, max_length=512)]
-ClientSecret = Annotated[str, Meta(min_length=1, max_length=1024, pattern=_LINE)]
+ClientSecret = Annotated[str, Meta(min_length=1, max_length=1024, pattern=ONE_LINE)]
 FileText = Annotated[str, Meta(max_length=64 * 1024)]
 Scopes = Annotated[
     tuple[Annotated[str, Meta(max_length=255, pattern=r"^[\x21\x23-\x5b\x5d-\x7e]+$")], ...],
     Meta(max_length=16),
 ]
 DirectoryUrls = Annotated[tuple[Url, ...], Meta(max_length=4)]
-Label = Annotated[str, Meta(max_length=80, pattern=_LINE)]
+Label = Annotated[str, Meta(max_length=80, pattern=ONE_LINE)]
 TrustedClaims = Annotated[dict[Text, Text], Meta(max_length=16)]
 
 
@@ -87,18 +86,6 @@ class GroupRoleOrder(GroupRoleEnd, frozen=True, kw_only=True):
 
     role: Role
     label: Label | None = None
-
-
-class GroupRoleView(Struct, frozen=True, kw_only=True):
-    """A role that a provider's group has; ``tenant`` is null for one in the whole cluster."""
-
-    provider: str
-    provider_name: str
-    group: str
-    label: str
-    role: Role
-    tenant: str | None
-    tenant_name: str | None
 
 
 class ProviderSetup(Struct, frozen=True, kw_only=True):
@@ -244,18 +231,3 @@ class TrustOrder(Struct, frozen=True, kw_only=True):
     claims: TrustedClaims = {}
     tenant: Reference | None = None
     scopes: Annotated[tuple[str, ...], Meta(max_length=len(Permission))] | None = None
-
-
-class TrustView(Struct, frozen=True, kw_only=True):
-    """``tenant`` is null for a trust that holds in all of them.
-
-    ``warning`` says how others could match its claims; null if no such way is known.
-    """
-
-    provider: str
-    provider_name: str
-    claims: dict[str, str]
-    tenant: str | None
-    tenant_name: str | None
-    scopes: tuple[str, ...] | None
-    warning: str | None

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from controlplane.commands.sign_on.programs import AddTrust, EndTrusts, OpenProgramSession
-from controlplane.commands.sign_on.providers import require_sign_on
+from controlplane.commands.upgrade import require_sign_on
 from controlplane.services.authentication import tenant_name
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.identity.accounts import SERVICE_ACCOUNTS, ServiceAccountView

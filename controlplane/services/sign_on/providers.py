@@ -10,8 +10,8 @@ from controlplane.commands.sign_on.providers import (
     CreateProvider,
     DeleteProvider,
     SetGroupRole,
-    require_sign_on,
 )
+from controlplane.commands.upgrade import require_sign_on
 from controlplane.services.access_tokens import issuer_of
 from controlplane.services.authentication import NOT_READ_YET
 from controlplane.services.context import Context, Principal, write_permission

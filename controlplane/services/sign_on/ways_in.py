@@ -6,7 +6,7 @@ from msgspec.structs import asdict, replace
 
 from controlplane.commands.identity.accounts import user_with
 from controlplane.commands.sign_on.people import Joining
-from controlplane.commands.sign_on.providers import require_sign_on
+from controlplane.commands.upgrade import require_sign_on
 from controlplane.services.authentication import check_current
 from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context, Principal

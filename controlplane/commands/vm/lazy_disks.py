@@ -1,0 +1,28 @@
+"""Gives the disks of a VM that runs from its backup files of their own. Pure."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from shared.attachments import DiskFiles, PoolFile
+from shared.model import DisksBefore, Vm
+from shared.vm_properties import files_of, next_file
+
+
+def with_own_files(vm: Vm) -> Vm:
+    """Return a VM whose lazily fetched disks follow into files of their own."""
+    change = vm.disks.change + 1
+    disks = {disk.name: disk for disk in vm.spec.disks}
+    recorded = {each.disk for each in vm.disks.files}
+    files: list[DiskFiles] = []
+    discarded = list(vm.disks.discarded)
+    for each in files_of(vm.id, vm.spec, vm.disks):
+        disk = disks[each.disk]
+        if disk.name in vm.disks.lazy:
+            files.append(DiskFiles(disk=disk.name, files=(next_file(vm.id, disk, change),)))
+            discarded += (PoolFile(pool=disk.pool, name=name) for name in each.files)
+        elif disk.name in recorded:
+            files.append(each)
+    state = replace(vm.disks, change=change, files=tuple(files), discarded=tuple(discarded))
+    before = DisksBefore(disks=vm.spec.disks, state=vm.disks, cdroms=vm.spec.cdroms)
+    return replace(vm, disks=state, disks_before=before)
