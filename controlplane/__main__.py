@@ -15,17 +15,19 @@ from urllib.parse import urlsplit
 
 from prometheus_client import CollectorRegistry
 
-from controlplane.alerts.receivers import ConfiguredReceivers
 from controlplane.api.app import build_app
 from controlplane.api.server import ApiServer, ApiServerSettings
 from controlplane.app import ControlPlane
 from controlplane.config import DEFAULT_CONFIG, ControlPlaneConfig
+from controlplane.features.alerts.receivers import ConfiguredReceivers
+from controlplane.features.backups.tls_calls import TlsVaults
+from controlplane.features.ledger.files import LedgerFolder
+from controlplane.features.ovn.databases import OvnDatabases
+from controlplane.features.sign_on.network import NetworkWire
+from controlplane.features.webhooks.sink_transport import NetworkSinks
+from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from controlplane.images.download import fetcher
 from controlplane.images.files import ImageFolder
-from controlplane.ledger.files import LedgerFolder
-from controlplane.outbound.sink_wire import NetworkSinks
-from controlplane.outbound.webhook_wire import HttpWebhooks
-from controlplane.ovn.databases import OvnDatabases
 from controlplane.pki import end_of
 from controlplane.power.fence_agents import FenceAgents
 from controlplane.replica_files import (
@@ -47,7 +49,6 @@ from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.cluster.cluster import readiness
 from controlplane.sessions.grpc_server import AgentServer
 from controlplane.sessions.peer_grpc import PeerDialler
-from controlplane.sign_on.network import NetworkWire
 from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.etcd_pool import connect
 from controlplane.store.history import History
@@ -59,7 +60,6 @@ from controlplane.telemetry.point_files import PointFolder
 from controlplane.telemetry.prometheus_query import PrometheusQuery
 from controlplane.telemetry.stalls import watch_stalls
 from controlplane.telemetry.windows import Windows
-from controlplane.vaults.tls_calls import TlsVaults
 from shared.addresses import host_and_port
 from shared.clock import Clock, SystemClock
 from shared.config import load_config

@@ -13,35 +13,37 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from controlplane.alerts.news import Composer
-from controlplane.alerts.sender import Sender
-from controlplane.alerts.watch import AlertWatch
 from controlplane.cluster_backup.into_etcd import RESTORING, UNFINISHED
 from controlplane.cluster_backup.take import take
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.election import Election
+from controlplane.features.alerts.notifications import Composer
+from controlplane.features.alerts.reconcilers.unrecorded_alerts import AlertsWithoutStore
+from controlplane.features.alerts.sender import Sender
+from controlplane.features.alerts.watch import AlertWatch
+from controlplane.features.backups.reconcilers.own_backups import OwnBackup
+from controlplane.features.costs.budget_watch import BudgetWatch
+from controlplane.features.forecast.reconcilers import DueOrders
+from controlplane.features.forecast.services.cache import KeptForecasts
+from controlplane.features.ledger.capacity_watch import Rooms
+from controlplane.features.ledger.ledger import Ledger
+from controlplane.features.ledger.retention import KeepLedger
+from controlplane.features.ovn.reconcilers.copies import KeepOvnCopy
+from controlplane.features.sign_on.providers import Providers
+from controlplane.features.sign_on.reconcilers import CheckProviders
+from controlplane.features.webhooks.checks import seconds_behind
+from controlplane.features.webhooks.reconcilers.sender import Outside
 from controlplane.leader import Leader, LeaderDependencies
-from controlplane.ledger.book import Ledger
-from controlplane.ledger.keeping import KeepLedger
-from controlplane.ledger.rooms import Rooms
 from controlplane.operation_log import log_end, log_progress
 from controlplane.reconcilers import loop
-from controlplane.reconcilers.alert.unrecorded_alerts import AlertsWithoutStore
-from controlplane.reconcilers.backup.own_backups import OwnBackup
 from controlplane.reconcilers.cluster.history import CopyHistory, ForgetHistory
-from controlplane.reconcilers.forecast.orders import DueOrders
 from controlplane.reconcilers.identity.key_uses import RecordKeyUses
-from controlplane.reconcilers.identity.provider_checks import CheckProviders
 from controlplane.reconcilers.identity.refusals import WriteRefusals
 from controlplane.reconcilers.node.power_checks import CheckPowerDevices
-from controlplane.reconcilers.outbound.sender import Outside
-from controlplane.reconcilers.ovn.copies import KeepOvnCopy
 from controlplane.replica_images import ImageDependencies, ReplicaImages
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
-from controlplane.services.checks.subscriptions import seconds_behind
 from controlplane.services.console_tickets import ConsoleTickets
 from controlplane.services.context import Consoles, Context, Leadership
-from controlplane.services.kept_forecasts import KeptForecasts
 from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.node import admission
@@ -60,7 +62,6 @@ from controlplane.sessions.peer_tickets import PeerTickets
 from controlplane.sessions.peer_vm_days import ClusterVmDays
 from controlplane.sessions.peers import PeerAnswers
 from controlplane.sessions.telemetry import TelemetryServer
-from controlplane.sign_on.providers import Providers
 from controlplane.state import ClusterState
 from controlplane.store.comparison import Comparison
 from controlplane.store.freshness import Freshness
@@ -68,7 +69,6 @@ from controlplane.store.history_reader import HistoryReader
 from controlplane.store.informer import Informer
 from controlplane.store.keys import key_of
 from controlplane.store.space import StoreSpace
-from controlplane.telemetry.budget_watch import BudgetWatch
 from controlplane.telemetry.cpu_week import CpuWeek
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from controlplane.telemetry.node_loads import NodeLoads

@@ -7,11 +7,11 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from controlplane.alerts.settings import AlertSettings
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.election import ElectionSettings
+from controlplane.features.alerts.settings import AlertSettings
+from controlplane.features.ovn.settings import OvnSettings
 from controlplane.images.settings import ImageSettings
-from controlplane.ovn.settings import OvnSettings
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.store.port import ETCD_QUOTA_BYTES

@@ -33,65 +33,70 @@ from collections.abc import Callable, Mapping
 
 from msgspec import Struct
 
-from controlplane.alerts.news import Composer
-from controlplane.alerts.port import NoReceivers, Receivers
-from controlplane.alerts.sender import Sender
-from controlplane.alerts.watch import AlertWatch
 from controlplane.commands.cluster.cluster import BootstrapCluster
 from controlplane.commands.transaction import Author, Command
 from controlplane.commands.upgrade import why_unfit
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.election import ElectedTerm, SteppedDown
 from controlplane.encryption import Encryptor
+from controlplane.features.alerts.notifications import Composer
+from controlplane.features.alerts.port import NoReceivers, Receivers
+from controlplane.features.alerts.reconcilers.alert_sending import RecordedNews
+from controlplane.features.alerts.reconcilers.alerts import RecordAlerts
+from controlplane.features.alerts.sender import Sender
+from controlplane.features.alerts.watch import AlertWatch
+from controlplane.features.backups.reconcilers.backup_index import DropLostIndexes
+from controlplane.features.backups.reconcilers.backup_plans import BackUpByPlans, VerifyByPlans
+from controlplane.features.backups.reconcilers.backup_retention import DeleteSurplusBackups
+from controlplane.features.backups.reconcilers.own_backups import (
+    NO_BACKUP,
+    KeepOwnBackups,
+    OwnBackup,
+)
+from controlplane.features.backups.reconcilers.replaced_disks import ForgetReplaced
+from controlplane.features.backups.reconcilers.vaults import WatchVaults
+from controlplane.features.imports.reconcilers import WatchOldGuests
+from controlplane.features.ledger.ledger import Ledger
+from controlplane.features.ledger.reconcilers import CloseDays, Latest, OpenLedger
+from controlplane.features.ledger.times import LedgerTimes
+from controlplane.features.ovn.port import Databases, NoOvn
+from controlplane.features.ovn.reconcilers.connections import Connections
+from controlplane.features.ovn.reconcilers.service import Reserve, ServeOvn
+from controlplane.features.ovn.reconcilers.status import RecordOvnStatus
+from controlplane.features.rebalance.reconcilers.advice import AdviseRebalancing
+from controlplane.features.rebalance.reconcilers.automatic import RebalanceAutomatically
+from controlplane.features.standbys.reconcilers.placement import PlaceStandbys
+from controlplane.features.standbys.reconcilers.salvage import SalvageVolumes
+from controlplane.features.standbys.reconcilers.transfers import TransferCopies
+from controlplane.features.webhooks.reconcilers.dispatcher import SendEvents
+from controlplane.features.webhooks.reconcilers.sender import Outside
 from controlplane.fencing.ports import Fencing
-from controlplane.ledger.book import Ledger
-from controlplane.ledger.times import LedgerTimes
-from controlplane.ovn.port import Databases, NoOvn
+from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.reconcilers import loop
-from controlplane.reconcilers.alert.alert_sending import RecordedNews
-from controlplane.reconcilers.alert.alerts import RecordAlerts
-from controlplane.reconcilers.backup.backup_index import DropLostIndexes
-from controlplane.reconcilers.backup.backup_plans import BackUpByPlans, VerifyByPlans
-from controlplane.reconcilers.backup.backup_retention import DeleteSurplusBackups
-from controlplane.reconcilers.backup.own_backups import NO_BACKUP, KeepOwnBackups, OwnBackup
-from controlplane.reconcilers.backup.replaced_disks import ForgetReplaced
-from controlplane.reconcilers.backup.vaults import WatchVaults
 from controlplane.reconcilers.cluster.compaction import CompactStore
 from controlplane.reconcilers.cluster.deadlines import ExpireOperations
 from controlplane.reconcilers.cluster.history import TrimCopiedHistory
 from controlplane.reconcilers.cluster.idempotency import ForgetOldKeys
-from controlplane.reconcilers.cluster.ledger import CloseDays, Latest, OpenLedger
 from controlplane.reconcilers.cluster.recovery import Recover
 from controlplane.reconcilers.identity.key_ends import WatchKeyEnds
 from controlplane.reconcilers.identity.logins import ForgetOldLogins, RotateSigningKeys
 from controlplane.reconcilers.identity.resealing import ResealSecrets
-from controlplane.reconcilers.imports.old_guests import WatchOldGuests
 from controlplane.reconcilers.node.fencing import FenceSilentNodes
 from controlplane.reconcilers.node.lost_deletions import FinishLostDeletions
 from controlplane.reconcilers.node.lost_nodes import ClearLostNodes
 from controlplane.reconcilers.node.lost_vms import RestartLostVms
 from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
 from controlplane.reconcilers.node.node_reboots import EndLostAttempts
-from controlplane.reconcilers.outbound.sender import Outside
-from controlplane.reconcilers.outbound.sending import SendEvents
-from controlplane.reconcilers.ovn.connections import Connections
-from controlplane.reconcilers.ovn.service import Reserve, ServeOvn
-from controlplane.reconcilers.ovn.status import RecordOvnStatus
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.free_vms import SeekOtherNodes
 from controlplane.reconcilers.placement.own_reboots import ArmReboots
 from controlplane.reconcilers.placement.placement import PlaceVms
 from controlplane.reconcilers.placement.rests import EndRests
 from controlplane.reconcilers.placement.starts import PermitStarts
-from controlplane.reconcilers.rebalance.advice import AdviseRebalancing
-from controlplane.reconcilers.rebalance.automatic import RebalanceAutomatically
 from controlplane.reconcilers.resources.image_release import ReleaseImages
 from controlplane.reconcilers.resources.temporary_snapshots import DropTemporarySnapshots
 from controlplane.reconcilers.resources.volumes import DeleteVolumes
-from controlplane.reconcilers.standby.placement import PlaceStandbys
-from controlplane.reconcilers.standby.salvage import SalvageVolumes
-from controlplane.reconcilers.standby.transfers import TransferCopies
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.sagas.context import Picture, SagaDependencies, Serial, no_picture, no_serial
 from controlplane.sagas.engine import SagaEngine
@@ -107,7 +112,6 @@ from controlplane.store.applier import Applier
 from controlplane.store.informer import Informer
 from controlplane.store.port import Store
 from controlplane.telemetry.exporter import Metrics
-from controlplane.vaults.port import VaultCalls, no_vaults
 from shared.busy_moments import CpuUse, NoCpuUse
 from shared.clock import Clock
 from shared.errors import LeadershipLost, NoLeader, NovacronError

@@ -9,18 +9,20 @@ from pathlib import Path
 
 from msgspec import Struct, field
 
-from controlplane.alerts.port import NoReceivers, Receivers
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.election import ElectionSettings
 from controlplane.encryption import Encryptor
+from controlplane.features.alerts.port import NoReceivers, Receivers
+from controlplane.features.ledger.files import LedgerFiles, LedgerMemory
+from controlplane.features.ledger.times import LedgerTimes
+from controlplane.features.ovn.port import Databases, NoOvn
+from controlplane.features.sign_on.port import NoWire, Wire
+from controlplane.features.webhooks.port import NoWebhooks, WebhookWire
+from controlplane.features.webhooks.sink_port import NoSinks, SinkWire
 from controlplane.images.settings import ImageSettings
 from controlplane.issuer import CertificateIssuer
 from controlplane.leader import Bootstrap
-from controlplane.ledger.files import LedgerFiles, LedgerMemory
-from controlplane.ledger.times import LedgerTimes
-from controlplane.outbound.port import NoWebhooks, WebhookWire
-from controlplane.outbound.sink_port import NoSinks, SinkWire
-from controlplane.ovn.port import Databases, NoOvn
+from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.replica_images import ReplicaImagePorts
 from controlplane.scheduler.request import SchedulerSettings
@@ -28,7 +30,6 @@ from controlplane.services.context import UsageArchive
 from controlplane.sessions import follower_sync
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.sessions.leader_link import PeerCall
-from controlplane.sign_on.port import NoWire, Wire
 from controlplane.store import comparison
 from controlplane.store.history import History
 from controlplane.store.port import ETCD_QUOTA_BYTES, Store
@@ -36,7 +37,6 @@ from controlplane.telemetry.cpu_week import WeekFiles
 from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.windows import Windows
-from controlplane.vaults.port import VaultCalls, no_vaults
 from shared.clock import Clock
 from shared.executor import Offload, inline
 

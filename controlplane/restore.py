@@ -19,8 +19,8 @@ from controlplane.cluster_backup.format import Summary
 from controlplane.cluster_backup.into_etcd import Present, look, refusals, too_large, write
 from controlplane.cluster_backup.restoration import Restoration, make_restoration, new_epoch
 from controlplane.config import DEFAULT_CONFIG, ControlPlaneConfig
-from controlplane.ledger.day_file import decoded
-from controlplane.ledger.files import LedgerFolder
+from controlplane.features.ledger.day_file import decoded
+from controlplane.features.ledger.files import LedgerFolder
 from controlplane.replica_files import (
     etcd_tls,
     history_file,

@@ -18,24 +18,25 @@ from msgspec import Struct
 from prometheus_client import CollectorRegistry
 
 from agent.simulated.fabric import SimulatedFabric
-from controlplane.alerts.receivers import ConfiguredReceivers
-from controlplane.alerts.settings import AlertSettings
 from controlplane.api.app import build_app
 from controlplane.api.server import ApiServer, ApiServerSettings
 from controlplane.app import ControlPlane
 from controlplane.cell_files import SEALING_KEYS, CellFiles
-from controlplane.commands.backup.vaults import EnrolVault
 from controlplane.commands.node.admission import MakeJoinToken
 from controlplane.commands.transaction import Author
 from controlplane.config import BootstrapConfig, EnrolmentConfig, SealingConfig
+from controlplane.features.alerts.receivers import ConfiguredReceivers
+from controlplane.features.alerts.settings import AlertSettings
+from controlplane.features.backups.commands.vaults import EnrolVault
+from controlplane.features.backups.simulated import SimulatedVaults
+from controlplane.features.ovn.port import Databases
+from controlplane.features.ovn.simulated import SimulatedOvn
+from controlplane.features.webhooks.sink_transport import NetworkSinks
+from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from controlplane.images.download import fetcher
 from controlplane.images.files import ImageFolder
 from controlplane.images.settings import ImageSettings
 from controlplane.issuer import VAULT_LIFETIME, Issuer
-from controlplane.outbound.sink_wire import NetworkSinks
-from controlplane.outbound.webhook_wire import HttpWebhooks
-from controlplane.ovn.port import Databases
-from controlplane.ovn.simulated import SimulatedOvn
 from controlplane.pki import end_of
 from controlplane.replica_files import read_bootstrap, read_issuer, read_key_ring
 from controlplane.replica_images import ReplicaImagePorts
@@ -51,7 +52,6 @@ from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.point_files import PointMemory
 from controlplane.telemetry.windows import Windows
-from controlplane.vaults.simulated import SimulatedVaults
 from shared.clock import SystemClock
 from shared.executor import ThreadOffload, inline
 from shared.tasks import until_one_ends

@@ -29,7 +29,7 @@ from agent.telemetry.metrics_server import MetricsServer
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader
-from controlplane.ovn.simulated import SimulatedOvn
+from controlplane.features.ovn.simulated import SimulatedOvn
 from shared.clock import Clock
 from shared.executor import inline
 from shared.samples import Sample

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.vaults.simulated import SimulatedVault
-from controlplane.vaults.simulated_sources import SimulatedSource
+from controlplane.features.backups.simulated import SimulatedVault
+from controlplane.features.backups.simulated_sources import SimulatedSource
 from shared.hardware import DiskBus, NicModel
 from shared.source_vms import FoundDisk, FoundNic, FoundVm, Loss, Obstacle
 from shared.spec_parts import Firmware

@@ -63,7 +63,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.commands.identity.key_ends",
         # Pure: what tenants have spent of their budgets, by the ledger's days.
         "controlplane.costs",
-        "controlplane.ledger.port",
+        "controlplane.ports.ledger",
         # Asks a Prometheus.
         "controlplane.http_client",
         "controlplane.state",
@@ -108,7 +108,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # A restore's audit record begins a new chain.
         "controlplane.commands.audit_chain",
         # The disks of a guest that runs from its backup go on following.
-        "controlplane.commands.backup.restores",
+        "controlplane.features.backups.commands.restores",
         # The moves of a rebalancing end with it.
         "controlplane.commands.rebalance_journal",
         "controlplane.commands.sagas",
@@ -124,7 +124,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/power": ("controlplane.encryption", "shared"),
     "controlplane/sessions": (
         # What followers tell the leader for alerts.
-        "controlplane.alerts.watch",
+        "controlplane.features.alerts.watch",
         "controlplane.commands",
         # What nodes and peers are sent.
         "controlplane.images.contents",
@@ -154,8 +154,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     "controlplane/services": (
         # Pure: which nodes have VMs in overlay networks.
-        "controlplane.ovn.projection",
-        "controlplane.vaults.port",
+        "controlplane.features.ovn.projection",
+        "controlplane.ports.vaults",
         "controlplane.vaults.coverage",
         "controlplane.vaults.schedule",
         # The rules, for what is shown of alerts, and what can be silenced.
@@ -170,7 +170,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.outbound",
         "controlplane.costs",
         "controlplane.forecast",
-        "controlplane.ledger.port",
+        "controlplane.ports.ledger",
         "controlplane.recommendations",
         "controlplane.rules",
         "controlplane.sagas",
@@ -249,7 +249,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     "controlplane/sagas": (
         # The port: the leader directs vaults.
-        "controlplane.vaults.port",
+        "controlplane.ports.vaults",
         "controlplane.commands",
         "controlplane.fencing",
         # The port by which nodes are switched off.
@@ -277,9 +277,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.ledger",
         "controlplane.outbound",
         "controlplane.record_kinds",
-        "controlplane.ovn.port",
-        "controlplane.ovn.projection",
-        "controlplane.ovn.wiring",
+        "controlplane.features.ovn.port",
+        "controlplane.features.ovn.projection",
+        "controlplane.features.ovn.wiring",
         # The port, to ask devices, and what they have said; and their passwords, for another key.
         "controlplane.power.answers",
         "controlplane.power.passwords",
@@ -290,8 +290,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.encryption",
         "controlplane.services",
         "controlplane.sessions.agent_sessions",
-        "controlplane.sign_on.client_secret",
-        "controlplane.sign_on.providers",
+        "controlplane.features.sign_on.client_secret",
+        "controlplane.features.sign_on.providers",
         "controlplane.state",
         "controlplane.store.applier",
         "controlplane.store.history",

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from controlplane.api.route import Route, get, post
+from controlplane.features.forecast.services import forecasts
 from controlplane.services.cluster import capacity
-from controlplane.services.forecast import forecasts
 from controlplane.services.placement import fit
 
 ROUTES: tuple[Route, ...] = (

@@ -5,16 +5,9 @@ from __future__ import annotations
 from controlplane.api.answer import BYTES, Response, json_answer
 from controlplane.api.pacing import Pace
 from controlplane.api.route import Call, Route, get, patch, post
+from controlplane.features.selftest.services import selftests
 from controlplane.services.checks import findings
-from controlplane.services.cluster import (
-    backups,
-    cluster,
-    scrape,
-    selftests,
-    settings,
-    summary,
-    usage,
-)
+from controlplane.services.cluster import backups, cluster, scrape, settings, summary, usage
 from controlplane.services.schemas.requests import DryRunQuery
 from controlplane.telemetry.exposition import CONTENT_TYPE
 

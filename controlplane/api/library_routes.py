@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from controlplane.api.route import BASE, Route, post
-from controlplane.services.alert.alert_routes import send_test_message
+from controlplane.features.alerts.services.alert_routes import send_test_message
 from controlplane.services.resource_kinds import RESOURCE_KINDS
 from controlplane.services.resources.images import IMAGES
 from controlplane.services.resources.named_resources import (

@@ -8,9 +8,10 @@ from controlplane.api.answer import Response, json_answer
 from controlplane.api.auth import cell_of, cookie_header, ended_cookies
 from controlplane.api.pacing import Pace
 from controlplane.api.route import Call, Route, delete, get, post, put
+from controlplane.features.sign_on.services import logins as ways_in
+from controlplane.features.sign_on.services import second_factor
 from controlplane.services.identity import api_keys, logins, own_account, preferences, signing
 from controlplane.services.schemas.login_views import NewSession, SessionTokens
-from controlplane.services.sign_on import second_factor, ways_in
 
 PASSWORD = frozenset({"password"})
 

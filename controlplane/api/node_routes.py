@@ -7,10 +7,10 @@ from functools import partial
 from msgspec import Struct
 
 from controlplane.api.route import Call, Route, delete, get, post
+from controlplane.features.standbys.services import node_off
 from controlplane.services.cluster import usage
 from controlplane.services.node import drains, fencing, lost_nodes, nodes, standby_copies
 from controlplane.services.schemas.requests import RemoveNodeQuery
-from controlplane.services.standby import node_off
 from controlplane.services.vm import adoption
 
 _NODE = "/nodes/{node}"

@@ -1,0 +1,1 @@
+"""Interfaces that the core uses, and that features or adapters implement."""

@@ -7,11 +7,11 @@ import random
 from msgspec import Struct
 
 from controlplane.encryption import Encryptor
-from controlplane.ledger.port import LedgerReader, NoLedger
+from controlplane.ports.ledger import LedgerReader, NoLedger
+from controlplane.ports.vaults import VaultCalls
 from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
-from controlplane.vaults.port import VaultCalls
 from shared.busy_moments import CpuUse, NoCpuUse
 from shared.clock import Clock
 from shared.executor import Offload

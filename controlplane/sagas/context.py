@@ -20,10 +20,10 @@ from controlplane.commands.transaction import Command, Transaction
 from controlplane.commands.vm.migration_queue import CurrentQueue, MigrationQueue
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.fencing.ports import Fencing
+from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.snapshot import Snapshot
 from controlplane.state import ClusterState
-from controlplane.vaults.port import VaultCalls, no_vaults
 from shared.busy_moments import CpuUse, NoCpuUse
 from shared.clock import Clock
 from shared.errors import NodeUnreachable, NovacronError

@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from controlplane.sagas.backup import BACKING_UP
+from controlplane.features.backups.sagas.backup import BACKING_UP
+from controlplane.features.backups.sagas.restore import RESTORING, RESTORING_VOLUME
+from controlplane.features.backups.sagas.verify import VERIFYING
+from controlplane.features.imports.sagas.copy import COPYING
+from controlplane.features.imports.sagas.rollback import GOING_BACK
+from controlplane.features.imports.sagas.start import STARTING
+from controlplane.features.rebalance.sagas.rebalance import REBALANCING
+from controlplane.features.selftest.sagas.selftest import SELFTESTING
+from controlplane.features.standbys.sagas.start import STARTING_FROM_STANDBY
 from controlplane.sagas.clone import CLONING
 from controlplane.sagas.context import Saga
 from controlplane.sagas.drain import DRAINING
 from controlplane.sagas.fence import FENCING
-from controlplane.sagas.import_back import GOING_BACK
-from controlplane.sagas.import_copy import COPYING
-from controlplane.sagas.import_start import STARTING
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.move_disk import MOVING_DISK
 from controlplane.sagas.power_test import POWER_TESTING
-from controlplane.sagas.rebalance import REBALANCING
-from controlplane.sagas.restore import RESTORING, RESTORING_VOLUME
-from controlplane.sagas.selftest import SELFTESTING
-from controlplane.sagas.standby_start import STARTING_FROM_STANDBY
 from controlplane.sagas.stopped_moves import STOPPED_MIGRATION, is_stopped_move
-from controlplane.sagas.verify import VERIFYING
 
 SAGAS: dict[str, Saga] = {
     saga.kind: saga

@@ -9,28 +9,29 @@ from typing import Protocol, TypeVar
 
 from msgspec import Struct, field
 
-from controlplane.alerts.port import NoReceivers, Receivers
 from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.migrations import MigrationLimits
-from controlplane.costs.budgets import BudgetUse
 from controlplane.encryption import Encryptor
+from controlplane.features.alerts.port import NoReceivers, Receivers
+from controlplane.features.costs.budgets import BudgetUse
+from controlplane.features.forecast.services.cache import KeptForecasts
+from controlplane.features.sign_on.providers import Providers
+from controlplane.features.webhooks.port import NoWebhooks, WebhookWire
+from controlplane.features.webhooks.sink_port import NoSinks, SinkWire
 from controlplane.images.contents import ImageContents
 from controlplane.images.sources import ImageSources
 from controlplane.issuer import CertificateIssuer
-from controlplane.ledger.port import LedgerReader, NoLedger
-from controlplane.outbound.port import NoWebhooks, WebhookWire
-from controlplane.outbound.sink_port import NoSinks, SinkWire
+from controlplane.ports.ledger import LedgerReader, NoLedger
+from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
 from controlplane.services.console_tickets import ConsoleTickets
-from controlplane.services.kept_forecasts import KeptForecasts
 from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.passwords import Passwords
 from controlplane.services.refusals import Refusals
 from controlplane.services.report_turns import ReportTurns
 from controlplane.services.untrusted_proxies import UntrustedProxies
-from controlplane.sign_on.providers import Providers
 from controlplane.state import ClusterState
 from controlplane.store.history import History
 from controlplane.store.history_reader import NoPeers, PeerHistory
@@ -39,7 +40,6 @@ from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.points import Points
 from controlplane.telemetry.progress import Progress, ProgressFrame
 from controlplane.telemetry.windows import Rates, Series
-from controlplane.vaults.port import VaultCalls, no_vaults
 from shared.busy_moments import CpuUse, NoCpuUse
 from shared.clock import Clock
 from shared.consoles import ConsoleKind, ConsolePass

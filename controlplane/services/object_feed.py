@@ -13,7 +13,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from controlplane.services.alert.alerts import silences_of
+from controlplane.features.alerts.schemas import alert_view
+from controlplane.features.alerts.services.alerts import silences_of
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.history.operations import any_operation, show_operation
 from controlplane.services.node.node_rows import node_row
@@ -26,7 +27,6 @@ from controlplane.services.revisions import (
     parse_cluster_revision,
     present,
 )
-from controlplane.services.schemas.alert_views import alert_view
 from controlplane.services.schemas.requests import ObjectKind
 from controlplane.services.schemas.rows import ObjectFrameView
 from controlplane.services.scope import owners_seen

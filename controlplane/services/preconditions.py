@@ -17,6 +17,7 @@ from controlplane.commands.preconditions import (
 from controlplane.commands.read_barrier import ReadBarrier
 from controlplane.commands.resources.shares import SHARED
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
+from controlplane.features.recommendations.services import recommendations
 from controlplane.services.cluster import cluster, settings
 from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context, Principal
@@ -24,7 +25,6 @@ from controlplane.services.history.operations import any_operation, narrowed_ope
 from controlplane.services.identity import shares
 from controlplane.services.node.admission import admission_view
 from controlplane.services.node.nodes import node_view
-from controlplane.services.recommendations import recommendations
 from controlplane.services.resource_kinds import RESOURCE_KINDS
 from controlplane.services.resources.named_resources import item_after, narrowed
 from controlplane.services.schemas.views import operation_view

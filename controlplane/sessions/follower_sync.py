@@ -12,7 +12,7 @@ import logging
 import math
 from collections.abc import Callable
 
-from controlplane.alerts.watch import AlertWatch
+from controlplane.features.alerts.watch import AlertWatch
 from controlplane.ports.faults import FaultReport
 from controlplane.sessions.leader_link import PeerCall
 from controlplane.sessions.peer_messages import AgentList, Exchange, Exchanged

@@ -13,8 +13,8 @@ import logging
 from collections.abc import Awaitable, Callable
 from datetime import date
 
-from controlplane.alerts.watch import AlertWatch
 from controlplane.commands.preconditions import Conditional
+from controlplane.features.alerts.watch import AlertWatch
 from controlplane.images.contents import ImageContents
 from controlplane.sessions.leader_link import Here
 from controlplane.sessions.peer_cpu_use import answer_cpu_use

@@ -16,7 +16,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from controlplane.commands.identity.key_ends import near_ends
-from controlplane.costs.budgets import BudgetUse
+from controlplane.features.costs.budgets import BudgetUse
 from controlplane.state import ClusterState
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.overdue_backups import BackupWatch

@@ -17,8 +17,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from controlplane.services.outbound.state import DeliveryPhase
-from controlplane.services.outbound.webhooks import WebhookView
+from controlplane.features.webhooks.services.state import DeliveryPhase
+from controlplane.features.webhooks.services.webhooks import WebhookView
 from tests.bench import jetstream
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure

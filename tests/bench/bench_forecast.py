@@ -14,7 +14,13 @@ from statistics import fmean
 
 import numpy as np
 
-from controlplane.forecast.futures import TRIED_DAYS_AHEAD, YEAR, Series, Trial, try_forecast
+from controlplane.features.forecast.simulation import (
+    TRIED_DAYS_AHEAD,
+    YEAR,
+    Series,
+    Trial,
+    try_forecast,
+)
 from tests.bench import rebalance_replay, right_sizes
 from tests.bench.result import BenchResult, at_least, at_most, figure
 

@@ -18,14 +18,14 @@ from typing import Any, cast
 
 from msgspec.structs import replace
 
-from controlplane.ledger.book import Ledger
-from controlplane.ledger.closed_days import whole_day
-from controlplane.ledger.day_file import file_of, packed_room
-from controlplane.ledger.files import LedgerFolder, OwnFiles
-from controlplane.ledger.replay import Step, unknown_after
+from controlplane.features.costs.schemas import CostExportQuery, CostQuery
+from controlplane.features.costs.services.reports import export_costs, get_costs
+from controlplane.features.ledger.closed_days import whole_day
+from controlplane.features.ledger.day_file import file_of, packed_room
+from controlplane.features.ledger.files import LedgerFolder, OwnFiles
+from controlplane.features.ledger.ledger import Ledger
+from controlplane.features.ledger.replay import Step, unknown_after
 from controlplane.services.context import Context, Permission, Principal, Scope
-from controlplane.services.costs.reports import export_costs, get_costs
-from controlplane.services.schemas.cost_views import CostExportQuery, CostQuery
 from shared.codec import pack
 from shared.executor import ThreadOffload
 from shared.ids import IdSource

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from controlplane.alerts.rules import RULE_BY_NAME
+from controlplane.features.alerts.rules import RULE_BY_NAME
 from standalone.ports import free_ports
 from tests.bench.result import BenchResult, at_most, figure, none
 from tests.bench.telemetry_cell import NODES, write_authority

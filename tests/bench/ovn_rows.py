@@ -21,11 +21,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from controlplane.ovn import processes
-from controlplane.ovn.north import DATABASE, North
-from controlplane.ovn.ovsdb import Connection, Row, select
-from controlplane.ovn.programs import NORTH_SCHEMA, Programs
-from controlplane.ovn.projection import wiring_of
+from controlplane.features.ovn import processes
+from controlplane.features.ovn.north import DATABASE, North
+from controlplane.features.ovn.ovsdb import Connection, Row, select
+from controlplane.features.ovn.programs import NORTH_SCHEMA, Programs
+from controlplane.features.ovn.projection import wiring_of
 from controlplane.state import ClusterState
 from shared.attachments import Port
 from shared.ids import domain_uuid, mac_address

@@ -19,7 +19,7 @@ from datetime import datetime, timedelta
 import numpy as np
 from msgspec.structs import replace
 
-from controlplane.reconcilers.rebalance.automatic import EFFECT_SHOWN_S
+from controlplane.features.rebalance.reconcilers.automatic import EFFECT_SHOWN_S
 from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.scheduler.planner import Planner

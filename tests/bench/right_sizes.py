@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 from msgspec import Struct
 
-from controlplane.recommendations.sizes import Size, right_size
+from controlplane.features.recommendations.sizes import Size, right_size
 from controlplane.telemetry.points import FIGURES, PEAKS, Points
 from controlplane.telemetry.vm_days import DAYS, QUARTER_MIN, QUARTERS_A_DAY, usage_in
 

@@ -18,7 +18,7 @@ import psutil
 from msgspec import Struct
 
 from controlplane.__main__ import settle_memory
-from controlplane.alerts.judge import Judge
+from controlplane.features.alerts.evaluator import Judge
 from controlplane.sessions.grpc_server import AgentServer
 from controlplane.sessions.telemetry import TelemetryServer
 from controlplane.state import ClusterState

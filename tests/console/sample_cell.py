@@ -7,9 +7,6 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from controlplane.alerts.alert import alert_of
-from controlplane.alerts.judge import Fault
-from controlplane.commands.alert.alerts import FireAlerts
 from controlplane.commands.node.nodes import SetCordon, SetNodeState
 from controlplane.commands.resources.flavors import CreateFlavor
 from controlplane.commands.resources.networks import CreateNetwork
@@ -20,9 +17,12 @@ from controlplane.commands.transaction import Author
 from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.commands.vm.migrations import RequestMigration
 from controlplane.commands.vm.vms import CreateVm
+from controlplane.features.alerts.alert import alert_of
+from controlplane.features.alerts.commands.alerts import FireAlerts
+from controlplane.features.alerts.evaluator import Fault
+from controlplane.features.backups.simulated import SimulatedVaults
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.vaults.coverage import covers
-from controlplane.vaults.simulated import SimulatedVaults
 from shared.backups import BackupPlan, series_id
 from shared.cloud_init import SshKey
 from shared.flavors import Flavor

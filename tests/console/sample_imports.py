@@ -7,10 +7,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from controlplane.services.imports.plans import plan_vm, wishes_for
-from controlplane.services.schemas.imports import NewImport
-from controlplane.vaults.simulated import SimulatedVault, SimulatedVaults
-from controlplane.vaults.simulated_sources import AUTHORIZED_LINE, SimulatedSource
+from controlplane.features.backups.simulated import SimulatedVault, SimulatedVaults
+from controlplane.features.backups.simulated_sources import AUTHORIZED_LINE, SimulatedSource
+from controlplane.features.imports.schemas import NewImport
+from controlplane.features.imports.services.plans import plan_vm, wishes_for
 from shared.backups import Backup, BackupMode, BackupSeries, series_id
 from shared.imports import Import, ImportSource
 from shared.model import DEFAULT_TENANT

@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Any
 
-from controlplane.commands.outbound.deliveries import NoteOutcomes
-from controlplane.commands.outbound.sinks import CreateSink
-from controlplane.commands.outbound.webhooks import CreateWebhook
-from controlplane.outbound.secrets import WebhookSecret, with_secret
+from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
+from controlplane.features.webhooks.commands.sinks import CreateSink
+from controlplane.features.webhooks.commands.webhooks import CreateWebhook
+from controlplane.features.webhooks.secrets import WebhookSecret, with_secret
 from shared.event_sinks import EventSink, SinkType
 from shared.history_entries import Event
 from shared.model import DEFAULT_TENANT

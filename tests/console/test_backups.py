@@ -8,8 +8,8 @@ import re
 from msgspec.structs import replace
 from playwright.sync_api import expect
 
-from controlplane.sagas.verify import PICTURES
-from controlplane.vaults.simulated import SimulatedVaults
+from controlplane.features.backups.sagas.verify import PICTURES
+from controlplane.features.backups.simulated import SimulatedVaults
 from shared.backups import BackupPlan, BackupSeries, Verification
 from shared.identity import Role
 from shared.model import Vm

@@ -11,10 +11,10 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Locator, Page, expect
 
-from controlplane.commands.cluster.ovn_status import NoteConnection, NoteOvnNode, NoteOvnService
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.resources.networks import CreateNetwork
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
+from controlplane.features.ovn.commands import NoteConnection, NoteOvnNode, NoteOvnService
 from shared.identity import Role, Tenant
 from shared.networks import Network
 from shared.ovn import OvnState

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from playwright.sync_api import expect
 
-from controlplane.commands.alert.alerts import ResolveAlerts
 from controlplane.commands.node.nodes import SetCordon
+from controlplane.features.alerts.commands.alerts import ResolveAlerts
 from shared.alerts import Alert, Silence
 from shared.identity import Role
 from shared.model import DEFAULT_TENANT

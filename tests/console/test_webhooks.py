@@ -12,11 +12,11 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Locator, Page, expect
 
-from controlplane.alerts.webhook import secret_text
 from controlplane.commands.identity.tenants import CreateTenant
-from controlplane.commands.outbound.deliveries import NoteOutcomes
-from controlplane.outbound.port import Hosts, NotTaken, NoWebhooks
-from controlplane.outbound.secrets import secret_of
+from controlplane.features.alerts.webhook import secret_text
+from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
+from controlplane.features.webhooks.port import Hosts, NotTaken, NoWebhooks
+from controlplane.features.webhooks.secrets import secret_of
 from shared.event_sinks import EventSink
 from shared.identity import Role, Tenant
 from shared.model import DEFAULT_TENANT

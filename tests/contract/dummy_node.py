@@ -14,10 +14,10 @@ import subprocess
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from controlplane.ovn import ovsdb
-from controlplane.ovn.ovsdb import Connection
-from controlplane.ovn.programs import Programs
-from controlplane.ovn.simulated_nodes import BROADCAST, Lease
+from controlplane.features.ovn import ovsdb
+from controlplane.features.ovn.ovsdb import Connection
+from controlplane.features.ovn.programs import Programs
+from controlplane.features.ovn.simulated_nodes import BROADCAST, Lease
 from shared.ovn import INTEGRATION_BRIDGE
 from shared.relay.credentials import TlsFiles
 

@@ -8,9 +8,9 @@ import inspect
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Any
 
-from controlplane.ovn.port import Binding, Central
-from controlplane.ovn.simulated_nodes import Packet, Place
-from controlplane.ovn.wiring import Rewiring, Switch, SwitchPort, Wiring
+from controlplane.features.ovn.port import Binding, Central
+from controlplane.features.ovn.simulated_nodes import Packet, Place
+from controlplane.features.ovn.wiring import Rewiring, Switch, SwitchPort, Wiring
 from tests.contract.ovn_worlds import TUNNELS, World
 
 # Generous, since a loaded machine may hold everything up; reached only by a failure.

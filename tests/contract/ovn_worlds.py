@@ -13,15 +13,15 @@ from pathlib import Path
 from typing import Protocol
 
 from controlplane import pki
-from controlplane.ovn.central import SOUTH_FILE
-from controlplane.ovn.databases import OvnDatabases
-from controlplane.ovn.ovsdb import Connection
-from controlplane.ovn.port import Databases
-from controlplane.ovn.programs import Programs
-from controlplane.ovn.settings import OvnSettings
-from controlplane.ovn.simulated import COPY_PORT, OvnTimes, SimulatedOvn
-from controlplane.ovn.simulated_nodes import Lease, Packet, Place
-from controlplane.ovn.wiring import SwitchPort
+from controlplane.features.ovn.central import SOUTH_FILE
+from controlplane.features.ovn.databases import OvnDatabases
+from controlplane.features.ovn.ovsdb import Connection
+from controlplane.features.ovn.port import Databases
+from controlplane.features.ovn.programs import Programs
+from controlplane.features.ovn.settings import OvnSettings
+from controlplane.features.ovn.simulated import COPY_PORT, OvnTimes, SimulatedOvn
+from controlplane.features.ovn.simulated_nodes import Lease, Packet, Place
+from controlplane.features.ovn.wiring import SwitchPort
 from shared.clock import SystemClock
 from shared.machine_addresses import in_url
 from shared.relay.credentials import TlsFiles

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from controlplane.ovn.port import Binding
-from controlplane.ovn.simulated_nodes import Lease, Packet, Place
-from controlplane.ovn.wiring import Rewiring, Wiring, difference
+from controlplane.features.ovn.port import Binding
+from controlplane.features.ovn.simulated_nodes import Lease, Packet, Place
+from controlplane.features.ovn.wiring import Rewiring, Wiring, difference
 from tests.contract.ovn_cases import (
     BLUE,
     BLUE_1,

@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from controlplane.ovn import north, ovsdb, south
-from controlplane.ovn.central import NORTH_SOCKET, SOUTH_FILE, SOUTH_SOCKET
-from controlplane.ovn.ovsdb import Connection, Operation, Row
-from controlplane.ovn.port import Binding
-from controlplane.ovn.programs import SCHEMAS, SEARCH_PATH, SOUTH_SCHEMA, Programs
-from controlplane.ovn.simulated_nodes import Place
-from controlplane.ovn.wiring import Rewiring, difference
+from controlplane.features.ovn import north, ovsdb, south
+from controlplane.features.ovn.central import NORTH_SOCKET, SOUTH_FILE, SOUTH_SOCKET
+from controlplane.features.ovn.ovsdb import Connection, Operation, Row
+from controlplane.features.ovn.port import Binding
+from controlplane.features.ovn.programs import SCHEMAS, SEARCH_PATH, SOUTH_SCHEMA, Programs
+from controlplane.features.ovn.simulated_nodes import Place
+from controlplane.features.ovn.wiring import Rewiring, difference
 from shared.errors import Unavailable
 from shared.relay.credentials import TlsFiles
 from shared.relay.link import client_context

@@ -14,11 +14,11 @@ from pathlib import Path
 import psutil
 import pytest
 
-from controlplane.ovn import ovsdb, parent, processes
-from controlplane.ovn.central import SOUTH_FILE
-from controlplane.ovn.port import NOT_INSTALLED
-from controlplane.ovn.programs import Programs
-from controlplane.ovn.wiring import Rewiring
+from controlplane.features.ovn import ovsdb, parent, processes
+from controlplane.features.ovn.central import SOUTH_FILE
+from controlplane.features.ovn.port import NOT_INSTALLED
+from controlplane.features.ovn.programs import Programs
+from controlplane.features.ovn.wiring import Rewiring
 from shared.errors import Unavailable
 from tests.contract.ovn_cases import LIMIT_S, TWO_NODES, copying, until, wiring
 from tests.contract.ovn_worlds import RealWorld, real_world

@@ -17,7 +17,7 @@ import numpy as np
 from agent.kvm.state import keep_finding
 from agent.libvirt.pool_mounts import PoolMounts
 from controlplane.cli.core.context import ClientContext, ConfigFile, SavedLogin, save_config
-from controlplane.ledger.files import LedgerFolder
+from controlplane.features.ledger.files import LedgerFolder
 from controlplane.telemetry.cpu_week import WeekFiles
 from controlplane.telemetry.point_files import PointFolder
 from controlplane.telemetry.quarter_hours import QuarterTotal, encode_rows, keys_of

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from agent.__main__ import _load as load_agent
-from controlplane.alerts.settings import MailSettings
 from controlplane.config import ControlPlaneConfig
+from controlplane.features.alerts.settings import MailSettings
 from shared.config import load_config
 from shared.machine_addresses import address_fault
 from tests.ansible_play import COLLECTION, run_playbook

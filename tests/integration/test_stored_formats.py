@@ -22,9 +22,9 @@ from controlplane.cli.core.context import load_config
 from controlplane.cluster_backup.file import BackupFile
 from controlplane.cluster_backup.restoration import make_restoration, new_epoch
 from controlplane.commands.upgrade import STORAGE_LEVEL
+from controlplane.features.ledger.day_file import decoded
+from controlplane.features.ledger.files import LedgerFolder
 from controlplane.images.files import ImageFolder
-from controlplane.ledger.day_file import decoded
-from controlplane.ledger.files import LedgerFolder
 from controlplane.record_kinds import RESOURCES
 from controlplane.services.schemas.views import ClusterView
 from controlplane.store import keys

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from controlplane.features.backups.tls_calls import TlsVaults
 from controlplane.services.schemas.node_views import NewJoinTokenView
-from controlplane.vaults.tls_calls import TlsVaults
 from shared.backups import Vault
 from shared.relay.credentials import TlsFiles
 from shared.vault import ReadStatus, VaultStatus

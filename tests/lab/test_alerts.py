@@ -17,11 +17,11 @@ import yaml
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.alerts.rules import RULE_BY_NAME, RULES, AlertRule
-from controlplane.alerts.sender import GROUP_S, LOOK_S
-from controlplane.alerts.watch import AlertWatch
 from controlplane.cli.core.client import path_of
-from controlplane.reconcilers.alert.alerts import RecordAlerts
+from controlplane.features.alerts.reconcilers.alerts import RecordAlerts
+from controlplane.features.alerts.rules import RULE_BY_NAME, RULES, AlertRule
+from controlplane.features.alerts.sender import GROUP_S, LOOK_S
+from controlplane.features.alerts.watch import AlertWatch
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.telemetry import health
 from standalone.ports import free_ports

@@ -20,8 +20,8 @@ from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.wait import has_ended
-from controlplane.commands.backup.backups import BACKUP
-from controlplane.sagas.backup import BACKING_UP
+from controlplane.features.backups.commands.backups import BACKUP
+from controlplane.features.backups.sagas.backup import BACKING_UP
 from shared.backups import BackupMode
 from shared.model import Operation
 from shared.units import MIB

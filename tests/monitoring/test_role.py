@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
-from controlplane.alerts.rules import RULE_BY_NAME
+from controlplane.features.alerts.rules import RULE_BY_NAME
 from standalone.ports import free_ports
 from tests.bench.served_apps import write_certificate
 from tests.monitoring.processes import alertmanager, play_configuration

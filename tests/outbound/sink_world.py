@@ -12,13 +12,13 @@ from typing import Any, cast
 
 from msgspec import Struct
 
-from controlplane.alerts.settings import AlertSettings
 from controlplane.commands.transaction import Command, Transaction
-from controlplane.outbound.port import NoWebhooks
-from controlplane.outbound.sink_secret import with_sink_password
-from controlplane.outbound.sink_wire import NetworkSinks
-from controlplane.reconcilers.outbound.sender import Outside, Sender
-from controlplane.reconcilers.outbound.sending import sender_for
+from controlplane.features.alerts.settings import AlertSettings
+from controlplane.features.webhooks.port import NoWebhooks
+from controlplane.features.webhooks.reconcilers.dispatcher import sender_for
+from controlplane.features.webhooks.reconcilers.sender import Outside, Sender
+from controlplane.features.webhooks.sink_secret import with_sink_password
+from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.store.history import History
 from controlplane.store.history_reader import HistoryReader, NoPeers

@@ -10,13 +10,13 @@ import pytest
 from msgspec.structs import replace
 from nats.js.api import RetentionPolicy
 
-from controlplane.alerts.settings import AlertSettings
-from controlplane.outbound import jetstream
-from controlplane.outbound.sink_client import open_stream
-from controlplane.outbound.sink_messages import AFTER, BATCH_BYTES_MAX, LAST
-from controlplane.outbound.sink_port import StreamMoved
-from controlplane.outbound.sink_wire import NetworkSinks
-from controlplane.reconcilers.outbound import outage, stream_sender
+from controlplane.features.alerts.settings import AlertSettings
+from controlplane.features.webhooks import jetstream
+from controlplane.features.webhooks.reconcilers import outage, stream_sender
+from controlplane.features.webhooks.sink_client import open_stream
+from controlplane.features.webhooks.sink_messages import AFTER, BATCH_BYTES_MAX, LAST
+from controlplane.features.webhooks.sink_port import StreamMoved
+from controlplane.features.webhooks.sink_transport import NetworkSinks
 from shared.event_sinks import STREAM_BYTES
 from shared.restores import ENTRIES_PER_S, Restored
 from shared.webhooks import GAP

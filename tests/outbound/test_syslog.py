@@ -8,15 +8,15 @@ import subprocess
 import pytest
 from msgspec.structs import replace
 
-from controlplane.alerts.settings import AlertSettings
 from controlplane.commands.audit_chain import ChainCheck, end_at, linked
-from controlplane.outbound import syslog_line
-from controlplane.outbound.port import NotTaken
-from controlplane.outbound.sink_client import try_sink
-from controlplane.outbound.sink_messages import SYSLOG_BYTES_MAX
-from controlplane.outbound.sink_wire import NetworkSinks
-from controlplane.reconcilers.outbound import outage, syslog_sender
-from controlplane.reconcilers.outbound.syslog_sender import message_of
+from controlplane.features.alerts.settings import AlertSettings
+from controlplane.features.webhooks import syslog_connection
+from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.reconcilers import outage, syslog_sender
+from controlplane.features.webhooks.reconcilers.syslog_sender import message_of
+from controlplane.features.webhooks.sink_client import try_sink
+from controlplane.features.webhooks.sink_messages import SYSLOG_BYTES_MAX
+from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.services.schemas.audit_views import audit_view
 from shared.audit import FieldChange
 from shared.codec import to_json
@@ -120,7 +120,7 @@ async def test_a_connection_is_finished_only_if_the_server_has_read_it(rsyslog, 
     for line in (silent, killed):
         await line.send([b"<134>1 - - - - event - {}"])
     with monkeypatch.context() as patch:
-        patch.setattr(syslog_line, "TIME_LIMIT_S", 0.1)
+        patch.setattr(syslog_connection, "TIME_LIMIT_S", 0.1)
         with pytest.raises(NotTaken, match="has not read"):
             await silent.finish()
     asyncio.get_running_loop().call_later(0.05, rsyslog.kill)

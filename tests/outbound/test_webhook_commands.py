@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.services.outbound.state import DeliveryPhase
+from controlplane.features.webhooks.services.state import DeliveryPhase
 from tests.integration.replica_api import until
 from tests.integration.test_restore import novacron
 from tests.integration.world import LONG_LEASE, new_world

@@ -11,11 +11,11 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from controlplane.alerts.settings import AlertSettings
-from controlplane.alerts.webhook import signature
-from controlplane.outbound import lookups, webhook_wire
-from controlplane.outbound.port import NotTaken, WebhookLine
-from controlplane.outbound.webhook_wire import HttpWebhooks
+from controlplane.features.alerts.settings import AlertSettings
+from controlplane.features.alerts.webhook import signature
+from controlplane.features.webhooks import lookups, webhook_transport
+from controlplane.features.webhooks.port import NotTaken, WebhookLine
+from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from shared.clock import SystemClock
 from tests.closed_port import closed_port
 from tests.integration.replica_api import until
@@ -109,7 +109,7 @@ async def test_a_connection_is_kept_only_after_a_whole_answer(receiver, line, re
 
 
 async def test_a_body_that_never_ends_does_not_undo_the_status(receiver, line, monkeypatch):
-    monkeypatch.setattr(webhook_wire, "BODY_LIMIT_S", 0.02)
+    monkeypatch.setattr(webhook_transport, "BODY_LIMIT_S", 0.02)
     receiver.reply = TAKEN[:-1]
     await post(line)
     await all_closed(receiver)
@@ -127,7 +127,7 @@ async def test_messages_at_a_time_have_a_connection_each_until_the_line_is_close
 
 
 async def test_an_idle_connection_is_closed(receiver, line, monkeypatch):
-    monkeypatch.setattr(webhook_wire, "IDLE_S", 0.02)
+    monkeypatch.setattr(webhook_transport, "IDLE_S", 0.02)
     await post(line)
     await all_closed(receiver)
 
@@ -180,7 +180,7 @@ async def test_a_refusal_has_its_status_and_pause(receiver, line, status, header
 )
 async def test_a_message_without_an_answer_has_reached(receiver, line, monkeypatch, reply, why):
     await post(line)
-    monkeypatch.setattr(webhook_wire, "TIME_LIMIT_S", 0.1 if reply == SILENCE else 20)
+    monkeypatch.setattr(webhook_transport, "TIME_LIMIT_S", 0.1 if reply == SILENCE else 20)
     receiver.reply = reply
     failure = await failure_of(line)
     assert (failure.is_reached, failure.status, why in str(failure)) == (True, 0, True)
@@ -211,7 +211,7 @@ async def test_only_a_valid_certificate_of_a_trusted_ca_gets_messages(tmp_path, 
 
 
 async def test_handshakes_take_turns_but_wait_for_no_receiver(tmp_path, receiver, monkeypatch):
-    monkeypatch.setattr(webhook_wire, "HANDSHAKE_GAP_S", 0.03)
+    monkeypatch.setattr(webhook_transport, "HANDSHAKE_GAP_S", 0.03)
     certificates, began_s = Certificates(tmp_path), time.monotonic()
     wire = HttpWebhooks(AlertSettings(ca=certificates.ca), SystemClock())
     # It speaks no TLS, and waits for the end of a request.
@@ -265,7 +265,7 @@ async def test_slow_names_hold_up_no_other(receiver, monkeypatch):
         await asyncio.sleep(0)
         with contextlib.closing(line_to(f"localhost:{receiver.port}", wire)) as line:
             await post(line)
-        monkeypatch.setattr(webhook_wire, "TIME_LIMIT_S", 0.02)
+        monkeypatch.setattr(webhook_transport, "TIME_LIMIT_S", 0.02)
         assert not (await failure_of(lines[0])).is_reached
         monkeypatch.setattr(lookups, "LOOKUPS_MAX", 40)
         assert "too many" in str(await failure_of(line_to("more.example:80", wire)))

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from controlplane.services.outbound.state import DeliveryPhase, DeliveryView
-from controlplane.services.outbound.webhooks import WebhookView
+from controlplane.features.webhooks.services.state import DeliveryPhase, DeliveryView
+from controlplane.features.webhooks.services.webhooks import WebhookView
 from tests.integration.replica_api import BASE, Api, until
 from tests.outbound.webhook_receiver import Request
 

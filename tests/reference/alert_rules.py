@@ -9,7 +9,7 @@ import json
 import re
 from collections.abc import Iterator, Sequence
 
-from controlplane.alerts.rules import (
+from controlplane.features.alerts.rules import (
     FORECAST_PART,
     GAP_S,
     RULE_BY_NAME,
@@ -21,7 +21,7 @@ from controlplane.alerts.rules import (
 
 HEAD = """\
 ---
-# Generated from controlplane/alerts/rules.py by `.cache/venv/bin/python -m tests.reference`.
+# Generated from controlplane/features/alerts/rules.py by `.cache/venv/bin/python -m tests.reference`.
 """
 LEADER = "novacron_is_leader"
 # The replicas whose figures of records count.

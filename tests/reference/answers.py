@@ -15,8 +15,8 @@ from msgspec import Struct, inspect
 
 from controlplane.api.routes import ROUTES
 from controlplane.api.stream import Place
-from controlplane.services.schemas.rebalances import RebalancePlanView, RebalanceView
-from controlplane.services.schemas.selftests import SelftestPlanView
+from controlplane.features.rebalance.schemas import RebalancePlanView, RebalanceView
+from controlplane.features.selftest.schemas import SelftestPlanView
 from controlplane.services.schemas.views import PlanView
 from shared.model import Problem
 

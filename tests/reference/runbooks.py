@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from controlplane.alerts.rules import MINUTE_S, RULES, SUMMARY_PART, AlertRule
+from controlplane.features.alerts.rules import MINUTE_S, RULES, SUMMARY_PART, AlertRule
 from shared.alerts import Severity
 
 HEAD = """\

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from controlplane.outbound.event_words import predicate_of
+from controlplane.features.webhooks.event_text import predicate_of
 from shared.event_kinds import EVENTS
 from tests.console.test_vm_words import entries
 from tests.unit.test_chat_lines import event
@@ -25,4 +25,4 @@ def test_console_has_a_sentence_for_every_kind() -> None:
 def test_chat_has_a_sentence_for_every_kind() -> None:
     quoted = sorted(kind for kind in EVENTS if "“" in predicate_of(event(kind), {}))
 
-    assert quoted == [], "add them to controlplane/outbound/event_words.py"
+    assert quoted == [], "add them to controlplane/features/webhooks/event_text.py"

@@ -7,7 +7,7 @@ from datetime import timedelta
 import httpx2
 from msgspec.structs import replace
 
-from controlplane.sign_on.providers import Providers
+from controlplane.features.sign_on.providers import Providers
 from shared.identity import User
 from tests.sign_on.slapd import password_of
 from tests.unit.api_world import World

@@ -13,9 +13,9 @@ import jwt
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from jwt.algorithms import OKPAlgorithm
 
-from controlplane.sign_on.id_tokens import LOG_OUT_EVENT
-from controlplane.sign_on.issuer import DISCOVERY
-from controlplane.sign_on.port import HttpCall, HttpReply
+from controlplane.features.sign_on.id_tokens import LOG_OUT_EVENT
+from controlplane.features.sign_on.issuer import DISCOVERY
+from controlplane.features.sign_on.port import HttpCall, HttpReply
 from shared.errors import ProviderFailed, SignOnRefused, WrongPassword
 from shared.sign_on import Person
 

@@ -6,7 +6,7 @@ import uuid
 
 import pytest
 
-from controlplane.sign_on.network import NetworkWire
+from controlplane.features.sign_on.network import NetworkWire
 from shared.identity import User
 from tests.lab.own_network import own_network
 from tests.sign_on.directory_contract import DirectoryContract

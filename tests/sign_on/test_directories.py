@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.sign_on import ldapsearch
-from controlplane.sign_on.network import NetworkWire
+from controlplane.features.sign_on import ldapsearch
+from controlplane.features.sign_on.network import NetworkWire
 from shared.identity import User
 from shared.sign_on import Directory
 from tests.lab.link import wait_until

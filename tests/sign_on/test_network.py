@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from controlplane.sign_on.network import ANSWER_BYTES_MAX, NetworkWire
-from controlplane.sign_on.port import HttpCall, HttpReply
+from controlplane.features.sign_on.network import ANSWER_BYTES_MAX, NetworkWire
+from controlplane.features.sign_on.port import HttpCall, HttpReply
 from shared.errors import ProviderFailed
 
 

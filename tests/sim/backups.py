@@ -11,9 +11,9 @@ import random
 from msgspec import Struct
 
 from controlplane.commands.transaction import Transaction
-from controlplane.services.backup.backup_requests import back_up_vm
-from controlplane.services.schemas.backups import NewBackup
-from controlplane.vaults.simulated import SimulatedVault
+from controlplane.features.backups.schemas import NewBackup
+from controlplane.features.backups.services.backup_requests import back_up_vm
+from controlplane.features.backups.simulated import SimulatedVault
 from shared.backups import BackupPlan, BackupTarget, Keep, Vault
 from shared.errors import NovacronError
 from shared.model import DEFAULT_TENANT, Vm

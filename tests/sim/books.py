@@ -9,7 +9,7 @@ from datetime import date, timedelta
 
 from msgspec.structs import replace
 
-from controlplane.ledger.times import LedgerTimes
+from controlplane.features.ledger.times import LedgerTimes
 from shared.errors import NovacronError
 from shared.ledger import Day, seconds_of
 from tests.sim.cluster import ClusterSettings, SimCluster

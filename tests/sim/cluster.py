@@ -18,21 +18,21 @@ from msgspec.structs import replace
 from agent.hypervisor.port import HypervisorFacts
 from agent.simulated.driver import simulated_facts
 from agent.simulated.fabric import SimulatedFabric
-from controlplane.alerts.port import NoReceivers, Receivers
 from controlplane.app import ControlPlane
 from controlplane.election import ElectionSettings
+from controlplane.features.alerts.port import NoReceivers, Receivers
+from controlplane.features.backups.simulated import SimulatedVaults
+from controlplane.features.ledger.times import LedgerTimes
+from controlplane.features.ovn.simulated import OvnTimes, SimulatedOvn
+from controlplane.features.sign_on.port import NoWire, Wire
+from controlplane.features.webhooks.port import NoWebhooks, WebhookWire
 from controlplane.leader import Bootstrap
-from controlplane.ledger.times import LedgerTimes
-from controlplane.outbound.port import NoWebhooks, WebhookWire
-from controlplane.ovn.simulated import OvnTimes, SimulatedOvn
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.sessions import follower_sync
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.sessions.peer_messages import PEER_METHOD, PeerAnswer, PeerRequest
-from controlplane.sign_on.port import NoWire, Wire
 from controlplane.store import comparison
 from controlplane.store.etcd_members import Limits
-from controlplane.vaults.simulated import SimulatedVaults
 from shared.clock import Clock
 from shared.consoles import CONSOLE_METHOD, ConsoleData, FromGuest
 from shared.errors import NoLeader

@@ -20,6 +20,21 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.settings import SettingsPatch
 from controlplane.commands.transaction import Transaction
+from controlplane.features.sign_on.schemas import (
+    GroupRoleEnd,
+    GroupRoleOrder,
+    NewLogin,
+    NewProvider,
+    SignOnView,
+    TrustEnd,
+    TrustOrder,
+)
+from controlplane.features.sign_on.services.programs import add_trust, end_trusts
+from controlplane.features.sign_on.services.providers import (
+    IDENTITY_PROVIDERS,
+    create_provider,
+    set_group_role,
+)
 from controlplane.services.access_tokens import issuer_of
 from controlplane.services.authentication import Shown
 from controlplane.services.cluster.settings import change_settings
@@ -39,21 +54,6 @@ from controlplane.services.identity.api_keys import create_api_key
 from controlplane.services.identity.sessions import Login
 from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.login_views import NewApiKey
-from controlplane.services.schemas.sign_on import (
-    GroupRoleEnd,
-    GroupRoleOrder,
-    NewLogin,
-    NewProvider,
-    SignOnView,
-    TrustEnd,
-    TrustOrder,
-)
-from controlplane.services.sign_on.programs import add_trust, end_trusts
-from controlplane.services.sign_on.providers import (
-    IDENTITY_PROVIDERS,
-    create_provider,
-    set_group_role,
-)
 from shared.cluster_settings import SignOnPatch
 from shared.errors import (
     DeletedSince,

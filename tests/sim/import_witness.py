@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from controlplane.vaults.simulated_sources import Question
+from controlplane.features.backups.simulated_sources import Question
 from shared.backup_work import RestoreJournal
 from shared.history_entries import FinishedOperation
 from shared.import_work import Hold

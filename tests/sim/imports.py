@@ -11,23 +11,23 @@ import random
 from collections.abc import Coroutine
 from typing import Any
 
-from controlplane.commands.imports.standing import hold_of
-from controlplane.services.context import Context, Principal
-from controlplane.services.imports.imports import (
+from controlplane.features.imports.commands.status import hold_of
+from controlplane.features.imports.schemas import (
+    ImportBack,
+    ImportStart,
+    NewImport,
+    NewImportSource,
+)
+from controlplane.features.imports.services.imports import (
     IMPORTS,
     confirm_off,
     copy_vm,
     go_back,
     start_import,
 )
-from controlplane.services.imports.sources import create_import_source
+from controlplane.features.imports.services.sources import create_import_source
+from controlplane.services.context import Context, Principal
 from controlplane.services.resources.named_resources import delete_item
-from controlplane.services.schemas.imports import (
-    ImportBack,
-    ImportStart,
-    NewImport,
-    NewImportSource,
-)
 from shared.import_work import Hold
 from shared.imports import Import, Runs
 from shared.states import VmAction

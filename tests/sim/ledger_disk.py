@@ -6,7 +6,7 @@ import errno
 import os
 from datetime import date
 
-from controlplane.ledger.files import LedgerMemory
+from controlplane.features.ledger.files import LedgerMemory
 
 
 class LedgerDisk(LedgerMemory):

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from agent.hypervisor.ovn_faults import OvnFault, is_switch_down
 from agent.simulated.facts import simulated_ovn
 from agent.simulated.node import SimulatedNodeState
-from controlplane.ovn.simulated import DEBIAN_12, SimulatedOvn
+from controlplane.features.ovn.simulated import DEBIAN_12, SimulatedOvn
 
 
 class NodeOvn:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from controlplane.vaults.simulated_sources import (
+from controlplane.features.backups.simulated_sources import (
     OldVm,
     Question,
     SimulatedSource,

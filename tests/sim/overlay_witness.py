@@ -11,8 +11,8 @@ from itertools import permutations
 
 from msgspec import Struct
 
-from controlplane.ovn.simulated import SimulatedDatabases
-from controlplane.ovn.simulated_nodes import Packet, Place
+from controlplane.features.ovn.simulated import SimulatedDatabases
+from controlplane.features.ovn.simulated_nodes import Packet, Place
 from shared.attachments import Port, bare_address
 from shared.migration import MigrationStage
 from shared.model import Cluster, Vm

@@ -7,8 +7,8 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-from controlplane.sign_on import ldapsearch, network
-from controlplane.sign_on.port import HttpCall, HttpReply
+from controlplane.features.sign_on import ldapsearch, network
+from controlplane.features.sign_on.port import HttpCall, HttpReply
 from shared.errors import ProviderFailed
 from shared.sign_on import Directory, Person
 from tests.sign_on.own_provider import OwnProvider

@@ -13,10 +13,10 @@ from typing import Any
 
 from controlplane.commands.cluster.settings import SettingsPatch
 from controlplane.commands.vm.vm_patch import SpecPatch, VmPatch
+from controlplane.features.rebalance.schemas import NewRebalance
+from controlplane.features.rebalance.services import rebalance
 from controlplane.services.cluster.settings import change_settings
 from controlplane.services.context import Context, Principal
-from controlplane.services.rebalance.rebalances import rebalance
-from controlplane.services.schemas.rebalances import NewRebalance
 from controlplane.services.schemas.requests import MigrateOrder
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import change_vm

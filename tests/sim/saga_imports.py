@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from controlplane.services.imports.imports import copy_vm, go_back, start_import
-from controlplane.services.imports.sources import create_import_source
-from controlplane.services.schemas.imports import (
+from controlplane.features.imports.schemas import (
     ImportBack,
     ImportStart,
     NewImport,
     NewImportSource,
 )
+from controlplane.features.imports.services.imports import copy_vm, go_back, start_import
+from controlplane.features.imports.services.sources import create_import_source
 from tests.sim.backups import TARGETS, add_vault
 from tests.sim.cluster import ADMIN
 

@@ -16,40 +16,40 @@ from unittest.mock import patch
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.backup.backups import BACKUP
-from controlplane.commands.backup.restores import RESTORE, RESTORE_VOLUME
-from controlplane.commands.backup.verification import VERIFY
 from controlplane.commands.clone.clones import CLONE
-from controlplane.commands.imports.standing import BACK, COPY, START
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.node.fencing import FENCE
 from controlplane.commands.node.power_test import POWER_TEST
-from controlplane.commands.standby.starts import STANDBY_START
 from controlplane.commands.vm.disk_moves import MOVE_DISK
 from controlplane.commands.vm.migrations import MIGRATE
-from controlplane.sagas.context import Act, Done, Outcome, Step, StepContext, StepFailed
-from controlplane.sagas.workflows import SAGAS
-from controlplane.services.backup.backup_requests import back_up_vm
-from controlplane.services.backup.restores import restore_backup
-from controlplane.services.backup.verification import verify_backup
-from controlplane.services.cluster.selftests import start_selftest
-from controlplane.services.history.operations import cancel_operation
-from controlplane.services.node.drains import drain_node
-from controlplane.services.node.fencing import fence_node
-from controlplane.services.node.nodes import confirm_off, set_cordon
-from controlplane.services.node.power import test_power
-from controlplane.services.rebalance.rebalances import rebalance
-from controlplane.services.schemas.backups import (
+from controlplane.features.backups.commands.backups import BACKUP
+from controlplane.features.backups.commands.restores import RESTORE, RESTORE_VOLUME
+from controlplane.features.backups.commands.verification import VERIFY
+from controlplane.features.backups.schemas import (
     NewBackup,
     RestoreInto,
     RestoreOrder,
     VerifyOrder,
 )
-from controlplane.services.schemas.rebalances import NewRebalance
+from controlplane.features.backups.services.backup_requests import back_up_vm
+from controlplane.features.backups.services.restores import restore_backup
+from controlplane.features.backups.services.verification import verify_backup
+from controlplane.features.imports.commands.status import BACK, COPY, START
+from controlplane.features.rebalance.schemas import NewRebalance
+from controlplane.features.rebalance.services import rebalance
+from controlplane.features.selftest.schemas import NewSelftest
+from controlplane.features.selftest.services.selftests import start_selftest
+from controlplane.features.standbys.commands.starts import STANDBY_START
+from controlplane.features.standbys.services.standbys import NewStandby, create_standby
+from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
+from controlplane.sagas.context import Act, Done, Outcome, Step, StepContext, StepFailed
+from controlplane.sagas.workflows import SAGAS
+from controlplane.services.history.operations import cancel_operation
+from controlplane.services.node.drains import drain_node
+from controlplane.services.node.fencing import fence_node
+from controlplane.services.node.nodes import confirm_off, set_cordon
+from controlplane.services.node.power import test_power
 from controlplane.services.schemas.requests import CordonOrder, DrainOrder, MigrateOrder, NewVm
-from controlplane.services.schemas.selftests import NewSelftest
-from controlplane.services.standby.standbys import NewStandby, create_standby
-from controlplane.services.standby.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.migrations import migrate_vm

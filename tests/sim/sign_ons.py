@@ -12,9 +12,9 @@ import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
+from controlplane.features.sign_on.schemas import NewProvider
+from controlplane.features.sign_on.services.providers import create_provider
 from controlplane.services.identity.accounts import LoginOrder, NewUser, create_user
-from controlplane.services.schemas.sign_on import NewProvider
-from controlplane.services.sign_on.providers import create_provider
 from shared.errors import NovacronError, SignOnRefused
 from shared.identity import Role
 from shared.model import DEFAULT_TENANT

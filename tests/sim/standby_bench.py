@@ -7,9 +7,9 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from controlplane.services.standby.copies import StandbyVmView, get_vm_copies
-from controlplane.services.standby.standbys import NewStandby, create_standby
-from controlplane.services.standby.starts import StandbyStartOrder, start_from_standby
+from controlplane.features.standbys.services.copies import StandbyVmView, get_vm_copies
+from controlplane.features.standbys.services.standbys import NewStandby, create_standby
+from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
 from shared.attachments import PoolFile
 from shared.model import DiskSpec, OperationState, Vm
 from shared.standby_rules import kept_copies, present_series

@@ -11,15 +11,15 @@ import math
 import random
 from collections.abc import Mapping
 
-from controlplane.services.context import Context, Principal
-from controlplane.services.resources.named_resources import delete_item
-from controlplane.services.standby.copies import (
+from controlplane.features.standbys.services.copies import (
     StandbyState,
     StandbySummaryQuery,
     get_standby_summary,
 )
-from controlplane.services.standby.standbys import STANDBYS, NewStandby, create_standby
-from controlplane.services.standby.starts import StandbyStartOrder, start_from_standby
+from controlplane.features.standbys.services.standbys import STANDBYS, NewStandby, create_standby
+from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
+from controlplane.services.context import Context, Principal
+from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.vm.volumes import VOLUMES, VolumePatch, change_volume
 from shared.attachments import PoolFile
 from shared.model import DEFAULT_TENANT, Node, Power, Record, Vm

@@ -6,7 +6,7 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterable
 
-from controlplane.alerts.rules import RULE_BY_NAME
+from controlplane.features.alerts.rules import RULE_BY_NAME
 from controlplane.state import Versioned
 from shared.alerts import Alert
 from shared.model import Node, NodeState

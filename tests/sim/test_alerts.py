@@ -6,7 +6,7 @@ import asyncio
 import random
 
 from controlplane.commands.cluster.settings import SettingsPatch
-from controlplane.services.alert.alert_routes import (
+from controlplane.features.alerts.services.alert_routes import (
     NewAlertRoute,
     create_alert_route,
     send_test_message,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from controlplane.services.forecast.forecasts import get_forecasts
-from controlplane.services.schemas.forecasts import ForecastQuery
+from controlplane.features.forecast.schemas import ForecastQuery
+from controlplane.features.forecast.services.forecasts import get_forecasts
 from controlplane.telemetry.health import PERIOD_S
 from tests.sim.bench import ADMIN
 from tests.sim.test_ledger import FIRST, SECOND, Office, play

@@ -12,8 +12,8 @@ import random
 
 import pytest
 
-from controlplane.commands.imports.standing import hold_of
 from controlplane.commands.restored import RECOVERED
+from controlplane.features.imports.commands.status import hold_of
 from shared.import_work import Hold
 from shared.model import Vm
 from shared.vm_properties import condition, may_have_run

@@ -9,17 +9,22 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from controlplane.commands.imports import way_back
-from controlplane.commands.imports.standing import hold_of
-from controlplane.services.history.operations import cancel_operation
-from controlplane.services.imports.imports import confirm_off, copy_vm, go_back, start_import
-from controlplane.services.imports.sources import create_import_source
-from controlplane.services.schemas.imports import (
+from controlplane.features.imports.commands import rollback
+from controlplane.features.imports.commands.status import hold_of
+from controlplane.features.imports.schemas import (
     ImportBack,
     ImportStart,
     NewImport,
     NewImportSource,
 )
+from controlplane.features.imports.services.imports import (
+    confirm_off,
+    copy_vm,
+    go_back,
+    start_import,
+)
+from controlplane.features.imports.services.sources import create_import_source
+from controlplane.services.history.operations import cancel_operation
 from controlplane.services.schemas.views import OperationView
 from shared.errors import StateConflict
 from shared.import_work import Hold
@@ -256,7 +261,7 @@ async def test_undo_watches_an_old_guest_that_was_restarted_before_it_got_the_sh
 async def test_way_back_fails_in_time_if_the_vm_here_takes_no_shutdown(it: ImportBench) -> None:
     await it.end_of(await it.begin_start())
 
-    with patch.object(way_back, "ActOnVm", side_effect=StateConflict("a reset is running")):
+    with patch.object(rollback, "ActOnVm", side_effect=StateConflict("a reset is running")):
         assert await it.end_of(await it.begin_back()) is OperationState.FAILED
 
     assert (it.record.runs, it.old.runs) == (Runs.NEW, False)

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from controlplane.commands.cluster import ledger as commands
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.ledger.times import LedgerTimes
+from controlplane.features.ledger import commands
+from controlplane.features.ledger.times import LedgerTimes
 from controlplane.services.cluster.cluster import finalize_upgrade
 from controlplane.services.vm.vms import act_on_vm
 from shared.ledger import DAY_S, ONE_DAY, Day, Line, seconds_of, start_of

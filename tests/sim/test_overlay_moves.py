@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.ovn_faults import OvnFault
-from controlplane.ovn.simulated import DEBIAN_13
+from controlplane.features.ovn.simulated import DEBIAN_13
 from controlplane.sagas.engine import LOG_WAIT_AFTER_S
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.drains import drain_node

@@ -10,8 +10,9 @@ from agent.hypervisor.ovn_faults import OvnFault
 from controlplane.commands.cluster.recovery import DeclareGone
 from controlplane.commands.transaction import Author
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.ovn.simulated import DEBIAN_13
-from controlplane.ovn.simulated_nodes import Packet
+from controlplane.features.ovn.simulated import DEBIAN_13
+from controlplane.features.ovn.simulated_nodes import Packet
+from controlplane.features.standbys.services.standbys import NewStandby, create_standby
 from controlplane.services.checks.findings import list_findings
 from controlplane.services.cluster.cluster import finalize_upgrade, get_cluster, step_down
 from controlplane.services.node.admission import revoke
@@ -19,7 +20,6 @@ from controlplane.services.node.nodes import remove_node
 from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.resources.networks import NETWORKS, create_network
 from controlplane.services.schemas.requests import RevokeOrder
-from controlplane.services.standby.standbys import NewStandby, create_standby
 from controlplane.services.vm.nics import add_nic, remove_nic
 from controlplane.services.vm.vms import act_on_vm
 from shared.errors import StateConflict, UpgradeUnfinished

@@ -10,12 +10,12 @@ from datetime import timedelta
 import pytest
 
 from controlplane.commands.cluster.settings import SettingsPatch
-from controlplane.commands.rebalance import requests
+from controlplane.features.rebalance.commands import requests
+from controlplane.features.rebalance.schemas import MoveView, NewRebalance, RebalanceView
+from controlplane.features.rebalance.services import get_rebalance, plan_rebalance, rebalance
 from controlplane.services.cluster.settings import change_settings
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.nodes import set_cordon
-from controlplane.services.rebalance.rebalances import get_rebalance, plan_rebalance, rebalance
-from controlplane.services.schemas.rebalances import MoveView, NewRebalance, RebalanceView
 from controlplane.services.schemas.requests import CordonOrder, NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import act_on_vm, create_vm

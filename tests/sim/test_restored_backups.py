@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from controlplane.services.backup.restores import restore_backup
-from controlplane.services.backup.verification import verify_backup
-from controlplane.services.schemas.backups import RestoreInto, RestoreOrder, VerifyOrder
+from controlplane.features.backups.schemas import RestoreInto, RestoreOrder, VerifyOrder
+from controlplane.features.backups.services.restores import restore_backup
+from controlplane.features.backups.services.verification import verify_backup
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import act_on_vm, create_vm

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from controlplane.commands.imports.standing import BACK, COPY, START
+from controlplane.features.imports.commands.status import BACK, COPY, START
 from controlplane.sagas.context import Step
 from controlplane.sagas.workflows import SAGAS
 from shared.model import OperationState

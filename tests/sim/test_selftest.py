@@ -14,12 +14,12 @@ from msgspec.structs import replace
 
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.storage import SimulatedStorage
-from controlplane.services.cluster.selftest_remedies import remedy_for
-from controlplane.services.cluster.selftests import get_selftest, start_selftest
+from controlplane.features.selftest.schemas import CheckView, NewSelftest, SelftestView
+from controlplane.features.selftest.services.remedies import remedy_for
+from controlplane.features.selftest.services.selftests import get_selftest, start_selftest
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder
-from controlplane.services.schemas.selftests import CheckView, NewSelftest, SelftestView
 from controlplane.services.schemas.views import OperationView
 from shared.backups import BackupSeries
 from shared.errors import StateConflict

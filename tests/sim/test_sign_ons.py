@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 from msgspec.structs import replace
 
-from controlplane.sign_on.breaker import PAUSE_S
+from controlplane.features.sign_on.breaker import PAUSE_S
 from shared.errors import NovacronError, ProviderFailed, SignOnRefused
 from shared.identity import User
 from tests.sim.bench import Bench

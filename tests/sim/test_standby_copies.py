@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.identity.tenants import ChangeTenant
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.features.standbys.services.standbys import STANDBYS
 from controlplane.services.node.drains import drain_node
 from controlplane.services.node.nodes import set_cordon
 from controlplane.services.resources.named_resources import delete_item
@@ -21,7 +22,6 @@ from controlplane.services.schemas.requests import (
     NewSnapshot,
     NewVm,
 )
-from controlplane.services.standby.standbys import STANDBYS
 from controlplane.services.vm.disks import grow_disk, remove_disk, revert_vm, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm, delete_vm

@@ -10,9 +10,9 @@ from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.node.nodes import RemoveNode
 from controlplane.commands.resources.shares import SetShare
 from controlplane.commands.transaction import Author
+from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.node.drains import drain_node, plan_drain
 from controlplane.services.schemas.requests import DrainOrder, MigrateOrder, NewSnapshot, NewVm
-from controlplane.services.standby.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.vm.disks import remove_disk, revert_vm, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm, plan_migration
 from controlplane.services.vm.vms import act_on_vm, create_vm

@@ -10,10 +10,10 @@ from contextlib import contextmanager
 import pytest
 
 from agent.standby.series import SeriesKeeper
-from controlplane.reconcilers.standby.transfers import TIDIED_OF_NODE_MAX
+from controlplane.features.standbys.reconcilers.transfers import TIDIED_OF_NODE_MAX
+from controlplane.features.standbys.services.standbys import NewStandby, create_standby
 from controlplane.services.node.nodes import remove_node
 from controlplane.services.schemas.requests import MigrateOrder, NewSnapshot
-from controlplane.services.standby.standbys import NewStandby, create_standby
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.disks import take_snapshot
 from controlplane.services.vm.migrations import migrate_vm

@@ -6,12 +6,12 @@ import asyncio
 
 import pytest
 
+from controlplane.features.standbys.services.standbys import STANDBYS
+from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.cluster.capacity import get_capacity
 from controlplane.services.node.lost_nodes import remove_lost_node
 from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.requests import MigrateOrder, NewSnapshot
-from controlplane.services.standby.standbys import STANDBYS
-from controlplane.services.standby.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.vm.disks import remove_disk, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, delete_vm

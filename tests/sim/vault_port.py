@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any, cast
 
-from controlplane.vaults.port import CALL_LIMIT_S
-from controlplane.vaults.simulated import SimulatedVaults
+from controlplane.features.backups.simulated import SimulatedVaults
+from controlplane.ports.vaults import CALL_LIMIT_S
 from shared.backups import Vault
 from shared.codec import pack, unpack
 from shared.errors import Unavailable

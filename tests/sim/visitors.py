@@ -11,6 +11,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Command
+from controlplane.features.sign_on.schemas import LogOutToken, NewLogin, NewSignOn, SignOnView
+from controlplane.features.sign_on.services.logins import open_session
+from controlplane.features.sign_on.services.people import (
+    add_login,
+    begin_sign_on,
+    log_out_by_provider,
+)
 from controlplane.services.authentication import Authenticator, Shown
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.identity.logins import (
@@ -20,9 +27,6 @@ from controlplane.services.identity.logins import (
 )
 from controlplane.services.identity.sessions import Login
 from controlplane.services.schemas.login_views import NewSession, RefreshToken, SignOnAnswer
-from controlplane.services.schemas.sign_on import LogOutToken, NewLogin, NewSignOn, SignOnView
-from controlplane.services.sign_on.people import add_login, begin_sign_on, log_out_by_provider
-from controlplane.services.sign_on.ways_in import open_session
 from shared.errors import SignOnPending, Unavailable
 from tests.sim.client import Client, has_missed_something, write
 from tests.sim.cluster import ADMIN, SimCluster

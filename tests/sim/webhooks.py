@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.settings import SettingsPatch
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.features.webhooks.services.webhooks import NewWebhook, create_webhook
 from controlplane.services.cluster.settings import change_settings
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.events import list_events
-from controlplane.services.outbound.webhooks import NewWebhook, create_webhook
 from controlplane.services.pages import LIMIT_MAX
 from controlplane.services.revisions import epoch_of, event_id
 from controlplane.services.schemas.requests import EventQuery

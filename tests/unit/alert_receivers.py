@@ -18,7 +18,7 @@ from typing import Any
 from cryptography.hazmat.primitives import serialization
 from msgspec import Struct
 
-from controlplane.alerts.messages import Message
+from controlplane.features.alerts.messages import Message
 from controlplane.pki import issue, make_authority, new_key
 from shared.alerts import AlertRoute
 from shared.clock import SystemClock

@@ -12,8 +12,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from controlplane.alerts.judge import Judge
-from controlplane.alerts.rules import GAP_S, RULE_BY_NAME, RULES, AlertRule
+from controlplane.features.alerts.evaluator import Judge
+from controlplane.features.alerts.rules import GAP_S, RULE_BY_NAME, RULES, AlertRule
 from controlplane.telemetry.figure_table import FigureTable
 
 LEADER = "novacron_is_leader"

@@ -23,6 +23,8 @@ from controlplane.commands.transaction import Author, Command, Transaction
 from controlplane.commands.vm.attempts import BindVm, ObserveVm, PermitStart
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.encryption import KEY_BYTES, KeyRing
+from controlplane.features.backups.simulated import SimulatedVaults
+from controlplane.features.sign_on.providers import Providers
 from controlplane.images.contents import ImageContents
 from controlplane.images.settings import ImageSettings
 from controlplane.images.sources import ImageSources
@@ -36,7 +38,6 @@ from controlplane.services.key_uses import KeyUses
 from controlplane.services.passwords import Passwords
 from controlplane.services.refusals import Refusals
 from controlplane.sessions.console_streams import ConsoleStreams
-from controlplane.sign_on.providers import Providers
 from controlplane.state import ClusterState
 from controlplane.store import keys
 from controlplane.store.applier import take_writes
@@ -47,7 +48,6 @@ from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.windows import Windows
 from controlplane.tokens import Token, digest
-from controlplane.vaults.simulated import SimulatedVaults
 from shared.audit import ChainEnd
 from shared.clock import SystemClock
 from shared.cluster_settings import RequestLimits

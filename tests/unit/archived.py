@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from controlplane.vaults.simulated import SimulatedVaults
+from controlplane.features.backups.simulated import SimulatedVaults
 from shared.backups import ArchivedVm, BackupSeries, BackupTarget, Vault, series_id
 from shared.model import Vm
 from shared.vault import SaveDisks, WorkState

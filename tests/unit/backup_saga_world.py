@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from controlplane.commands.backup.backups import RequestBackup
-from controlplane.sagas.backup import BACKING_UP
-from controlplane.vaults.simulated import SimulatedLink, SimulatedVault, SimulatedVaults
+from controlplane.features.backups.commands.backups import RequestBackup
+from controlplane.features.backups.sagas.backup import BACKING_UP
+from controlplane.features.backups.simulated import SimulatedLink, SimulatedVault, SimulatedVaults
 from shared.backup_orders import BackupOrder, BackupWork, EndSending, SendDisks
 from shared.backups import Backup, BackupSeries, BackupTarget, Vault, series_id
 from shared.codec import pack, unpack

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch
 from controlplane.commands.operations import end_operation
 from controlplane.commands.transaction import Transaction
+from controlplane.features.rebalance.reconcilers.advice import AdviseRebalancing
+from controlplane.features.rebalance.reconcilers.automatic import RebalanceAutomatically
 from controlplane.reconcilers.placement.capacity import Capacity
-from controlplane.reconcilers.rebalance.advice import AdviseRebalancing
-from controlplane.reconcilers.rebalance.automatic import RebalanceAutomatically
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.services.kept_snapshot import EveryNode
 from shared.busy_moments import MOMENTS, BusyMoments

@@ -16,6 +16,7 @@ from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.transaction import Command, Transaction
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.fencing.ports import Fencing
+from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.power.device_groups import Action, Answer, DeviceGroups
 from controlplane.sagas.context import SagaDependencies
 from controlplane.sagas.engine import SagaEngine
@@ -24,7 +25,6 @@ from controlplane.sagas.fence_facts import SilentNodes
 from controlplane.sagas.workflows import SAGAS
 from controlplane.store.applier import take_writes
 from controlplane.store.port import MemberStatus
-from controlplane.vaults.port import VaultCalls, no_vaults
 from shared.codec import pack
 from shared.coordination import Replica
 from shared.errors import LeadershipLost, NodeUnreachable, NovacronError

@@ -7,13 +7,13 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.backup.restores import at_node
-from controlplane.commands.imports.copies import add_copy
-from controlplane.commands.imports.starts import hand_over
 from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.attempts import BindVm
-from controlplane.vaults.simulated_sources import SimulatedSource
+from controlplane.features.backups.commands.restores import at_node
+from controlplane.features.backups.simulated_sources import SimulatedSource
+from controlplane.features.imports.commands.copies import add_copy
+from controlplane.features.imports.commands.starts import hand_over
 from shared.backups import Backup, BackupMode
 from shared.imports import Import
 from shared.model import Operation, Vm

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from controlplane.commands.node.nodes import SetNodeState
-from controlplane.commands.standby.standbys import CreateStandby
+from controlplane.features.standbys.commands.standbys import CreateStandby
 from shared.model import DEFAULT_TENANT, NodeState, Record, Vm
 from shared.standby_starts import Salvage, SalvagedOn, StandbyStart
 from shared.standbys import Standby, StandbyCopy, StandbyDisk, StandbySeries

@@ -2,7 +2,7 @@
 
 from datetime import date
 
-from controlplane.ledger.port import NoLedger
+from controlplane.ports.ledger import NoLedger
 from shared.ledger import DAY_S, Day, Holding, Line, Room, moment_of, start_of
 
 

@@ -6,12 +6,12 @@ from datetime import date, timedelta
 from types import SimpleNamespace
 
 from controlplane.commands.node.nodes import SetNodeState
-from controlplane.ledger.book import Ledger
-from controlplane.ledger.files import LedgerMemory
-from controlplane.ledger.keeping import KeepLedger
-from controlplane.ledger.rooms import Rooms
-from controlplane.ledger.times import LedgerTimes
-from controlplane.reconcilers.cluster.ledger import CloseDays, OpenLedger
+from controlplane.features.ledger.capacity_watch import Rooms
+from controlplane.features.ledger.files import LedgerMemory
+from controlplane.features.ledger.ledger import Ledger
+from controlplane.features.ledger.reconcilers import CloseDays, OpenLedger
+from controlplane.features.ledger.retention import KeepLedger
+from controlplane.features.ledger.times import LedgerTimes
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.store.history import History

@@ -12,22 +12,22 @@ from typing import Any, TypeVar, cast
 
 from msgspec.structs import replace
 
-from controlplane.commands.backup.backup_index import Source
-from controlplane.commands.backup.restore_over import RestoreOver
-from controlplane.commands.backup.restores import Course, RestoreAsVm, RestoreDisk
-from controlplane.commands.backup.verification import RequestVerify
 from controlplane.commands.transaction import Command
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.commands.vm.vms import CreateVm
+from controlplane.features.backups.commands.backup_index import Source
+from controlplane.features.backups.commands.restore_over import RestoreOver
+from controlplane.features.backups.commands.restores import Course, RestoreAsVm, RestoreDisk
+from controlplane.features.backups.commands.verification import RequestVerify
+from controlplane.features.backups.sagas.restore import RESTORING
+from controlplane.features.backups.sagas.verify import VERIFYING
+from controlplane.features.backups.simulated import SimulatedVaults
+from controlplane.ports.vaults import CALL_LIMIT_S
 from controlplane.sagas.context import SagaDependencies
 from controlplane.sagas.engine import SagaEngine
-from controlplane.sagas.restore import RESTORING
-from controlplane.sagas.verify import VERIFYING
 from controlplane.sagas.workflows import SAGAS
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
-from controlplane.vaults.port import CALL_LIMIT_S
-from controlplane.vaults.simulated import SimulatedVaults
 from shared.attachments import DiskState
 from shared.backup_orders import BackupOrder, BackupWork, EndFetching, FetchDisks, FollowDisks
 from shared.backups import Vault, series_id

@@ -10,20 +10,10 @@ import httpx2
 from msgspec.structs import replace
 
 from controlplane.api.app import build_app
-from controlplane.commands.alert.alert_routes import CreateAlertRoute
-from controlplane.commands.alert.alerts import FireAlerts
-from controlplane.commands.alert.silences import AddSilence
-from controlplane.commands.backup.backup_plans import CreateBackupPlan
-from controlplane.commands.backup.backup_targets import CreateBackupTarget
-from controlplane.commands.cluster.selftests import RequestSelftest
-from controlplane.commands.costs.price_lists import CreatePriceList
 from controlplane.commands.identity.accounts import CreateAccount, SetRole
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.node.admission import MakeJoinToken
-from controlplane.commands.outbound.sinks import CreateSink
-from controlplane.commands.outbound.webhooks import CreateWebhook
 from controlplane.commands.preconditions import Conditional
-from controlplane.commands.rebalance.requests import RequestRebalance
 from controlplane.commands.resources.flavors import CreateFlavor
 from controlplane.commands.resources.images import RegisterImage, StoreContent
 from controlplane.commands.resources.networks import CreateNetwork
@@ -32,12 +22,22 @@ from controlplane.commands.resources.placement_rules import AddPlacementRule
 from controlplane.commands.resources.ssh_keys import AddSshKey
 from controlplane.commands.resources.templates import CreateTemplate
 from controlplane.commands.resources.volumes import CreateVolume
-from controlplane.commands.sign_on.providers import CreateProvider
-from controlplane.commands.standby.standbys import CreateStandby
 from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.migrations import RequestMigration
 from controlplane.commands.vm.vms import CreateVm
-from controlplane.outbound.secrets import WebhookSecret, with_secret
+from controlplane.features.alerts.commands.alert_routes import CreateAlertRoute
+from controlplane.features.alerts.commands.alerts import FireAlerts
+from controlplane.features.alerts.commands.silences import AddSilence
+from controlplane.features.backups.commands.backup_plans import CreateBackupPlan
+from controlplane.features.backups.commands.backup_targets import CreateBackupTarget
+from controlplane.features.costs.commands import CreatePriceList
+from controlplane.features.rebalance.commands.requests import RequestRebalance
+from controlplane.features.selftest.commands import RequestSelftest
+from controlplane.features.sign_on.commands.providers import CreateProvider
+from controlplane.features.standbys.commands.standbys import CreateStandby
+from controlplane.features.webhooks.commands.sinks import CreateSink
+from controlplane.features.webhooks.commands.webhooks import CreateWebhook
+from controlplane.features.webhooks.secrets import WebhookSecret, with_secret
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.services.context import ConsoleLine
 from controlplane.services.dry_run import dry_run

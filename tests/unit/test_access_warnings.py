@@ -12,8 +12,8 @@ from controlplane.commands.identity.accounts import CreateAccount
 from controlplane.commands.identity.key_ends import ANNOUNCED_MAX, AnnounceKeyEnds
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.upgrade import STORAGE_LEVEL
+from controlplane.features.sign_on.reconcilers import CheckProviders
 from controlplane.reconcilers.identity.key_ends import WatchKeyEnds
-from controlplane.reconcilers.identity.provider_checks import CheckProviders
 from controlplane.store.applier import Applier
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from shared.history_entries import Event

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from agent.libvirt.foreign_xml import NodeResources, VolumeFacts, describe_xml
 from agent.pci_devices import disk_controllers
-from controlplane.commands.backup.backups import backup_blocker
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import DeleteVm
+from controlplane.features.backups.commands.backups import backup_blocker
 from shared.adoption_ties import data_ties
 from shared.model import DiskSpec
 from shared.units import GIB

@@ -6,12 +6,12 @@ import logging
 import pytest
 from msgspec.structs import replace
 
-from controlplane.alerts.messages import Message, MessageType, chat_line
-from controlplane.alerts.route_secret import key_of
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.encryption import KEY_BYTES, KeyRing
+from controlplane.features.alerts.messages import Message, MessageType, chat_line
+from controlplane.features.alerts.route_secret import key_of
+from controlplane.features.alerts.services.alert_routes import NewAlertRoute
 from controlplane.reconcilers.identity.resealing import ResealSecrets
-from controlplane.services.alert.alert_routes import NewAlertRoute
 from shared.alerts import Alert, AlertRoute, Severity
 from shared.codec import to_json
 from shared.idempotency import IdempotencyRecord

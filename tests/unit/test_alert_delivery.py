@@ -9,14 +9,20 @@ from typing import Any
 
 import pytest
 
-from controlplane.alerts import mail, webhook
-from controlplane.alerts.messages import Message, MessageType, mail_text, message_id, worst_first
-from controlplane.alerts.port import DeliveryFailed
-from controlplane.alerts.receivers import ConfiguredReceivers
-from controlplane.alerts.route_secret import with_key
-from controlplane.alerts.settings import AlertSettings, MailSettings
-from controlplane.alerts.webhook import secret_text, signature, signing_key
 from controlplane.encryption import KEY_BYTES, KeyRing
+from controlplane.features.alerts import mail, webhook
+from controlplane.features.alerts.messages import (
+    Message,
+    MessageType,
+    mail_text,
+    message_id,
+    worst_first,
+)
+from controlplane.features.alerts.port import DeliveryFailed
+from controlplane.features.alerts.receivers import ConfiguredReceivers
+from controlplane.features.alerts.route_secret import with_key
+from controlplane.features.alerts.settings import AlertSettings, MailSettings
+from controlplane.features.alerts.webhook import secret_text, signature, signing_key
 from controlplane.http_client import is_usable
 from shared.alerts import Alert, AlertRoute, Severity
 from shared.errors import ConfigInvalid

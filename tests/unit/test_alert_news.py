@@ -10,13 +10,13 @@ from typing import cast
 import pytest
 from msgspec.structs import replace
 
-from controlplane.alerts.news import Composer
-from controlplane.alerts.port import DeliveryFailed
-from controlplane.alerts.sender import GROUP_S, Sender
-from controlplane.commands.alert.alert_deliveries import NoteRouteTest
-from controlplane.commands.alert.alert_routes import CreateAlertRoute
-from controlplane.commands.alert.alerts import FireAlerts, ResolveAlerts
-from controlplane.reconcilers.alert.alert_sending import RecordedNews
+from controlplane.features.alerts.commands.alert_deliveries import NoteRouteTest
+from controlplane.features.alerts.commands.alert_routes import CreateAlertRoute
+from controlplane.features.alerts.commands.alerts import FireAlerts, ResolveAlerts
+from controlplane.features.alerts.notifications import Composer
+from controlplane.features.alerts.port import DeliveryFailed
+from controlplane.features.alerts.reconcilers.alert_sending import RecordedNews
+from controlplane.features.alerts.sender import GROUP_S, Sender
 from controlplane.store.applier import Applier
 from shared.alerts import Alert, AlertRoute, Severity, Silence
 from shared.history_entries import Event
@@ -172,7 +172,7 @@ async def test_an_alert_that_fires_again_while_its_end_is_sent_is_sent_again() -
 async def test_undelivered_alerts_are_shown_and_sent_after_a_test_reaches_the_route(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("controlplane.alerts.sender.LOOK_S", 60.0)
+    monkeypatch.setattr("controlplane.features.alerts.sender.LOOK_S", 60.0)
     world, receivers = Alerts(), HandReceivers()
     route_id = world.route("ops")
     receivers.fails["ops"] = DeliveryFailed("it answered 500")

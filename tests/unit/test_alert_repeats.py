@@ -9,11 +9,11 @@ from typing import cast
 import pytest
 from msgspec.structs import replace
 
-from controlplane.alerts.mail import Mailer, composed
-from controlplane.alerts.messages import Message
-from controlplane.alerts.port import DeliveredInPart, DeliveryFailed
-from controlplane.alerts.settings import MailSettings
-from controlplane.commands.alert.alert_routes import CreateAlertRoute
+from controlplane.features.alerts.commands.alert_routes import CreateAlertRoute
+from controlplane.features.alerts.mail import Mailer, composed
+from controlplane.features.alerts.messages import Message
+from controlplane.features.alerts.port import DeliveredInPart, DeliveryFailed
+from controlplane.features.alerts.settings import MailSettings
 from shared.alerts import AlertRoute
 from tests.unit.alert_receivers import HandReceivers, certificates, mailbox
 from tests.unit.api_world import BORN, SYSTEM
@@ -97,7 +97,7 @@ async def test_a_mail_server_may_take_its_time_for_the_mail(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Who gives up while the server scans a mail sends it twice."""
-    monkeypatch.setattr("controlplane.alerts.mail.TIME_LIMIT_S", 0.5)
+    monkeypatch.setattr("controlplane.features.alerts.mail.TIME_LIMIT_S", 0.5)
     async with mailbox(takes_s=1.0) as server:
         settings = MailSettings(server=server.address, sender="n@example.com", tls="none")
         mail = composed("n@example.com", (ADA,), "s", "text", "1", BORN + timedelta(hours=1))

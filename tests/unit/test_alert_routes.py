@@ -9,10 +9,10 @@ from typing import Any, cast
 
 from msgspec.structs import replace
 
-from controlplane.alerts.receivers import ConfiguredReceivers
-from controlplane.alerts.route_secret import key_of
-from controlplane.alerts.settings import AlertSettings
 from controlplane.encryption import KEY_BYTES, KeyRing
+from controlplane.features.alerts.receivers import ConfiguredReceivers
+from controlplane.features.alerts.route_secret import key_of
+from controlplane.features.alerts.settings import AlertSettings
 from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.store.applier import Applier
 from shared.alerts import ROUTES_MAX, AlertRoute

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from controlplane.alerts.judge import Judge
-from controlplane.alerts.rules import (
+from controlplane.features.alerts.evaluator import Judge
+from controlplane.features.alerts.rules import (
     RULE_BY_NAME,
     RULES,
     AlertRule,

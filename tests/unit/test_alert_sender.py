@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from controlplane.alerts import sender
-from controlplane.alerts.messages import MessageType, message_id
-from controlplane.alerts.news import PAUSES_S, Composer, Notice
-from controlplane.alerts.port import DeliveryFailed
-from controlplane.alerts.sender import GROUP_S, LOOK_S, Sender
+from controlplane.features.alerts import sender
+from controlplane.features.alerts.messages import MessageType, message_id
+from controlplane.features.alerts.notifications import PAUSES_S, Composer, Notice
+from controlplane.features.alerts.port import DeliveryFailed
+from controlplane.features.alerts.sender import GROUP_S, LOOK_S, Sender
 from shared.alerts import Alert, AlertRoute, Severity
 from shared.errors import StoreUnavailable
 from tests.unit.alert_receivers import HandReceivers

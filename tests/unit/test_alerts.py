@@ -8,12 +8,16 @@ from typing import Any, TypeVar, cast
 import pytest
 from msgspec.structs import replace
 
-from controlplane.alerts.rules import HOUR_S, MINUTE_S
-from controlplane.alerts.watch import AlertWatch
-from controlplane.commands.alert.alert_routes import CreateAlertRoute, DeleteAlertRoute
-from controlplane.commands.alert.silences import AddSilence
 from controlplane.commands.transaction import Command
-from controlplane.reconcilers.alert.alerts import AGENTS_WITHIN_S, MISSING_MAX_S, RecordAlerts
+from controlplane.features.alerts.commands.alert_routes import CreateAlertRoute, DeleteAlertRoute
+from controlplane.features.alerts.commands.silences import AddSilence
+from controlplane.features.alerts.reconcilers.alerts import (
+    AGENTS_WITHIN_S,
+    MISSING_MAX_S,
+    RecordAlerts,
+)
+from controlplane.features.alerts.rules import HOUR_S, MINUTE_S
+from controlplane.features.alerts.watch import AlertWatch
 from controlplane.telemetry.figure_table import FigureTable
 from shared.alerts import ALERTS_OF_RULE_MAX, GIVEN_UP, Alert, AlertRoute, Silence, alert_id
 from shared.executor import inline

@@ -6,11 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.resources.volumes import CreateVolume
+from controlplane.features.forecast.schemas import ForecastQuery
+from controlplane.features.forecast.services import forecasts
+from controlplane.features.recommendations.schemas import RecommendationQuery
+from controlplane.features.recommendations.services.recommendations import list_recommendations
 from controlplane.services.context import Permission, Principal, Scope
-from controlplane.services.forecast import forecasts
-from controlplane.services.recommendations.recommendations import list_recommendations
-from controlplane.services.schemas.forecasts import ForecastQuery
-from controlplane.services.schemas.recommendations import RecommendationQuery
 from controlplane.telemetry.vm_days import day_rows
 from shared.model import Power
 from shared.vm_day_rows import GatheredRows

@@ -9,10 +9,10 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from controlplane.alerts.judge import Judge
 from controlplane.cli.core.errors import Exit
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.reconcilers.forecast.orders import DueOrders
+from controlplane.features.alerts.evaluator import Judge
+from controlplane.features.forecast.reconcilers import DueOrders
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from controlplane.telemetry.points import FIGURES, PEAKS, Points
 from shared.alerts import Alert, Severity

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.backup.backup_index import Source
-from controlplane.commands.backup.restores import Course, RestoreAsVm
 from controlplane.commands.vm.vms import CreateVm
-from controlplane.vaults.retention import surplus
+from controlplane.features.backups.commands.backup_index import Source
+from controlplane.features.backups.commands.restores import Course, RestoreAsVm
+from controlplane.features.backups.retention import surplus
 from shared.backups import BackupSeries
 from shared.boot_entries import KNOWN_LOADERS
 from shared.errors import StateConflict

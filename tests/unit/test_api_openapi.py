@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from controlplane.api.openapi import build_document
 from controlplane.api.route import Route
 from controlplane.api.routes import ROUTES
-from controlplane.commands.alert.alerts import FireAlerts
+from controlplane.features.alerts.commands.alerts import FireAlerts
 from controlplane.services.schemas.requests import NoBody, NoQuery
 from shared.attachments import DiskState, VmSnapshot
 from shared.backups import BackupSeries, BackupTarget

@@ -10,13 +10,13 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.backup.backup_index import Source, put_verification
-from controlplane.commands.backup.restore_over import RestoreOver
-from controlplane.commands.backup.restores import Course
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.attempts import ObserveVm
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
-from controlplane.sagas.verify import PICTURES
+from controlplane.features.backups.commands.backup_index import Source, put_verification
+from controlplane.features.backups.commands.restore_over import RestoreOver
+from controlplane.features.backups.commands.restores import Course
+from controlplane.features.backups.sagas.verify import PICTURES
 from shared.backups import BackupPlan, BackupSeries, BackupTarget, Verification
 from shared.cloud_init import SealedSeed
 from shared.errors import StateConflict

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.services.cluster import selftest_plan
+from controlplane.features.selftest.services import plan
 from shared.images import Image
 from tests.unit.test_api_moves import V1, Cell, cell
 
@@ -52,7 +52,7 @@ async def test_every_error_of_a_request_is_named_at_once(cell: Cell) -> None:
 
 
 async def test_too_many_cases_are_refused(cell: Cell, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(selftest_plan, "CASES_MAX", 1)
+    monkeypatch.setattr(plan, "CASES_MAX", 1)
 
     (error,) = (await cell.post(SELFTESTS, {})).json()["errors"]
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.resources.shares import SetShare
-from controlplane.commands.standby import standbys
+from controlplane.features.standbys.commands import standbys
 from controlplane.services.object_changes import ObjectChanges
 from controlplane.services.schemas.requests import ObjectKind
 from controlplane.telemetry.standby_coverage import PERIOD, StandbyWatch

@@ -10,16 +10,16 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from controlplane.alerts.webhook import secret_text
 from controlplane.commands.identity.tenants import CreateTenant
-from controlplane.commands.outbound.deliveries import NoteOutcomes, NotePositions
-from controlplane.commands.outbound.webhooks import REPLAYS_MAX
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.encryption import KEY_BYTES, KeyRing
-from controlplane.outbound.port import Hosts, NotTaken
-from controlplane.outbound.secrets import secret_of
+from controlplane.features.alerts.webhook import secret_text
+from controlplane.features.webhooks.checks import seconds_behind
+from controlplane.features.webhooks.commands.deliveries import NoteOutcomes, NotePositions
+from controlplane.features.webhooks.commands.webhooks import REPLAYS_MAX
+from controlplane.features.webhooks.port import Hosts, NotTaken
+from controlplane.features.webhooks.secrets import secret_of
 from controlplane.reconcilers.identity.resealing import ResealSecrets
-from controlplane.services.checks.subscriptions import seconds_behind
 from controlplane.store.applier import Applier
 from controlplane.tokens import Token
 from shared.codec import pack

@@ -7,10 +7,10 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.rebalance.automatic import BeginAutomaticRun
-from controlplane.commands.rebalance.requests import RequestRebalance
-from controlplane.reconcilers.rebalance.automatic import RELIEF_PLANS_MAX
-from controlplane.sagas.rebalance import REBALANCING
+from controlplane.features.rebalance.commands.automatic import BeginAutomaticRun
+from controlplane.features.rebalance.commands.requests import RequestRebalance
+from controlplane.features.rebalance.reconcilers.automatic import RELIEF_PLANS_MAX
+from controlplane.features.rebalance.sagas.rebalance import REBALANCING
 from shared.errors import StateConflict
 from shared.rebalance_settings import RebalanceMode, Relief
 from shared.rebalancing import RebalanceOrder

@@ -8,11 +8,11 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.backup.backup_index import ForgetBackup, Source
 from controlplane.commands.sagas import CancelOperation
 from controlplane.commands.vm.disks import GrowDisk, RevertVm, TakeSnapshot
 from controlplane.commands.vm.migrations import RequestMigration
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
+from controlplane.features.backups.commands.backup_index import ForgetBackup, Source
 from controlplane.sagas.migrate import MIGRATION
 from shared.backups import BackupMode, checkpoint_name
 from shared.cluster_settings import BackupSlots

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from controlplane.vaults.retention import kept_ones, surplus
+from controlplane.features.backups.retention import kept_ones, surplus
 from controlplane.vaults.schedule import begins_after, last_due, next_due
 from shared.backups import Backup, BackupMode, BackupPlan, BackupSeries, Keep, Verification
 from shared.schedules import Schedule, Weekday, known_zone

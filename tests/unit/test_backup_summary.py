@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from controlplane.services.backup import backup_summary
+from controlplane.features.backups.services import backup_summary
 from shared.adoption import Adoption, AdoptionStage
 from shared.backups import (
     Backup,

@@ -7,8 +7,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from controlplane.commands.backup.backup_targets import SERIES_DROPPED_AT_ONCE, DropLostSeries
-from controlplane.services.backup.backup_adoption import AdoptedBackupTarget
+from controlplane.features.backups.commands.backup_targets import (
+    SERIES_DROPPED_AT_ONCE,
+    DropLostSeries,
+)
+from controlplane.features.backups.services.backup_adoption import AdoptedBackupTarget
 from shared.backups import Backup, BackupMode, BackupSeries, BackupTarget, Verification
 from shared.model import DEFAULT_TENANT
 from shared.vault import AdoptTarget, ForgetTarget, FoundSeries, MakeTarget

@@ -13,9 +13,9 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Command
-from controlplane.reconcilers.backup.backup_plans import BackUpByPlans, VerifyByPlans
-from controlplane.reconcilers.backup.backup_retention import DeleteSurplusBackups
-from controlplane.reconcilers.backup.vaults import SILENT_LOOKS, WatchVaults
+from controlplane.features.backups.reconcilers.backup_plans import BackUpByPlans, VerifyByPlans
+from controlplane.features.backups.reconcilers.backup_retention import DeleteSurplusBackups
+from controlplane.features.backups.reconcilers.vaults import SILENT_LOOKS, WatchVaults
 from controlplane.vaults.coverage import is_overdue
 from shared.backup_work import BackupJournal, VerifyJournal
 from shared.backups import BackupPlan, BackupSeries, BackupTarget, Keep, Vault, Verification

@@ -7,10 +7,10 @@ from datetime import UTC, date, datetime
 import pytest
 from msgspec.structs import replace
 
-from controlplane.costs.budgets import Spending, spending_by_tenant
-from controlplane.costs.prices import HOUR_S, Tariff
-from controlplane.reconcilers.alert.alerts import MISSING_MAX_S
-from controlplane.telemetry.budget_watch import KEPT_S, BudgetWatch
+from controlplane.features.alerts.reconcilers.alerts import MISSING_MAX_S
+from controlplane.features.costs.budget_watch import KEPT_S, BudgetWatch
+from controlplane.features.costs.budgets import Spending, spending_by_tenant
+from controlplane.features.costs.prices import HOUR_S, Tariff
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from shared.errors import Unavailable

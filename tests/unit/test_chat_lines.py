@@ -7,10 +7,10 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from controlplane.alerts.chat import TEXT_CHARS_MAX, chat_body
-from controlplane.outbound.digest import Digest
-from controlplane.outbound.event_words import page_of
-from controlplane.reconcilers.outbound.feed import gap_event
+from controlplane.features.alerts.chat import TEXT_CHARS_MAX, chat_body
+from controlplane.features.webhooks.digest import Digest
+from controlplane.features.webhooks.event_text import page_of
+from controlplane.features.webhooks.reconcilers.feed import gap_event
 from shared.chat_urls import without_path
 from shared.history_entries import Event
 from shared.webhooks import Form

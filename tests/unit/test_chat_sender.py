@@ -6,7 +6,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from controlplane.outbound.secrets import secret_of, with_secret
+from controlplane.features.webhooks.secrets import secret_of, with_secret
 from shared.webhooks import POSITIONS, Backlog, Form, Positions, Webhook
 from tests.sim.encryptor import PlainEncryptor
 from tests.unit.core_world import USER

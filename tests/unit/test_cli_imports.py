@@ -17,10 +17,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.cell_files import CellFiles
-from controlplane.commands.imports.copies import add_copy
-from controlplane.commands.imports.standing import COPY
 from controlplane.commands.transaction import Transaction
-from controlplane.vaults.simulated_sources import AUTHORIZED_LINE
+from controlplane.features.backups.simulated_sources import AUTHORIZED_LINE
+from controlplane.features.imports.commands.copies import add_copy
+from controlplane.features.imports.commands.status import COPY
 from shared.backup_work import BackupJournal
 from shared.backups import Backup, BackupMode
 from shared.imports import Import, ImportSource

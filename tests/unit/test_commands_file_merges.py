@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.backup.backups import backup_blocker
 from controlplane.commands.node.nodes import ReportInventory
 from controlplane.commands.vm.disks import TakeSnapshot
 from controlplane.commands.vm.file_merges import MergeFiles
+from controlplane.features.backups.commands.backups import backup_blocker
 from controlplane.scheduler.moves import loss_blocker
 from shared.errors import DiskElsewhere, FieldError
 from shared.guest_requests import RequestKind

@@ -10,12 +10,12 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.outbound.deliveries import begin_again, put_backlog
-from controlplane.outbound.port import NotTaken
-from controlplane.outbound.secrets import WebhookSecret, with_secret
-from controlplane.reconcilers.outbound.sender import Outside
-from controlplane.reconcilers.outbound.sending import SendEvents
-from controlplane.reconcilers.outbound.window import DOUBTS_MAX
+from controlplane.features.webhooks.commands.deliveries import begin_again, put_backlog
+from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.reconcilers.dispatcher import SendEvents
+from controlplane.features.webhooks.reconcilers.sender import Outside
+from controlplane.features.webhooks.reconcilers.window import DOUBTS_MAX
+from controlplane.features.webhooks.secrets import WebhookSecret, with_secret
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.store.history import History
 from controlplane.store.history_reader import HistoryReader

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.outbound.deliveries import NoteFailedTest, NotePositions
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.outbound.port import NotTaken
-from controlplane.reconcilers.outbound.webhook_sender import PROBE_AFTER_S
+from controlplane.features.webhooks.commands.deliveries import NoteFailedTest, NotePositions
+from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.reconcilers.http_sender import PROBE_AFTER_S
 from shared.chat_urls import without_chat_path
 from shared.codec import pack
 from shared.errors import UpgradeUnfinished

@@ -9,8 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.identity.logins import ForgetLogins
-from controlplane.commands.sign_on.guesses import STRANGERS_MAX, CountGuess, SettleGuess
 from controlplane.commands.upgrade import STORAGE_LEVEL
+from controlplane.features.sign_on.commands.password_attempts import (
+    STRANGERS_MAX,
+    CountGuess,
+    SettleGuess,
+)
 from shared.codec import pack
 from shared.errors import OutcomeUnknown
 from shared.sign_on import Guesses

@@ -8,10 +8,16 @@ from itertools import pairwise
 import numpy as np
 import pytest
 
-from controlplane.forecast.amounts import Amount, ForecastResource, Past, Subject, amounts_of
-from controlplane.forecast.cpu_use import QUARTERS, NodeUse, cpu_use_of
-from controlplane.forecast.futures import Series, accuracy_of, draw_futures
-from controlplane.forecast.outlook import Step, drawn_dates, outlook_of, steady_dates
+from controlplane.features.forecast.amounts import (
+    Amount,
+    ForecastResource,
+    Past,
+    Subject,
+    amounts_of,
+)
+from controlplane.features.forecast.cpu_use import QUARTERS, NodeUse, cpu_use_of
+from controlplane.features.forecast.outlook import Step, drawn_dates, outlook_of, steady_dates
+from controlplane.features.forecast.simulation import Series, accuracy_of, draw_futures
 from shared.ledger import ONE_DAY, NodeRoom, PoolRoom
 
 LAST = date(2026, 10, 31)

@@ -9,10 +9,10 @@ from typing import Any
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from controlplane.alerts.rules import RULES
 from controlplane.commands.cluster.cluster import RecordBackup
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.vm.attempts import NotePlacement
+from controlplane.features.alerts.rules import RULES
 from controlplane.store.space import StoreHealth
 from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.health import HealthFigures, HealthSources

@@ -7,11 +7,11 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.sign_on.providers import RULES_OF_TENANT_MAX
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL
 from controlplane.encryption import KeyRing
+from controlplane.features.sign_on.client_secret import client_secret
+from controlplane.features.sign_on.commands.providers import RULES_OF_TENANT_MAX
 from controlplane.reconcilers.identity.resealing import ALL
-from controlplane.sign_on.client_secret import client_secret
 from shared.codec import pack
 from shared.sign_on import IdentityProvider
 from tests.sign_on.own_provider import CLIENT_SECRET, COMPANY, ISSUER, OFFICE

@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.services.checks.backups import check_backups
+from controlplane.features.backups.checks import check_backups
+from controlplane.features.backups.retention import surplus
 from controlplane.vaults.coverage import newest_good
-from controlplane.vaults.retention import surplus
 from shared.backups import Backup, BackupMode, BackupPlan, BackupSeries, Keep
 from shared.model import Cluster, Condition, OperationState
 from shared.vm_properties import AS_RECORDED

@@ -12,16 +12,16 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.alerts.watch import AlertWatch
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import SCHEMA_LEVEL_MIN
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.election import ElectedTerm
+from controlplane.features.alerts.watch import AlertWatch
+from controlplane.features.ledger.capacity_watch import Rooms
+from controlplane.features.ledger.files import LedgerMemory
+from controlplane.features.ledger.ledger import Ledger
 from controlplane.leader import Bootstrap, Leader, LeaderDependencies
-from controlplane.ledger.book import Ledger
-from controlplane.ledger.files import LedgerMemory
-from controlplane.ledger.rooms import Rooms
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.state import ClusterState

@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.cluster.ledger import HOLDINGS_AT_ONCE, BeginBalance
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.volumes import CreateVolume
@@ -13,7 +12,8 @@ from controlplane.commands.upgrade import FinalizeUpgrade
 from controlplane.commands.vm.attempts import EndAttempt
 from controlplane.commands.vm.disks import AttachVolume
 from controlplane.commands.vm.vms import DeleteVm
-from controlplane.ledger.day_file import decoded, file_of
+from controlplane.features.ledger.commands import HOLDINGS_AT_ONCE, BeginBalance
+from controlplane.features.ledger.day_file import decoded, file_of
 from shared.errors import Unavailable
 from shared.history_entries import AuditRecord
 from shared.ledger import DAY_S, LedgerEntry

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from controlplane.cluster_backup.file import BackupFile
 from controlplane.cluster_backup.format import BackupWriter, Header
 from controlplane.commands.transaction import Transaction
-from controlplane.ledger.files import LedgerFolder
+from controlplane.features.ledger.checks import check_ledger
+from controlplane.features.ledger.files import LedgerFolder
 from controlplane.reconcilers.cluster.history import ForgetHistory
-from controlplane.services.checks.ledger import check_ledger
 from shared.cluster_settings import LedgerSettings
 from shared.errors import Unavailable
 from shared.history_entries import Event

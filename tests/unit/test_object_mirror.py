@@ -11,8 +11,6 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.api import stream
-from controlplane.commands.alert.alerts import FireAlerts, ResolveAlerts
-from controlplane.commands.alert.silences import AddSilence, EndSilence
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.node.nodes import ReportInventory, SetCordon, SetNodeState
 from controlplane.commands.resources.flavors import CreateFlavor, DeleteFlavor
@@ -23,6 +21,8 @@ from controlplane.commands.resources.volumes import CreateVolume
 from controlplane.commands.transaction import Command
 from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
+from controlplane.features.alerts.commands.alerts import FireAlerts, ResolveAlerts
+from controlplane.features.alerts.commands.silences import AddSilence, EndSilence
 from controlplane.services.roles import IN_TENANT
 from shared.alerts import Silence
 from shared.errors import NovacronError

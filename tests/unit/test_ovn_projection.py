@@ -7,16 +7,16 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.cluster.ovn_status import NoteConnection, NoteOvnNode, NoteOvnService
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
 from controlplane.commands.vm.nics import AddNic
-from controlplane.ovn.projection import may_have_tunnels, nodes_cut_off_by, wiring_of
-from controlplane.ovn.wiring import difference, rewire
+from controlplane.features.ovn.checks import check_ovn
+from controlplane.features.ovn.commands import NoteConnection, NoteOvnNode, NoteOvnService
+from controlplane.features.ovn.projection import may_have_tunnels, nodes_cut_off_by, wiring_of
+from controlplane.features.ovn.wiring import difference, rewire
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.place import explain
 from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
-from controlplane.services.checks.ovn import check_ovn
 from controlplane.services.checks.vms import check_vm
 from shared.admission import Admission
 from shared.coordination import Replica

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from controlplane.ovn.ovsdb import MessageSplitter
+from controlplane.features.ovn.ovsdb import MessageSplitter
 
 MESSAGES = [{}, {"{": ""}, {"a": ['}"', {"\\": "\\\\"}, {}]}, {'\\"{': {"ä\n": "}}"}}]
 

@@ -11,7 +11,7 @@ import pytest
 
 from controlplane.cluster_backup.file import BackupFile
 from controlplane.cluster_backup.take import take
-from controlplane.reconcilers.backup.own_backups import KeepOwnBackups, OwnBackup
+from controlplane.features.backups.reconcilers.own_backups import KeepOwnBackups, OwnBackup
 from controlplane.store.applier import Applier
 from shared.backups import BackupTarget
 from shared.executor import inline

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from controlplane.alerts.watch import AlertWatch
 from controlplane.commands.node.nodes import SetCordon
 from controlplane.commands.transaction import Command
+from controlplane.features.alerts.watch import AlertWatch
 from controlplane.images.contents import ImageContents
 from controlplane.images.settings import ImageSettings
 from controlplane.reconcilers.cluster.history import CopyHistory

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.rebalance.requests import RequestRebalance
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.sagas.rebalance import REBALANCING
+from controlplane.features.rebalance.commands.requests import RequestRebalance
+from controlplane.features.rebalance.sagas.rebalance import REBALANCING
 from controlplane.services.checks.findings import CELL, KEPT_S, list_findings
 from controlplane.services.context import ROLES, Permission, Principal, Scope
 from controlplane.services.schemas.finding_views import FindingView

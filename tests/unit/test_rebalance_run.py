@@ -7,14 +7,19 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.rebalance.holds import why_over
-from controlplane.commands.rebalance.moves import begin_move, note_end, note_plan, withdraw_move
-from controlplane.commands.rebalance.requests import RequestRebalance
 from controlplane.commands.rebalance_journal import journal_of
 from controlplane.commands.sagas import EndUndone
 from controlplane.commands.vm.migrations import MigrationLimits
+from controlplane.features.rebalance.commands.holds import why_over
+from controlplane.features.rebalance.commands.moves import (
+    begin_move,
+    note_end,
+    note_plan,
+    withdraw_move,
+)
+from controlplane.features.rebalance.commands.requests import RequestRebalance
+from controlplane.features.rebalance.sagas.order import AFTER_ALL, AFTER_NEIGHBOURS, due_moves
 from controlplane.sagas.migrate import MIGRATION
-from controlplane.sagas.rebalance_order import AFTER_ALL, AFTER_NEIGHBOURS, due_moves
 from shared.errors import StateConflict
 from shared.history_entries import FinishedOperation
 from shared.model import Cluster

@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.identity.tenants import CreateTenant
-from controlplane.commands.recommendations.recommendations import ApplyRecommendation
 from controlplane.commands.vm.next_size import NextSizePatch
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import ActOnVm
-from controlplane.services.recommendations import survey
+from controlplane.features.recommendations.commands import ApplyRecommendation
+from controlplane.features.recommendations.services import survey
 from shared.adoption import Adoption
 from shared.attachments import DiskState, VmSnapshot
 from shared.errors import StateConflict

@@ -7,12 +7,12 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.backup.backups import base_of
-from controlplane.commands.backup.restore_over import ForgetReplacedDisks
 from controlplane.commands.sagas import CancelOperation
 from controlplane.commands.vm.disks import RevertVm
 from controlplane.commands.vm.vms import DeleteVm
-from controlplane.reconcilers.backup.replaced_disks import KEPT_FOR, unneeded
+from controlplane.features.backups.commands.backups import base_of
+from controlplane.features.backups.commands.restore_over import ForgetReplacedDisks
+from controlplane.features.backups.reconcilers.replaced_disks import KEPT_FOR, unneeded
 from shared.backups import Backup, BackupMode, BackupSeries
 from shared.errors import StateConflict
 from shared.model import ObservedPower, Operation, OperationState, Power, Vm, VmPhase

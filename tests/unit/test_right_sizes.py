@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from controlplane.recommendations.past import first_day, past_of
-from controlplane.recommendations.sizes import Size, is_quiet, right_size, with_flavor
+from controlplane.features.recommendations.sizes import Size, is_quiet, right_size, with_flavor
+from controlplane.features.recommendations.usage_history import first_day, past_of
 from controlplane.telemetry.vm_days import day_rows, usage_in, usage_of
 from shared.flavors import Flavor
 from shared.ledger import DAY_S, Gap, Holding, days_from, seconds_of

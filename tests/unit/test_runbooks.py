@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.alerts.rules import RULES
+from controlplane.features.alerts.rules import RULES
 from tests.source_tree import ROOT
 
 INDEX = "README.md"

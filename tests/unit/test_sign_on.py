@@ -11,10 +11,10 @@ import jwt
 import pytest
 from msgspec.structs import replace
 
-from controlplane.reconcilers.identity.provider_checks import CheckProviders
-from controlplane.sign_on.breaker import FAILURES_MAX
-from controlplane.sign_on.issuer import DISCOVERY
-from controlplane.sign_on.providers import Providers
+from controlplane.features.sign_on.breaker import FAILURES_MAX
+from controlplane.features.sign_on.issuer import DISCOVERY
+from controlplane.features.sign_on.providers import Providers
+from controlplane.features.sign_on.reconcilers import CheckProviders
 from shared.identity import Session
 from shared.sign_on import IdentityProvider
 from tests.sign_on.own_provider import ISSUER

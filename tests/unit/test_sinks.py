@@ -5,16 +5,20 @@ from datetime import datetime, timedelta
 import pytest
 from msgspec.structs import replace
 
-from controlplane.alerts.settings import AlertSettings
-from controlplane.commands.outbound.deliveries import NoteOutcomes
 from controlplane.encryption import KEY_BYTES, KeyRing
-from controlplane.outbound.port import NotTaken
-from controlplane.outbound.sink_messages import position_in, stream_headers, subject_matches
-from controlplane.outbound.sink_port import StreamEnd
-from controlplane.outbound.sink_secret import sink_password, with_sink_password
-from controlplane.outbound.sink_wire import NetworkSinks
+from controlplane.features.alerts.settings import AlertSettings
+from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
+from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.reconcilers.outage import Outage
+from controlplane.features.webhooks.sink_messages import (
+    position_in,
+    stream_headers,
+    subject_matches,
+)
+from controlplane.features.webhooks.sink_port import StreamEnd
+from controlplane.features.webhooks.sink_secret import sink_password, with_sink_password
+from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.reconcilers.identity.resealing import ALL
-from controlplane.reconcilers.outbound.outage import Outage
 from shared.codec import pack, unpack
 from shared.event_sinks import SINKS_MAX, EventSink, SinkType
 from shared.webhooks import Position, Trouble

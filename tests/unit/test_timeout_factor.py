@@ -44,7 +44,7 @@ SAFETY = (
     "agent/session/grpc.py",
     "agent/vm/leader_probe.py",
     "agent/vm/restarts.py",
-    "controlplane/commands/imports/way_back.py",
+    "controlplane/features/imports/commands/rollback.py",
     "controlplane/commands/node/fencing.py",
     "controlplane/commands/rest.py",
     "controlplane/commands/vm/attempts.py",

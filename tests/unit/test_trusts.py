@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.sign_on import programs
+from controlplane.features.sign_on.commands import programs
 from shared.identity import ServiceAccount, Session
 from tests.sign_on.own_provider import ISSUER
 from tests.unit.api_world import CELL

@@ -8,13 +8,13 @@ from datetime import timedelta
 
 import pytest
 
-from controlplane.alerts.alert import NO_LEADER
-from controlplane.alerts.judge import Fault
-from controlplane.alerts.news import Composer
-from controlplane.alerts.port import DeliveryFailed
-from controlplane.alerts.rules import Subject
-from controlplane.alerts.sender import Sender
-from controlplane.reconcilers.alert.unrecorded_alerts import AlertsWithoutStore
+from controlplane.features.alerts.alert import NO_LEADER
+from controlplane.features.alerts.evaluator import Fault
+from controlplane.features.alerts.notifications import Composer
+from controlplane.features.alerts.port import DeliveryFailed
+from controlplane.features.alerts.reconcilers.unrecorded_alerts import AlertsWithoutStore
+from controlplane.features.alerts.rules import Subject
+from controlplane.features.alerts.sender import Sender
 from shared.alerts import AlertRoute, Silence
 from tests.unit.alert_receivers import HandReceivers
 from tests.unit.core_world import BORN, CELL, CoreWorld

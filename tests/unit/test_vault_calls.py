@@ -13,7 +13,7 @@ from typing import Any, cast
 import pytest
 
 from controlplane import pki
-from controlplane.vaults.tls_calls import TlsVaults
+from controlplane.features.backups.tls_calls import TlsVaults
 from shared.backups import Vault
 from shared.codec import pack, unpack
 from shared.errors import StateConflict, Unavailable

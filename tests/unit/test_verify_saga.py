@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from controlplane.commands.sagas import CancelOperation
-from controlplane.sagas.verify import PICTURES
+from controlplane.features.backups.sagas.verify import PICTURES
 from shared.backups import Backup, BackupSeries, Verification
 from shared.model import OperationState, Problem
 from shared.problems import problem

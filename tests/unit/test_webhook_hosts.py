@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.outbound.webhook_client import hosts_for
+from controlplane.features.webhooks.webhook_client import hosts_for
 from shared.cluster_settings import WebhookSettingsPatch
 from shared.errors import UpgradeUnfinished
 from tests.unit.api_world import SYSTEM, World

@@ -9,16 +9,16 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.alerts.route_secret import key_of, with_key
 from controlplane.commands.cluster.resealing import Reseal
 from controlplane.encryption import Encryptor, Sealed
-from controlplane.outbound import secrets as webhook_secrets
-from controlplane.outbound.sink_secret import sink_password, with_sink_password
+from controlplane.features.alerts.route_secret import key_of, with_key
+from controlplane.features.sign_on.client_secret import client_secret, sealed_secret
+from controlplane.features.webhooks import secrets as webhook_secrets
+from controlplane.features.webhooks.sink_secret import sink_password, with_sink_password
 from controlplane.power.passwords import password_of, with_password
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.identity.second_factor import secret_of, with_secret
 from controlplane.services.identity.signing import owner_of_signing_key
-from controlplane.sign_on.client_secret import client_secret, sealed_secret
 from controlplane.state import ClusterState
 from shared.alerts import AlertRoute
 from shared.cloud_init import SealedSeed, owner_of

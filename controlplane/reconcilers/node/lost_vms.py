@@ -16,16 +16,16 @@ from msgspec import Struct
 
 from controlplane.commands.node.node_off import LetVmGo
 from controlplane.commands.restored import is_recovering
-from controlplane.commands.standby.starts import RequestStandbyStart
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.commands.vm.migrations import RecordCleanup
+from controlplane.features.standbys.commands.starts import RequestStandbyStart
+from controlplane.features.standbys.sagas.start import STARTING_FROM_STANDBY
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.node_refusals import refusal_of
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.reconcilers.together import submit_together
 from controlplane.rules.masks import PlacementRules
-from controlplane.sagas.standby_start import STARTING_FROM_STANDBY
 from controlplane.scheduler.evacuation import Restart, is_to_restart, plan_restarts, turn
 from controlplane.scheduler.moves import loss_blocker, needs_standby
 from controlplane.scheduler.planner import Planner

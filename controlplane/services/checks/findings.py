@@ -7,20 +7,24 @@ from datetime import datetime
 from weakref import WeakKeyDictionary
 
 from controlplane.commands.identity.key_ends import KeyEnd, near_ends
+from controlplane.features.alerts.checks import check_alert_routes
+from controlplane.features.backups.checks import check_backups, check_overdue_backups
+from controlplane.features.backups.services.backup_summary import get_backup_summary
+from controlplane.features.costs.checks import check_budgets
+from controlplane.features.imports.checks import check_imports
+from controlplane.features.ledger.checks import check_ledger
+from controlplane.features.ovn.checks import check_ovn
+from controlplane.features.rebalance.checks import check_balance, check_last_run
+from controlplane.features.sign_on.checks import check_sign_on
+from controlplane.features.standbys.checks import check_reserved_nodes, check_standbys
+from controlplane.features.webhooks.checks import check_subscriptions
 from controlplane.rules.masks import PlacementRules
-from controlplane.services.backup.backup_summary import get_backup_summary
-from controlplane.services.checks.alert_routes import check_alert_routes
-from controlplane.services.checks.backups import check_backups, check_overdue_backups
-from controlplane.services.checks.balance import check_balance, check_last_run
-from controlplane.services.checks.budgets import check_budgets
 from controlplane.services.checks.control_plane import (
     check_control_plane,
     check_replica_certificates,
 )
-from controlplane.services.checks.imports import check_imports
 from controlplane.services.checks.issue import Issue, counted, findings_of, some, worst_first
 from controlplane.services.checks.key_ends import check_key_ends
-from controlplane.services.checks.ledger import check_ledger
 from controlplane.services.checks.nodes import (
     check_admissions,
     check_clocks,
@@ -28,12 +32,8 @@ from controlplane.services.checks.nodes import (
     check_nodes,
 )
 from controlplane.services.checks.operations import check_operation
-from controlplane.services.checks.ovn import check_ovn
 from controlplane.services.checks.placement_rules import check_placement_rules
 from controlplane.services.checks.proxies import check_keys_at_proxies, check_untrusted_proxies
-from controlplane.services.checks.sign_on import check_sign_on
-from controlplane.services.checks.standbys import check_reserved_nodes, check_standbys
-from controlplane.services.checks.subscriptions import check_subscriptions
 from controlplane.services.checks.vms import check_vm, is_as_wanted
 from controlplane.services.cluster.cluster import show_cluster
 from controlplane.services.cluster.settings import SettingsView, get_settings

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from controlplane.commands.identity.held_roles import is_place
 from controlplane.services.authentication import tenant_name
+from controlplane.services.identity.trust_claims import trust_warning
 from controlplane.services.schemas.login_views import ProviderLoginView
 from controlplane.services.schemas.provider_views import GroupRoleView, TrustView
 from controlplane.services.schemas.record_views import view_from
-from controlplane.sign_on.trust_claims import trust_warning
 from controlplane.state import ClusterState
 from shared.identity import ServiceAccount, User
 from shared.sign_on import GroupRole, IdentityProvider

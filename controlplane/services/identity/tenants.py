@@ -17,9 +17,9 @@ from controlplane.commands.identity.tenants import (
     check_quota_level,
 )
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.features.costs.services.price_lists import tariff_in
 from controlplane.services.authentication import account_of
 from controlplane.services.context import Context, Principal, write_permission
-from controlplane.services.costs.price_lists import tariff_in
 from controlplane.services.resources.named_resources import (
     ResourceKind,
     find_item,

@@ -18,8 +18,8 @@ from controlplane.commands.node.admission import (
     WithdrawJoinToken,
     refusal_of,
 )
+from controlplane.features.backups.services.vaults import VAULTS
 from controlplane.issuer import CertificateIssuer
-from controlplane.services.backup.vaults import VAULTS
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.pages import cut, records, walk
 from controlplane.services.schemas.node_views import (

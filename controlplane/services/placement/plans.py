@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch, at_next_start, is_resized, patched
 from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
+from controlplane.features.costs.services.price_lists import month_price
 from controlplane.scheduler.moves import copied_disks, loss_blocker
 from controlplane.services.context import Context, Permission, Principal
-from controlplane.services.costs.price_lists import month_price
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_room
 from controlplane.services.placement.placement import hypothetical_vm, planned

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from agent.hypervisor.ovn_faults import OvnFault
-from controlplane.ovn.simulated import DEBIAN_12, DEBIAN_13
+from controlplane.features.ovn.simulated import DEBIAN_12, DEBIAN_13
 from tests.sim.faults.scene import Fault, Scene
 
 # Long enough, at times, for a node to be recorded as behind, and for a migration to give up.

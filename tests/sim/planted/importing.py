@@ -11,11 +11,11 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from controlplane.cluster_backup import restoration
-from controlplane.commands.imports import way_back
-from controlplane.commands.imports.starts import handover_of
-from controlplane.sagas import import_back
-from controlplane.sagas.source_work import Visit
-from controlplane.vaults.simulated_sources import SimulatedSources
+from controlplane.features.backups.simulated_sources import SimulatedSources
+from controlplane.features.imports.commands import rollback as way_back
+from controlplane.features.imports.commands.starts import handover_of
+from controlplane.features.imports.sagas import rollback
+from controlplane.features.imports.sagas.source_jobs import Visit
 from shared.errors import Unavailable
 from shared.model import Vm
 from shared.source_vms import OldGuest, OldPower
@@ -25,7 +25,7 @@ from shared.source_vms import OldGuest, OldPower
 def way_back_does_not_wait() -> Iterator[None]:
     """The old guest is started as soon as the one here was asked to shut down."""
     with contextlib.ExitStack() as planted:
-        for module in (way_back, import_back):
+        for module in (way_back, rollback):
             planted.enter_context(patch.object(module, "why_not_ended", lambda *_: ""))
         yield
 

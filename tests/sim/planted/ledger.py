@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 from controlplane.commands import transaction
 from controlplane.commands.holdings import Changed, NoteOrder, note_of
-from controlplane.reconcilers.cluster.ledger import CloseDays
+from controlplane.features.ledger.reconcilers import CloseDays
 from shared.ledger import Note
 from shared.model import Vm
 

@@ -6,8 +6,8 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest.mock import patch
 
-from controlplane.reconcilers.outbound.window import Window
-from controlplane.services.outbound import selection
+from controlplane.features.webhooks.reconcilers.window import Window
+from controlplane.features.webhooks.services import selection
 from controlplane.store.history_filter import Owners
 from shared.history_entries import Event
 

@@ -11,10 +11,10 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from controlplane.commands.resources import ovn_networks
-from controlplane.ovn.projection import switch_ports_of
-from controlplane.ovn.wiring import SwitchPort
-from controlplane.reconcilers.ovn import writer
-from controlplane.reconcilers.ovn.connections import Connections
+from controlplane.features.ovn.projection import switch_ports_of
+from controlplane.features.ovn.reconcilers import writer
+from controlplane.features.ovn.reconcilers.connections import Connections
+from controlplane.features.ovn.wiring import SwitchPort
 
 
 def lost_migration_keeps_its_destination() -> AbstractContextManager[Any]:

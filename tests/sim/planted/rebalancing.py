@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest.mock import patch
 
+from controlplane.features.rebalance.sagas.order import EarlierMoves
 from controlplane.reconcilers.placement import capacity
-from controlplane.sagas.rebalance_order import EarlierMoves
 from controlplane.scheduler import snapshot
 from controlplane.scheduler.request import Load
 from controlplane.services import kept_snapshot

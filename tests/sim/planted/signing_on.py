@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from controlplane import state
 from controlplane.commands.identity.logins import RenewSession
-from controlplane.commands.sign_on import people, providers
+from controlplane.features.sign_on import id_tokens
+from controlplane.features.sign_on.commands import people, providers
+from controlplane.features.sign_on.services import directories
 from controlplane.record_kinds import IDENTITY
 from controlplane.services.identity import logins
-from controlplane.services.sign_on import directories
-from controlplane.sign_on import id_tokens
 from shared.identity import Session
 from shared.sign_on import IdentityProvider
 

@@ -10,10 +10,10 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from controlplane.commands.standby import starts
-from controlplane.reconcilers.standby import transfer
-from controlplane.sagas import standby_start
-from controlplane.services.standby import copies
+from controlplane.features.standbys.commands import starts
+from controlplane.features.standbys.reconcilers import transfer
+from controlplane.features.standbys.sagas import start
+from controlplane.features.standbys.services import copies
 from shared.standby_orders import ReceiveCopy, StandbyWork
 from shared.vault import Stage
 
@@ -39,7 +39,7 @@ def any_recent_copy_is_current() -> AbstractContextManager[Any]:
 def standby_starts_without_proof() -> Iterator[None]:
     """A VM starts from its standby while its node is only silent."""
     with contextlib.ExitStack() as planted:
-        for module in (starts, standby_start):
+        for module in (starts, start):
             planted.enter_context(patch.object(module, "why_no_start", lambda *_: ""))
         planted.enter_context(patch.object(starts, "check_let_go", lambda *_: None))
         yield

@@ -1,1 +1,0 @@
-"""Alerts: the rules, their judgement, and messages to people."""

@@ -1,1 +1,0 @@
-"""Changes the records of import sources and imports."""

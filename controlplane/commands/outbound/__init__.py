@@ -1,1 +1,0 @@
-"""Changes webhooks and sinks, and notes what they have got."""

@@ -1,1 +1,0 @@
-"""Applies and dismisses recommendations."""

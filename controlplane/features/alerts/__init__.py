@@ -1,0 +1,1 @@
+"""Implements alerts; see README.md."""

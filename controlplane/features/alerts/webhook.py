@@ -1,0 +1,226 @@
+"""Sends messages to webhooks, signed as Standard Webhooks 1.0.0 says.
+
+A URL's host has to be in the configuration. Its name is resolved once for each message, and the
+connection goes to an address that passed the check. Redirects are never followed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hashlib
+import hmac
+import re
+import ssl
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from http import HTTPStatus
+from urllib.parse import SplitResult, urlsplit
+
+from controlplane.features.alerts.port import DeliveryFailed
+from controlplane.features.alerts.settings import AlertSettings
+from controlplane.http_client import (
+    PORTS,
+    Connection,
+    HttpAnswer,
+    HttpUrl,
+    connect,
+    exchange,
+    is_usable,
+    resolve,
+)
+from shared.clock import Clock
+from shared.errors import Disconnected, SourceFailed
+from shared.version import VERSION
+
+# For the whole exchange: Standard Webhooks advises 15 to 30 s.
+TIME_LIMIT_S = 20.0
+# A firewall may drop what goes to one of a host's addresses, such as all of IPv6.
+CONNECT_LIMIT_S = 5.0
+# The longest pause that a receiver can ask for: that between the last two tries.
+PAUSE_MAX_S = 86400.0
+# For a receiver that is overloaded and names no time.
+SLOW_PAUSE_S = 60.0
+_OVERLOADED = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT)
+_VISIBLE = re.compile(r"[\x21-\x7e]+")
+SECRET_PREFIX = "whsec_"
+SECRET_BYTES_MIN, SECRET_BYTES_MAX = 24, 64
+
+
+class WebhookRefused(ValueError):
+    """This replica may not send to a URL; the text has the reason and what to change."""
+
+
+def parse_url(url: str) -> HttpUrl:
+    """Parse a webhook's URL, whatever its host is. Raises WebhookRefused."""
+    try:
+        parts = urlsplit(url)
+        port = parts.port
+    except ValueError:
+        raise WebhookRefused("is not a URL") from None
+    is_plain = _VISIBLE.fullmatch(url) is not None and not _has_more(parts)
+    if parts.scheme not in PORTS or not parts.hostname or not is_plain:
+        raise WebhookRefused(
+            "must be an https URL without a user, a password or a fragment, such as "
+            "https://hooks.example.com/novacron"
+        )
+    query = f"?{parts.query}" if parts.query else ""
+    path = f"{parts.path or '/'}{query}"
+    return HttpUrl(parts.scheme, parts.hostname, port or PORTS[parts.scheme], path)
+
+
+def target_of(url: str, settings: AlertSettings) -> HttpUrl:
+    """Parse a webhook's URL. Raises WebhookRefused unless the configuration allows it."""
+    target = parse_url(url)
+    if target.scheme == "http" and not settings.allow_http:
+        raise WebhookRefused(
+            "must be an https URL; for http, set allow_http = true in [alerts] of every replica's "
+            "configuration"
+        )
+    if (target.host, target.port) not in set(map(allowed_origin, settings.hosts)):
+        entry = f"{target.origin}:80" if target.port == PORTS["http"] else target.origin
+        hosts = ", ".join(f'"{each}"' for each in (*settings.hosts, entry))
+        raise WebhookRefused(
+            f"replicas may not send to {target.origin}: to allow it, set hosts = [{hosts}] in "
+            "[alerts] of every replica's configuration, and restart them"
+        )
+    return target
+
+
+def signing_key(secret: str) -> bytes:
+    """Return the key in a secret's text. Raises ValueError."""
+    try:
+        key = base64.b64decode(secret.removeprefix(SECRET_PREFIX), validate=True)
+    except ValueError:
+        key = b""
+    if not secret.startswith(SECRET_PREFIX) or not SECRET_BYTES_MIN <= len(key) <= SECRET_BYTES_MAX:
+        raise ValueError(
+            f"must be {SECRET_PREFIX} and {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} random bytes in "
+            "base64, or left out: then one is made"
+        )
+    return key
+
+
+def secret_text(key: bytes) -> str:
+    """Return a key as the text that receivers configure."""
+    return SECRET_PREFIX + base64.b64encode(key).decode()
+
+
+def signature(key: bytes, message_id: str, timestamp: int, body: bytes) -> str:
+    """Return the value of the header ``webhook-signature``."""
+    signed = f"{message_id}.{timestamp}.".encode() + body
+    return f"v1,{base64.b64encode(hmac.digest(key, signed, hashlib.sha256)).decode()}"
+
+
+def message_headers(
+    target: HttpUrl, keys: Sequence[bytes], message_id: str, now: datetime, body: bytes
+) -> dict[str, str]:
+    """Return the headers of a message, with a signature for each key."""
+    timestamp = int(now.timestamp())
+    headers = {
+        "Host": target.origin,
+        "User-Agent": f"novacron/{VERSION}",
+        "Content-Type": "application/json",
+        "webhook-id": message_id,
+        "webhook-timestamp": str(timestamp),
+    }
+    if keys:
+        signatures = (signature(key, message_id, timestamp, body) for key in keys)
+        headers["webhook-signature"] = " ".join(signatures)
+    return headers
+
+
+def pause_after(answer: HttpAnswer, now: datetime) -> float:
+    """Return the seconds for which a receiver that has not taken a message is left alone."""
+    pause_s = _pause_s(answer.headers.get("retry-after", ""), now)
+    return max(pause_s, SLOW_PAUSE_S) if answer.status in _OVERLOADED else pause_s
+
+
+class Webhooks:
+    def __init__(self, settings: AlertSettings, tls: ssl.SSLContext, clock: Clock) -> None:
+        self._settings = settings
+        self._tls = tls
+        self._clock = clock
+
+    async def post(self, url: str, key: bytes, message_id: str, body: bytes) -> None:
+        """Return when the receiver has taken a message. Raises DeliveryFailed."""
+        try:
+            target = target_of(url, self._settings)
+        except WebhookRefused as refused:
+            raise DeliveryFailed(f"the URL {refused}") from refused
+        try:
+            async with asyncio.timeout(TIME_LIMIT_S):
+                answer = await self._exchange(target, key, message_id, body)
+        except TimeoutError:
+            raise DeliveryFailed(
+                f"{target.origin} has not answered within {TIME_LIMIT_S:g} s"
+            ) from None
+        except (OSError, UnicodeError, Disconnected, SourceFailed) as error:
+            raise DeliveryFailed(f"{target.origin}: {error}") from error
+        self._check(target, answer)
+
+    async def _exchange(
+        self, target: HttpUrl, key: bytes, message_id: str, body: bytes
+    ) -> HttpAnswer:
+        connection = await self._connect(target)
+        keys = (key,) if key else ()
+        headers = message_headers(target, keys, message_id, self._clock.now(), body)
+        async with exchange(connection, f"POST {target.target}", headers, body) as answer:
+            return answer
+
+    async def _connect(self, target: HttpUrl) -> Connection:
+        addresses = await resolve(target)
+        usable = [address for address in addresses if is_usable(target.host, address)]
+        if not usable:
+            raise OSError(
+                f"the name means {', '.join(addresses)}, an address that only this machine or its "
+                "network segment has: use that address in the URL, and in hosts, if it is meant"
+            )
+        try:
+            return await connect(target, usable, self._tls, CONNECT_LIMIT_S)
+        except ssl.SSLCertVerificationError as error:
+            raise DeliveryFailed(
+                f"the certificate of {target.origin} is not trusted ({error.verify_message}): "
+                "name the file with its CA as ca in [alerts] of the replicas' configuration"
+            ) from error
+        except TimeoutError:
+            raise OSError(f"{usable[-1]} does not answer") from None
+
+    def _check(self, target: HttpUrl, answer: HttpAnswer) -> None:
+        """Raise DeliveryFailed unless the receiver has taken the message."""
+        status = answer.status
+        if HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
+            return
+        if status == HTTPStatus.GONE:
+            raise DeliveryFailed(
+                f"{target.origin} wants no more messages (status 410): delete the route, or mend "
+                "the receiver and test the route",
+                is_gone=True,
+            )
+        why = f"{target.origin} answered with status {status}"
+        if HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.BAD_REQUEST:
+            why += ", a redirect, which is not followed: create the route with the final URL"
+        raise DeliveryFailed(why, pause_s=pause_after(answer, self._clock.now()))
+
+
+def _has_more(parts: SplitResult) -> bool:
+    return parts.username is not None or parts.password is not None or bool(parts.fragment)
+
+
+def allowed_origin(entry: str) -> tuple[str, int]:
+    """Return host and port of an entry of the configuration. Raises ValueError."""
+    parts = urlsplit(f"//{entry}")
+    return parts.hostname or "", parts.port or PORTS["https"]
+
+
+def _pause_s(text: str, now: datetime) -> float:
+    """Return the seconds that a header ``Retry-After`` asks for; 0 if it has none."""
+    if text.isascii() and text.isdigit():
+        return min(float(text[:9]), PAUSE_MAX_S)
+    try:
+        until = parsedate_to_datetime(text)
+    except (ValueError, TypeError, OverflowError):
+        return 0.0
+    until = until if until.tzinfo else until.replace(tzinfo=UTC)
+    return min(max((until - now).total_seconds(), 0.0), PAUSE_MAX_S)

@@ -1,0 +1,1 @@
+"""Implements backups; see README.md."""

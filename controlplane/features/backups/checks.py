@@ -1,0 +1,125 @@
+"""Finds what endangers backups: unusable vaults and targets, plans with one copy. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from controlplane.features.backups.commands.backups import INCOMPLETE
+from controlplane.features.backups.services.backup_summary import BackupLack, BackupSummary
+from controlplane.services.checks.issue import NAME, NAMES_MAX, Issue, counted, minute
+from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
+from controlplane.state import ClusterState
+from shared.backups import BackupPlan, BackupSeries, BackupTarget, Vault
+from shared.schedules import known_zone
+
+# Nothing renews a vault's certificate: somebody has to find the time for it.
+CERTIFICATE_WARNING = timedelta(days=60)
+
+
+def check_backups(state: ClusterState, now: datetime) -> Iterator[Issue]:
+    for vault in state.all_of(Vault):
+        yield from _vault(vault.record, now)
+    for target in state.all_of(BackupTarget):
+        yield from _target(target.record)
+    yield from _incomplete(state)
+    for plan in state.all_of(BackupPlan):
+        if plan.record.paused:
+            continue
+        zone = plan.record.schedule.timezone
+        if known_zone(zone) is None:
+            yield Issue(
+                code=FindingCode.BACKUP_TIME_ZONE,
+                kind="backup-plan",
+                id=plan.record.id,
+                name=plan.record.name,
+                detail="runs by UTC: the replicas do not know its time zone",
+                own=f" {zone}",
+                remedy=f"novacron backup plan set {NAME} --timezone ZONE",
+                verdict=FindingVerdict.FAILED,
+            )
+        if len(plan.record.targets) == 1:
+            yield Issue(
+                code=FindingCode.BACKUP_ONE_TARGET,
+                kind="backup-plan",
+                id=plan.record.id,
+                name=plan.record.name,
+                detail="keeps all backups in one place: add a second target",
+                remedy="novacron backup plan set " + NAME + " --target FIRST --target SECOND",
+            )
+
+
+def check_overdue_backups(summary: BackupSummary) -> Iterator[Issue]:
+    if not summary.overdue:
+        return
+    names = [item.vm_name for item in summary.items if item.lack is BackupLack.OVERDUE][:NAMES_MAX]
+    more = f" and {summary.overdue - len(names)} more" if summary.overdue > len(names) else ""
+    yield Issue(
+        code=FindingCode.VM_BACKUP_OVERDUE,
+        name="backups",
+        detail=f"overdue for {counted(summary.overdue, 'VM')}: {', '.join(names)}{more}",
+        remedy="novacron backup run VM; see docs/runbooks/vms-not-backed-up.md",
+        verdict=FindingVerdict.FAILED,
+    )
+
+
+def _vault(vault: Vault, now: datetime) -> Iterator[Issue]:
+    if vault.problem:
+        yield Issue(
+            code=FindingCode.VAULT_UNUSABLE,
+            kind="vault",
+            id=vault.id,
+            name=vault.name,
+            detail=f"makes no backups: {vault.problem}",
+            remedy="novacron-vault doctor, on that machine",
+            verdict=FindingVerdict.FAILED,
+        )
+    ends_at = vault.expires_at
+    if ends_at is None or ends_at > now + CERTIFICATE_WARNING:
+        return
+    is_over = ends_at <= now
+    yield Issue(
+        code=FindingCode.VAULT_CERTIFICATE_EXPIRES,
+        kind="vault",
+        id=vault.id,
+        name=vault.name,
+        detail="the certificate has expired" if is_over else "the certificate expires soon",
+        own=f" at {minute(ends_at)}" if is_over else f", at {minute(ends_at)}",
+        remedy=f"novacron backup vault join-token {NAME}, then novacron-vault join there",
+        verdict=FindingVerdict.FAILED if is_over else FindingVerdict.WARNING,
+    )
+
+
+def _incomplete(state: ClusterState) -> Iterator[Issue]:
+    """Yield the VMs whose last backup lacks disks."""
+    lacks = {
+        stored.record.vm: failure
+        for stored in state.all_of(BackupSeries)
+        if (failure := stored.record.failure) is not None and failure.code == INCOMPLETE
+    }
+    for vm_id, failure in lacks.items():
+        if (stored := state.vms.get(vm_id)) is not None:
+            yield Issue(
+                code=FindingCode.BACKUP_INCOMPLETE,
+                kind="vm",
+                id=vm_id,
+                name=stored.record.name,
+                detail="its last backup is incomplete",
+                own=f": {failure.detail}",
+                remedy=f"do what novacron vm show {NAME} says about the disk, then back the VM up",
+                verdict=FindingVerdict.FAILED,
+                since=failure.at,
+            )
+
+
+def _target(target: BackupTarget) -> Iterator[Issue]:
+    if target.problem:
+        yield Issue(
+            code=FindingCode.BACKUP_TARGET_UNUSABLE,
+            kind="backup-target",
+            id=target.id,
+            name=target.name,
+            detail=f"takes no backups: {target.problem}",
+            remedy=f"novacron backup target show {NAME}",
+            verdict=FindingVerdict.FAILED,
+        )

@@ -1,0 +1,100 @@
+"""Deletes the backups that plans no longer keep, also those of deleted VMs. Runs on the leader.
+
+The vault refuses what is younger than its own configuration allows; it is asked again later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from datetime import datetime, timedelta
+
+from controlplane.commands.transaction import Author
+from controlplane.features.backups.commands.backup_index import ForgetBackup, Source
+from controlplane.features.backups.retention import surplus
+from controlplane.reconcilers.term_parts import TermParts
+from shared.backup_work import BackupJournal, RestoreJournal, VerifyJournal
+from shared.backups import BackupPlan, BackupSeries, BackupTarget, Vault
+from shared.errors import LeadershipLost, NovacronError, Unavailable
+from shared.vault import BackupsDeleted, DeleteBackups
+
+log = logging.getLogger("controlplane.reconcilers.backup.backup_retention")
+
+# Series that are looked at without a pause: some milliseconds.
+SERIES_AT_ONCE = 200
+# Backups grow old by the day.
+LOOK_AGAIN = timedelta(hours=6)
+# A target writes one thing at a time, and a large one takes a while to delete.
+DELETE_LIMIT_S = 60.0
+
+
+class DeleteSurplusBackups:
+    name = "surplus backups"
+    period_s = 60.0
+
+    def __init__(self, term: TermParts) -> None:
+        self._term = term
+        # For each series: the revision that was looked at, and until when that is enough.
+        self._looked: dict[str, tuple[int, datetime]] = {}
+
+    async def reconcile(self) -> None:
+        now = self._term.clock.now()
+        self._looked = {name: seen for name, seen in self._looked.items() if seen[1] > now}
+        plans = {stored.record.id: stored.record for stored in self._term.state.all_of(BackupPlan)}
+        away = set[str]()
+        for position, stored in enumerate(list(self._term.state.all_of(BackupSeries)), start=1):
+            series = stored.record
+            known = self._looked.get(series.id)
+            if known is not None and known[0] == stored.revision:
+                continue
+            if series.target in away:
+                continue
+            if gone := surplus(series, plans):
+                if (series.vm, series.target) in self._busy():
+                    continue  # The vault is about to write there, or to read one of them.
+                try:
+                    await self._delete(series, gone)
+                except Unavailable as error:
+                    log.info("surplus backups stay for now: %s", error)
+                    away.add(series.target)
+                    continue
+            latest = self._term.state.get(BackupSeries, series.id)
+            if latest is not None:
+                self._looked[series.id] = (latest.revision, now + LOOK_AGAIN)
+            if position % SERIES_AT_ONCE == 0:
+                await asyncio.sleep(0)
+
+    def _busy(self) -> set[tuple[str, str]]:
+        """Return the VMs and targets between which something is under way."""
+        journals = (
+            self._term.state.operations[each].record for each in self._term.state.saga_ids()
+        )
+        return {
+            (each.target if isinstance(saga, BackupJournal) else saga.vm, saga.target)
+            for each in journals
+            if isinstance(saga := each.saga, BackupJournal | RestoreJournal | VerifyJournal)
+        }
+
+    async def _delete(self, series: BackupSeries, backups: tuple[str, ...]) -> None:
+        """Delete backups from the target, and then from the index. Raises Unavailable."""
+        target = self._term.state.find(BackupTarget, series.target)
+        vault = None if target is None else self._term.state.find(Vault, target.vault)
+        if vault is None:
+            return
+        request = DeleteBackups(target=series.target, vm=series.vm, backups=backups)
+        try:
+            answer = await self._term.vaults(vault, request, DELETE_LIMIT_S)
+        except Unavailable:
+            raise
+        except NovacronError as error:
+            log.warning("%s does not delete backups: %s", vault.name, error)
+            return
+        assert isinstance(answer, BackupsDeleted), "each request has one kind of answer"
+        for backup in answer.deleted:
+            source = Source(series=series.id, backup=backup)
+            try:
+                await self._term.applier.submit(ForgetBackup(source=source, by=Author("leader")))
+            except LeadershipLost:
+                raise
+            except NovacronError as error:
+                log.info("%s stays in the index for now: %s", backup, error)

@@ -1,0 +1,54 @@
+"""Deletes the disks that a restore has replaced, once the guest has run on the restored ones."""
+
+from __future__ import annotations
+
+import logging
+from datetime import datetime, timedelta
+
+from controlplane.commands.transaction import Author
+from controlplane.features.backups.commands.restore_over import ForgetReplacedDisks
+from controlplane.reconcilers.term_parts import TermParts
+from shared.errors import NovacronError, StateConflict
+from shared.model import AttemptState, ObservedPower, Vm
+
+log = logging.getLogger("controlplane.reconcilers.backup.replaced_disks")
+
+# A user who looks at the restored guest has time to go back to the disks before.
+KEPT_FOR = timedelta(minutes=10)
+
+
+class ForgetReplaced:
+    name = "replaced disks"
+    # A look at 50,000 VMs takes some milliseconds.
+    period_s = 30.0
+
+    def __init__(self, term: TermParts) -> None:
+        self._term = term
+
+    async def reconcile(self) -> None:
+        now = self._term.clock.now()
+        due = [
+            ForgetReplacedDisks(vm_id=vm.id, snapshot_id=snapshot, by=Author("leader"))
+            for vm in (stored.record for stored in self._term.state.vms.values())
+            if vm.disks.snapshots and (snapshot := unneeded(vm, now))
+        ]
+        for command in due:
+            try:
+                await self._term.applier.submit(command)
+            except StateConflict as conflict:
+                log.info("%s: its replaced disks stay for now: %s", command.vm_id, conflict)
+            except NovacronError as error:
+                if error.retryable:
+                    raise
+                log.warning("%s: its replaced disks stay for now: %s", command.vm_id, error)
+
+
+def unneeded(vm: Vm, now: datetime) -> str:
+    """Return the snapshot of replaced disks that a VM no longer needs; empty if there is none."""
+    attempt = vm.status.attempt
+    if attempt is None or attempt.state is not AttemptState.RUNNING:
+        return ""
+    if vm.status.power_seen is not ObservedPower.RUNNING or now - attempt.permitted_at < KEPT_FOR:
+        return ""
+    replaced = (each for each in vm.disks.snapshots if each.replaced)
+    return next((each.id for each in replaced if each.created_at <= attempt.permitted_at), "")

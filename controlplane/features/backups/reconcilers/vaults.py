@@ -1,0 +1,46 @@
+"""Asks the vaults how they and their targets are. Runs on the leader."""
+
+from __future__ import annotations
+
+import asyncio
+
+from controlplane.commands.transaction import Author
+from controlplane.features.backups.commands.vault_state import NoteVault, noted
+from controlplane.reconcilers.term_parts import TermParts
+from shared.backups import BackupTarget, Vault
+from shared.errors import NovacronError
+from shared.vault import ReadStatus, VaultStatus
+
+# A vault that reboots has not failed. Backups find out by themselves.
+SILENT_LOOKS = 4
+
+
+class WatchVaults:
+    name = "vaults"
+    period_s = 30.0
+
+    def __init__(self, term: TermParts) -> None:
+        self._term = term
+        self._silent: dict[str, int] = {}
+
+    async def reconcile(self) -> None:
+        vaults = [stored.record for stored in self._term.state.all_of(Vault)]
+        self._silent = {each.id: self._silent.get(each.id, 0) for each in vaults}
+        await asyncio.gather(*map(self._look, vaults))
+
+    async def _look(self, vault: Vault) -> None:
+        status, problem = None, ""
+        try:
+            answer = await self._term.vaults(vault, ReadStatus())
+            status = answer if isinstance(answer, VaultStatus) else None
+            self._silent[vault.id] = 0
+        except NovacronError as error:
+            self._silent[vault.id] += 1
+            if self._silent[vault.id] < SILENT_LOOKS and not vault.problem:
+                return
+            problem = str(error)
+        targets = [stored.record for stored in self._term.state.all_of(BackupTarget)]
+        if any(True for _ in noted(vault, targets, status, problem)):
+            await self._term.applier.submit(
+                NoteVault(vault_id=vault.id, status=status, problem=problem, by=Author("leader"))
+            )

@@ -1,0 +1,46 @@
+"""Defines the routes of VMs' backups."""
+
+from __future__ import annotations
+
+from controlplane.api.answer import PNG
+from controlplane.api.route import Route, delete, get, post
+from controlplane.features.backups.services import (
+    backup_list,
+    backup_requests,
+    restores,
+    verification,
+)
+
+_BACKUP = "/backups/{backup}"
+
+ROUTES: tuple[Route, ...] = (
+    post("/vms/{vm}/actions/backup", backup_requests.back_up_vm, "Back up a VM, running or not"),
+    get(
+        "/backups",
+        backup_list.list_backups,
+        "List backups of VMs, also of deleted ones, newest first",
+    ),
+    get(_BACKUP, backup_list.get_backup, "Get one backup by its id"),
+    get(
+        f"{_BACKUP}/screenshot",
+        backup_list.picture,
+        "Get the screen of the guest that a check has started from a backup",
+        text=PNG,
+    ),
+    delete(
+        _BACKUP,
+        backup_list.delete_backup,
+        "Delete a backup, unless it is younger than its vault allows",
+    ),
+    post(
+        f"{_BACKUP}/actions/restore",
+        restores.restore_backup,
+        "Restore a backup: as a new VM, over the stopped VM, or one disk as a volume",
+        plan=restores.plan_restore,
+    ),
+    post(
+        f"{_BACKUP}/actions/verify",
+        verification.verify_backup,
+        "Check a backup: read all of it, and start a VM of it without a network",
+    ),
+)

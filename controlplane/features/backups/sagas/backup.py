@@ -1,0 +1,418 @@
+"""Backs up a VM's disks: its node opens them to a vault, which reads what has changed.
+
+The vault alone knows whether it has all data. Only then the backup is recorded, and only after that
+the checkpoint of the one before goes. So whatever dies in between, the next backup reads more, and
+none is wrong.
+"""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from controlplane.commands.sagas import note_delay, unchanged
+from controlplane.commands.vm.backup_claims import free_vm, reason_to_wait
+from controlplane.features.backups.commands.backups import (
+    BACKUP,
+    add_backup,
+    backup_blocker,
+    claim_vm,
+    give_up,
+    journal_of,
+    kept_checkpoints,
+    no_backup_slot,
+    note_opened,
+    read_everything,
+)
+from controlplane.sagas.context import (
+    AlreadyComplete,
+    Done,
+    Outcome,
+    Saga,
+    Step,
+    StepContext,
+    StepFailed,
+    Writes,
+)
+from controlplane.sagas.vault_work import ask_node, ask_vault, look_again, vault_of
+from shared.backup_orders import BackupOrder, BackupWork, EndSending, SendDisks
+from shared.backup_work import BackupJournal
+from shared.backups import (
+    ArchivedVm,
+    BackupSeries,
+    BackupTarget,
+    Vault,
+    checkpoint_name,
+    series_id,
+)
+from shared.cluster_settings import BackupSlots
+from shared.codec import to_json
+from shared.errors import NovacronError
+from shared.identity import Tenant
+from shared.model import AttemptState, Node, Problem, Vm
+from shared.problems import problem, problem_of
+from shared.timeouts import TIMEOUT_FACTOR
+from shared.units import GIB
+from shared.vault import Accepted, EndWork, SaveDisks, Stage, VaultPlace, WorkState
+from shared.vm_properties import attempt_generation, disks_change
+
+# Parameters.
+
+# A node that reboots is back by then.
+SILENT_LIMIT = timedelta(minutes=5)
+# A busy libvirtd takes a minute; guests are frozen for less than a second of it.
+OPEN_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
+# Of a vault or an agent that does not answer when the backup begins. The next try comes soon.
+ANSWER_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
+# A deletion in a large repository goes on for minutes after its answer.
+TURN_LIMIT = timedelta(minutes=20)
+# A vault reports that it reads within moments after the node has opened the disks to it.
+READ_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
+# The data needs no replica: it goes on while only these cannot reach the vault.
+AWAY_LIMIT = timedelta(minutes=15)
+# What cannot be ended now ends by itself when the connections between vault and node do.
+CLEAN_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
+
+# Actions and undos, in the order of the steps.
+
+
+async def _admit(context: StepContext) -> Outcome:
+    """Wait until the VM and a slot are free, and claim both."""
+    vm = _vm(context)
+    vault = vault_of(context, journal_of(context.operation).target)
+    if why := backup_blocker(vm):
+        raise StepFailed(problem("backup_blocked", f"cannot back up {vm.name!r}: {why}"))
+    waits = reason_to_wait(vm)
+    # A change of disks does not end while its node is lost.
+    if (not waits or disks_change(vm)) and (why := _lost_node(context, vm)):
+        raise StepFailed(problem("node_lost", why, retryable=True))
+    if waits:
+        return await look_again(waits)
+    if why := _no_place(context, vm, vault):
+        return await look_again(why)
+    return Done(claim_vm)
+
+
+async def _undo_admit(context: StepContext) -> Outcome:
+    return Done(give_up)
+
+
+async def _prepare(context: StepContext) -> Outcome:
+    """Wait until the vault expects the disks."""
+    vm, journal = _claimed(context)
+    vault = vault_of(context, journal.target)
+    state = await _vault_work(context, vault, _save(context, vm, journal))
+    if isinstance(state, NovacronError):
+        if context.is_over_limit(ANSWER_LIMIT):
+            raise StepFailed(problem_of(state))
+        return await look_again(str(state))
+    if state.base_missing:
+        return Writes(read_everything("the target no longer has the last backup"))
+    if state.stage is Stage.FAILED:
+        raise StepFailed(_fault(state))
+    if state.tokens or state.stage is Stage.DONE:
+        return Done(unchanged)
+    _check_node(context, journal)
+    if context.is_over_limit(TURN_LIMIT):
+        why = f"vault {vault.name!r} still works on earlier backups of the VM"
+        raise StepFailed(problem("vault_busy", why, retryable=True))
+    return await look_again("the vault finishes earlier work on the VM's backups")
+
+
+async def _undo_prepare(context: StepContext) -> Outcome:
+    """Have the vault discard an unfinished backup."""
+    over = context.is_over_limit(CLEAN_LIMIT)
+    if over or await _ended_at_vault(context, journal_of(context.operation)):
+        return Done(unchanged)
+    return await look_again("the vault does not answer")
+
+
+async def _open(context: StepContext) -> Outcome:
+    """Wait until the node has opened the disks to the vault."""
+    vm, journal = _claimed(context)
+    vault = vault_of(context, journal.target)
+    state = await _vault_work(context, vault, _save(context, vm, journal))
+    if isinstance(state, NovacronError):
+        if context.is_over_limit(ANSWER_LIMIT):
+            raise StepFailed(problem_of(state))
+        return await look_again(str(state))
+    if state.stage is Stage.FAILED or state.base_missing:
+        raise StepFailed(_fault(state))
+    work = await _sent(context, vm, journal, vault, state)
+    if work is not None and work.stage is Stage.FAILED and state.stage is not Stage.DONE:
+        # The node's work also ends when everything was read.
+        state = await _vault_work(context, vault, _save(context, vm, journal))
+        if isinstance(state, NovacronError) or state.stage is not Stage.DONE:
+            raise StepFailed(_fault(work))
+    if state.stage is Stage.DONE or (work is not None and work.stage is Stage.DONE):
+        opened = work or BackupWork(stage=Stage.DONE)
+        return Done(note_opened(opened))
+    _check_node(context, journal)
+    if context.is_over_limit(ANSWER_LIMIT if work is None else OPEN_LIMIT):
+        why = "did not open the disks" if work is not None else "does not answer"
+        raise StepFailed(
+            problem("disks_not_opened", f"the VM's node {why} in time", retryable=True)
+        )
+    return await look_again("the node is opening the disks")
+
+
+async def _undo_open(context: StepContext) -> Outcome:
+    """Have the node close the disks, and keep the checkpoints of earlier backups."""
+    over = context.is_over_limit(CLEAN_LIMIT)
+    if over or await _ended_on_node(context, journal_of(context.operation)):
+        return Done(unchanged)
+    return await look_again("the VM's node is ending the backup")
+
+
+async def _transfer(context: StepContext) -> Outcome:
+    """Wait until the vault has all data."""
+    vm, journal = _claimed(context)
+    vault = vault_of(context, journal.target)
+    state = await _vault_work(context, vault, _save(context, vm, journal))
+    if isinstance(state, NovacronError):
+        return await _await_vault(context, vault, state)
+    if state.stage is Stage.DONE and state.backup is not None:
+        return Done(add_backup(state.backup))
+    _check_node(context, journal)
+    work = await _sent(context, vm, journal, vault, state)
+    if work is not None and work.stage is Stage.FAILED:
+        return await _complete_after_all(context, vm, journal, vault, _fault(work))
+    if state.stage is Stage.FAILED or state.base_missing:
+        raise StepFailed(_fault(state))
+    if state.stage is Stage.WAITING and context.is_over_limit(READ_LIMIT):
+        why = f"vault {vault.name!r} has restarted during the backup"
+        raise StepFailed(problem("vault_restarted", why, retryable=True))
+    context.report_progress(state.bytes_done, state.bytes_total)
+    if context.operation.notes:
+        return Writes(note_delay(""))
+    return await look_again("the vault is reading the disks")
+
+
+async def _undo_transfer(context: StepContext) -> Outcome:
+    """Keep a backup that was complete after all."""
+    vm, journal = _vm(context), journal_of(context.operation)
+    try:
+        vault = vault_of(context, journal.target)
+        state = await _vault_work(context, vault, _save(context, vm, journal))
+    except StepFailed:
+        return Done(unchanged)
+    if isinstance(state, NovacronError):
+        return (
+            Done(unchanged) if context.is_over_limit(CLEAN_LIMIT) else await look_again(str(state))
+        )
+    if state.stage is Stage.DONE and state.backup is not None:
+        return AlreadyComplete(add_backup(state.backup))
+    return Done(unchanged)
+
+
+async def _finish(context: StepContext) -> Outcome:
+    """Have the node close the disks and drop the checkpoint of the backup before."""
+    journal = journal_of(context.operation)
+    if context.is_over_limit(CLEAN_LIMIT) or await _ended_on_node(context, journal):
+        return Done(free_vm)
+    return await look_again("the VM's node is ending the backup")
+
+
+# The workflow.
+
+BACKING_UP = Saga(
+    kind=BACKUP,
+    steps=(
+        # Guards against migrations and changes of disks: the transaction checks the VM again, and
+        # from then on each of them finds the claim.
+        Step(name="admit", action=_admit, undo=_undo_admit),
+        # Guards against a vault that has lost the base: then everything is read.
+        Step(name="prepare", action=_prepare, undo=_undo_prepare),
+        # Guards against disks whose changes are not marked: the node says so, and they are read
+        # whole.
+        Step(name="open", action=_open, undo=_undo_open),
+        # Guards against a backup that completes while it fails or is cancelled: the vault decides.
+        Step(name="transfer", action=_transfer, undo=_undo_transfer, no_return=True),
+        # Guards against a node that is away: its next backup drops the checkpoints that are left.
+        Step(name="finish", action=_finish, why="the backup is complete"),
+    ),
+)
+
+# Helpers of several steps.
+
+
+def _vm(context: StepContext) -> Vm:
+    """Return the VM. Raises StepFailed if it was deleted: its operation has ended with it."""
+    vm = context.state.find(Vm, context.operation.target)
+    if vm is None:
+        raise StepFailed(problem("not_found", "the VM was deleted"))
+    return vm
+
+
+def _claimed(context: StepContext) -> tuple[Vm, BackupJournal]:
+    """Return the VM and the journal. Raises StepFailed when the claim is not this operation's."""
+    vm = _vm(context)
+    claim = vm.status.backup
+    if claim is None or claim.operation != context.operation.id:
+        raise StepFailed(problem("claim_lost", "the VM is no longer claimed by this backup"))
+    return vm, journal_of(context.operation)
+
+
+def _lost_node(context: StepContext, vm: Vm) -> str:
+    """Return why a VM's node will not be back soon; empty if it is there, or may be."""
+    node = context.state.find(Node, vm.status.node or "")
+    if node is None or node.is_off:
+        return "the VM's node is off: back the VM up once it runs again"
+    if node.unheard_since is None:
+        return ""
+    since = max(node.unheard_since, context.operation.created_at, context.parts.since)
+    if context.parts.clock.now() - since > SILENT_LIMIT:
+        return f"node {node.name!r} does not answer: back the VM up once it does"
+    return ""
+
+
+def _check_node(context: StepContext, journal: BackupJournal) -> None:
+    """Raise StepFailed if the VM's node is off: the VM may have to start elsewhere."""
+    if context.is_off(journal.node):
+        raise StepFailed(problem("node_lost", "the VM's node went off during the backup"))
+
+
+def _no_place(context: StepContext, vm: Vm, vault: Vault) -> str:
+    """Return why the VM's node, or the vault, cannot begin now; empty if both can."""
+    node_id = vm.status.node
+    assert node_id is not None, "its node is settled"
+    if not context.nodes.trusts(node_id):
+        return "the VM's node is not connected"
+    state, cluster = context.state, context.state.cluster()
+    operations = (state.operations[each].record for each in state.saga_ids())
+    others = [
+        each.saga
+        for each in operations
+        if isinstance(each.saga, BackupJournal)
+        and each.id != context.operation.id
+        and not each.undoing
+    ]
+
+    def vault_id_of(target_id: str) -> str | None:
+        target = state.find(BackupTarget, target_id)
+        return None if target is None else target.vault
+
+    slots = BackupSlots() if cluster is None else cluster.backups
+    return no_backup_slot(others, node_id, vault.id, vault_id_of, slots)
+
+
+def _save(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveDisks:
+    tenant = context.state.find(Tenant, vm.tenant)
+    archived = ArchivedVm(vm=vm, tenant_name="" if tenant is None else tenant.name)
+    return SaveDisks(
+        target=journal.target,
+        vm=vm.id,
+        backup=journal.backup,
+        base=journal.base,
+        sizes_bytes={disk.name: disk.size_gib * GIB for disk in vm.spec.disks},
+        record=to_json(archived),
+        plan=journal.plan,
+    )
+
+
+async def _sent(
+    context: StepContext, vm: Vm, journal: BackupJournal, vault: Vault, state: WorkState
+) -> BackupWork | None:
+    """Return the state of the node's work, which this begins once."""
+    base = checkpoint_name(journal.base) if journal.base else ""
+    attempt = vm.status.attempt
+    runs = attempt is not None and attempt.state is AttemptState.RUNNING
+    order = SendDisks(
+        work=journal.backup,
+        vm=vm.id,
+        domain_name=vm.domain_name,
+        generation=attempt_generation(vm) if runs else 0,
+        spec=vm.spec,
+        disks=vm.disks,
+        checkpoint=checkpoint_name(journal.backup),
+        base=base,
+        keep=tuple(each for each in _checkpoints(context, vm) if each != base),
+        vault=VaultPlace(name=vault.name, address=vault.address),
+        tokens=state.tokens,
+    )
+    return await _node_work(context, journal.node, order)
+
+
+async def _vault_work(
+    context: StepContext, vault: Vault, request: SaveDisks
+) -> WorkState | NovacronError:
+    """Return the state of the vault's work, or why it cannot tell now. Raises StepFailed."""
+    try:
+        return await ask_vault(context, vault, request, WorkState)
+    except StepFailed:
+        raise
+    except NovacronError as error:
+        return error
+
+
+async def _node_work(context: StepContext, node_id: str, order: BackupOrder) -> BackupWork | None:
+    """Return the state of the node's work; None while it does not answer. Raises StepFailed."""
+    try:
+        return await ask_node(context, node_id, order)
+    except StepFailed:
+        raise
+    except NovacronError:
+        return None
+
+
+def _checkpoints(context: StepContext, vm: Vm) -> tuple[str, ...]:
+    """Return the checkpoints that the next backups of a VM need, to whichever target."""
+    targets = (stored.record.id for stored in context.state.all_of(BackupTarget))
+    found = (context.state.find(BackupSeries, series_id(vm.id, target)) for target in targets)
+    return kept_checkpoints([series for series in found if series is not None], vm)
+
+
+async def _await_vault(context: StepContext, vault: Vault, error: NovacronError) -> Outcome:
+    """Wait for a vault that was reading; the operation says since when."""
+    why = f"vault {vault.name!r} does not answer; the backup goes on if it still reads"
+    if why not in context.operation.notes:
+        return Writes(note_delay(why))
+    since = max(context.operation.updated_at, context.parts.since)
+    if context.parts.clock.now() - since > AWAY_LIMIT:
+        raise StepFailed(problem_of(error))
+    return await look_again(why)
+
+
+async def _complete_after_all(
+    context: StepContext, vm: Vm, journal: BackupJournal, vault: Vault, fault: Problem
+) -> Outcome:
+    """Look at the vault again: the node's work also ends when everything was read."""
+    state = await _vault_work(context, vault, _save(context, vm, journal))
+    if isinstance(state, NovacronError) or state.stage is not Stage.DONE or state.backup is None:
+        raise StepFailed(fault)
+    return Done(add_backup(state.backup))
+
+
+async def _ended_at_vault(context: StepContext, journal: BackupJournal) -> bool:
+    """Return whether the vault has ended the work, or can have none."""
+    try:
+        vault = vault_of(context, journal.target)
+        await ask_vault(context, vault, EndWork(work=journal.backup), Accepted)
+    except StepFailed:
+        return True
+    except NovacronError:
+        return False
+    return True
+
+
+async def _ended_on_node(context: StepContext, journal: BackupJournal) -> bool:
+    """Return whether the node has closed the disks, or cannot have any open."""
+    if context.is_off(journal.node) or journal.node not in context.state.nodes:
+        return True
+    vm = _vm(context)
+    order = EndSending(
+        work=journal.backup,
+        vm=vm.id,
+        domain_name=vm.domain_name,
+        keep=_checkpoints(context, vm),
+    )
+    try:
+        work = await _node_work(context, journal.node, order)
+    except StepFailed:
+        return True
+    return work is not None and work.stage is Stage.DONE
+
+
+def _fault(state: WorkState | BackupWork) -> Problem:
+    return state.problem or problem(
+        "backup_failed", "the backup failed: see the logs of the vault and of the VM's agent"
+    )

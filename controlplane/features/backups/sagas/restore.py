@@ -1,0 +1,361 @@
+"""Brings disks back from a backup: as a new VM, over a stopped one, or as a volume.
+
+The node fetches the disks into files that nothing uses yet. Only when all of them are whole, one
+transaction makes them the VM's or the volume's. Whatever dies before that, the old state stays, and
+the request can be repeated.
+"""
+
+from __future__ import annotations
+
+import logging
+from datetime import timedelta
+
+from controlplane.commands.sagas import note, unchanged
+from controlplane.commands.vm.backup_claims import free_vm
+from controlplane.features.backups.commands.backup_index import why_absent
+from controlplane.features.backups.commands.restore_over import replace_disks
+from controlplane.features.backups.commands.restores import (
+    FETCH,
+    FOLLOW,
+    PLACE,
+    RESTORE,
+    RESTORE_VOLUME,
+    at_node,
+    attach,
+    begun,
+    copy_disks,
+    give_up,
+    journal_of,
+    release_vm,
+    release_volume,
+    slot_taken,
+)
+from controlplane.sagas.context import (
+    AlreadyComplete,
+    Done,
+    Outcome,
+    Saga,
+    Step,
+    StepContext,
+    StepFailed,
+    Waits,
+    Writes,
+)
+from controlplane.sagas.vault_work import ask_node, ask_vault, look_again, vault_of
+from controlplane.scheduler.volume_home import volume_home
+from shared.backup_orders import EndFetching, FetchDisks, FollowDisks
+from shared.backup_work import RestoreJournal
+from shared.backups import BackupTarget
+from shared.errors import BackupDamaged, NotFound, NovacronError, Unavailable
+from shared.model import AttemptState, NodeState, Power, Problem, Vm
+from shared.problems import problem
+from shared.timeouts import TIMEOUT_FACTOR
+from shared.vault import Accepted, EndWork, OfferDisks, Stage, VaultPlace, WorkState
+from shared.vm_properties import disks_change, reverts_disks
+from shared.volumes import Volume
+
+log = logging.getLogger("controlplane.sagas.restore")
+
+# Parameters.
+
+# Vault and node answer within seconds; one that takes this long is away.
+BEGIN_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
+# A node that rebooted is back by then; its fetch fails as soon as it says so.
+SILENT_LIMIT = timedelta(minutes=10)
+# A node that is away deletes the files later.
+CLEAN_LIMIT = timedelta(minutes=1) * TIMEOUT_FACTOR
+# Most guests run within seconds. The disks are restored, whatever keeps this one from running.
+START_LIMIT = timedelta(minutes=5) * TIMEOUT_FACTOR
+ATTACH_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
+
+# Actions and undos, in the order of the steps.
+
+
+async def _place(context: StepContext) -> Outcome:
+    """Wait for a node, and until it has a slot."""
+    journal = journal_of(context.operation)
+    node_id = journal.node or _vm_or_volume_home(context, journal)
+    if node_id is None:
+        return Waits("no node has been chosen yet")
+    operations = (stored.record for stored in context.state.operations.values())
+    if why := slot_taken(operations, context.operation.id, node_id):
+        return Waits(why)
+    return Done(at_node(node_id))
+
+
+async def _forget(context: StepContext) -> Outcome:
+    return Done(give_up)
+
+
+async def _fetch(context: StepContext) -> Outcome:
+    """Have the vault offer the disks, and the node fetch them, until all are there."""
+    journal = journal_of(context.operation)
+    check_place(context, journal)
+    try:
+        vault, tokens = await _offer(context, journal)
+        order = FetchDisks(
+            work=context.operation.id,
+            vm=context.operation.target,
+            disks=journal.disks,
+            vault=vault,
+            tokens=tokens,
+            lazily=journal.follows,
+        )
+        work = await ask_node(context, journal.node, order)
+    except Unavailable as away:
+        if not journal.fetching and context.is_over_limit(BEGIN_LIMIT):
+            raise StepFailed(problem(away.code, str(away), retryable=True)) from away
+        return await look_again(str(away))
+    if work.stage is Stage.FAILED:
+        fault = await _damage(context, journal) or work.problem
+        raise StepFailed(fault or problem("restore_failed", "the node gives no reason"))
+    if work.stage is Stage.DONE:
+        if not journal.follows:
+            await _end_at_vault(context, journal)
+        return Done(begun)
+    context.report_progress(work.bytes_done, work.bytes_total)
+    return await look_again("the disks are being fetched") if journal.fetching else Writes(begun)
+
+
+async def _stop_fetching(context: StepContext) -> Outcome:
+    """Have the node delete what it has fetched; one that is away does so later."""
+    journal = journal_of(context.operation)
+    await _end_at_vault(context, journal)
+    if context.is_off(journal.node) or journal.node not in context.state.nodes:
+        return Done(begun)
+    order = EndFetching(work=context.operation.id, vm=context.operation.target, disks=journal.disks)
+    try:
+        work = await ask_node(context, journal.node, order)
+    except Unavailable as away:
+        return Done(begun) if context.is_over_limit(CLEAN_LIMIT) else await look_again(str(away))
+    except StepFailed as refused:
+        log.warning("%s: its files stay on the node for now: %s", context.operation.id, refused)
+        return Done(begun)
+    if work.stage in (Stage.DONE, Stage.FAILED) or context.is_over_limit(CLEAN_LIMIT):
+        return Done(begun)
+    return await look_again("the node is deleting what it has fetched")
+
+
+async def _use(context: StepContext) -> Outcome:
+    """Make the fetched disks those of the VM or the volume."""
+    operation, journal = context.operation, journal_of(context.operation)
+    if operation.kind == RESTORE_VOLUME:
+        return Done(release_volume)
+    vm = _vm(context)
+    if not _is_over_old(context, journal):
+        return Done(release_vm)
+    if vm.disks.change < journal.change:
+        return Writes(replace_disks)
+    if disks_change(vm) and not reverts_disks(vm):
+        return Waits("the node has not taken note of the disks yet")
+    if not _has_restored(vm, journal):
+        why = "its node has refused the restored disks: see the agent's log there"
+        raise StepFailed(vm.status.fault or problem("disks_refused", why))
+    return Done(release_vm)
+
+
+async def _use_no_more(context: StepContext) -> Outcome:
+    """A change of disks that is under way ends first; once it is made, the restore goes on."""
+    journal = journal_of(context.operation)
+    vm = context.state.find(Vm, context.operation.target)
+    if vm is None or not _is_over_old(context, journal) or vm.disks.change < journal.change:
+        return Done(unchanged)
+    if disks_change(vm):
+        return Waits("the node has not answered for the disks yet")
+    return AlreadyComplete(release_vm) if _has_restored(vm, journal) else Done(unchanged)
+
+
+async def _run(context: StepContext) -> Outcome:
+    """Wait until the guest runs, or attach the volume."""
+    if context.operation.kind == RESTORE_VOLUME:
+        return _attach(context)
+    vm = context.state.find(Vm, context.operation.target)
+    if vm is None or vm.deleting or vm.spec.power is Power.STOPPED:
+        return Done(unchanged)
+    if journal_of(context.operation).follows:
+        await _keep_open(context, vm)
+    if vm.status.attempt is not None and vm.status.attempt.state is AttemptState.RUNNING:
+        return Done(unchanged)
+    if context.is_over_limit(START_LIMIT):
+        why = "" if vm.status.fault is None else f" ({vm.status.fault.detail})"
+        return Done(note(f"its disks are restored, but its guest does not run yet{why}"))
+    return Waits("the guest is starting")
+
+
+async def _follow(context: StepContext) -> Outcome:
+    """Have the disks of a guest that runs from its backup copied, for as long as that takes."""
+    operation, journal = context.operation, journal_of(context.operation)
+    if not journal.follows:
+        return Done(unchanged)
+    vm = context.state.find(Vm, operation.target)
+    if vm is None or vm.deleting or (journal.copied and not disks_change(vm)):
+        await _end_at_vault(context, journal)
+        return Done(free_vm)
+    why = await _keep_open(context, vm)
+    if operation.parent is not None:
+        return await look_again("the VM is on trial, and its disks are not worth a copy")
+    if not journal.copied:
+        return Writes(copy_disks)
+    return await look_again(why or "the disks are being copied")
+
+
+# The workflow.
+
+_STEPS = (
+    # Guards against more fetches on a node than its disks and links bear. A new VM has no other way
+    # to a node than any VM has: the scheduler's.
+    Step(name=PLACE, action=_place, undo=_forget),
+    # Guards against a start from disks that are not whole: the claim lasts until the next step.
+    Step(name=FETCH, action=_fetch, undo=_stop_fetching),
+    # Guards against a VM that moved or a node that refuses: the transaction, and the node's report
+    # on the change of disks, decide whether the old disks or the restored ones are the VM's.
+    Step(name="use", action=_use, undo=_use_no_more, no_return=True),
+    Step(name="run", action=_run, why="the disks are restored, whether the guest runs or not"),
+    # Guards against a vault that goes away: the guest waits for it, and the copying, too.
+    Step(name=FOLLOW, action=_follow, why="the guest writes to these disks"),
+)
+RESTORING = Saga(kind=RESTORE, steps=_STEPS)
+RESTORING_VOLUME = Saga(kind=RESTORE_VOLUME, steps=_STEPS)
+
+# Parts of the actions.
+
+
+def _vm_or_volume_home(context: StepContext, journal: RestoreJournal) -> str | None:
+    """Return the node of a new VM or volume. Raises StepFailed if no node has room for a volume."""
+    if context.operation.kind != RESTORE_VOLUME:
+        return _vm(context).status.node
+    (disk,) = journal.disks
+    home = volume_home(context.parts.capacity.current(), disk.pool, disk.size_gib)
+    if home is None and not context.unconnected():
+        why = f"no node has {disk.size_gib} GiB free in pool {disk.pool!r}"
+        raise StepFailed(problem("unschedulable", why))
+    return home
+
+
+def _vm(context: StepContext) -> Vm:
+    """Return the VM that the restore holds. Raises StepFailed if it does not any more."""
+    vm = context.state.find(Vm, context.operation.target)
+    claim = None if vm is None else vm.status.backup
+    if vm is None or claim is None or claim.operation != context.operation.id:
+        raise StepFailed(problem("not_found", "the VM was deleted, or taken from the restore"))
+    return vm
+
+
+def check_place(context: StepContext, journal: RestoreJournal) -> None:
+    """Raise StepFailed if what gets the data, or the node, is gone."""
+    if context.operation.kind == RESTORE_VOLUME:
+        if context.state.find(Volume, context.operation.target) is None:
+            raise StepFailed(problem("not_found", "the volume was deleted"))
+    elif _vm(context).status.node != journal.node:
+        raise StepFailed(problem("node_lost", "the VM lost its node during the restore"))
+    stored = context.state.nodes.get(journal.node)
+    if stored is None or stored.record.is_off:
+        raise StepFailed(problem("node_lost", "the node was lost during the restore"))
+    node = stored.record
+    silent_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
+    if node.state is NodeState.SILENT and silent_for > SILENT_LIMIT:
+        why = f"node {node.name} stopped answering during the restore"
+        raise StepFailed(problem("node_unreachable", why, retryable=True))
+
+
+async def _offer(
+    context: StepContext, journal: RestoreJournal
+) -> tuple[VaultPlace, dict[str, str]]:
+    """Return the vault's place and its tokens, by disk.
+
+    Without the vault, a node that has begun only tells what became of its work. Raises Unavailable.
+    """
+    vault = vault_of(context, journal.target)
+    place = VaultPlace(name=vault.name, address=vault.address)
+    try:
+        offered = await ask_vault(context, vault, _request(context, journal), WorkState)
+    except Unavailable:
+        if not journal.fetching:
+            raise
+        return place, {}
+    if offered.stage is Stage.FAILED:
+        target, fault = context.state.find(BackupTarget, journal.target), offered.problem
+        if target is not None and fault is not None and fault.code == NotFound.code:
+            why = why_absent(target, journal.backup, fault.detail)
+            raise StepFailed(problem(Unavailable.code, why, retryable=True))
+        raise StepFailed(offered.problem or problem("restore_failed", "the vault gives no reason"))
+    if not offered.tokens and not journal.fetching:
+        raise Unavailable(f"vault {vault.name!r} is opening the target")
+    return place, offered.tokens
+
+
+async def _damage(context: StepContext, journal: RestoreJournal) -> Problem | None:
+    """Return the damage that a node met as it read: its own error names no disk."""
+    try:
+        vault = vault_of(context, journal.target)
+        offered = await ask_vault(context, vault, _request(context, journal), WorkState)
+    except (NovacronError, StepFailed):
+        return None
+    fault = offered.problem
+    return fault if fault is not None and fault.code == BackupDamaged.code else None
+
+
+def _request(context: StepContext, journal: RestoreJournal) -> OfferDisks:
+    return OfferDisks(
+        target=journal.target,
+        vm=journal.vm,
+        backup=journal.backup,
+        work=context.operation.id,
+        disks=tuple(each.disk for each in journal.disks),
+        allow_damaged=journal.allow_damaged,
+    )
+
+
+async def _keep_open(context: StepContext, vm: Vm) -> str:
+    """Keep the disks of a guest connected to its vault, also after one of them has restarted.
+
+    Returns why they do not follow at the moment; empty if they do.
+    """
+    journal = journal_of(context.operation)
+    try:
+        vault, tokens = await _offer(context, journal)
+        order = FollowDisks(
+            work=context.operation.id,
+            vm=context.operation.target,
+            disks=journal.disks,
+            vault=vault,
+            tokens=tokens,
+        )
+        work = await ask_node(context, vm.status.node or journal.node, order)
+    except (Unavailable, StepFailed) as error:
+        return str(error)
+    if journal.copied:
+        context.report_progress(work.bytes_done, work.bytes_total)
+    return "" if work.problem is None else work.problem.detail
+
+
+async def _end_at_vault(context: StepContext, journal: RestoreJournal) -> None:
+    """End the vault's offer; one that nobody asks for any more ends by itself."""
+    try:
+        vault = vault_of(context, journal.target)
+        await ask_vault(context, vault, EndWork(work=context.operation.id), Accepted)
+    except (NovacronError, StepFailed) as error:
+        log.info("the vault still offers the disks of %s: %s", journal.backup, error)
+
+
+def _is_over_old(context: StepContext, journal: RestoreJournal) -> bool:
+    """Return whether the restore replaces the disks of the VM that was backed up."""
+    return context.operation.target == journal.vm
+
+
+def _has_restored(vm: Vm, journal: RestoreJournal) -> bool:
+    written = {each.files[-1] for each in vm.disks.files}
+    return all(each.file in written for each in journal.disks)
+
+
+def _attach(context: StepContext) -> Outcome:
+    """Attach the volume to the VM that the user named; it is there and whole in any case."""
+    wanted = journal_of(context.operation).attach_to
+    volume = context.state.find(Volume, context.operation.target)
+    if not wanted or volume is None or volume.vm is not None:
+        return Done(unchanged)
+    vm = context.state.find(Vm, wanted)
+    if vm is None or context.is_over_limit(ATTACH_LIMIT):
+        how = f"novacron volume attach {volume.name} VM"
+        return Done(note(f"the volume is restored, but could not be attached: {how}"))
+    return Writes(attach)

@@ -1,0 +1,299 @@
+"""Checks a backup: reads all of it, and starts a VM of it that has no network.
+
+A backup is damaged only if the vault has found data that is wrong, or missing in a target that is
+there. That is a result, which is recorded. Whatever else keeps a check from its end says nothing
+about the backup: the check has failed. Whatever happens, the VM is deleted.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from datetime import timedelta
+
+import msgspec
+from msgspec.structs import replace
+
+from controlplane.commands.sagas import unchanged
+from controlplane.commands.transaction import Author
+from controlplane.commands.vm.vms import CreateVm
+from controlplane.features.backups.commands.backup_index import Source
+from controlplane.features.backups.commands.restores import FOLLOW, PLACE, Course, RestoreAsVm
+from controlplane.features.backups.commands.verification import (
+    VERIFY,
+    end_trial,
+    found,
+    found_damage,
+    guest_was_silent,
+    journal_of,
+    make_trial,
+    note_failure,
+    note_result,
+)
+from controlplane.features.backups.sagas.restore import RESTORING
+from controlplane.sagas.context import (
+    Done,
+    Outcome,
+    Saga,
+    Step,
+    StepContext,
+    StepFailed,
+    Waits,
+    Writes,
+)
+from controlplane.sagas.vault_work import ask_vault, look_again, vault_of
+from shared.backup_work import VerifyJournal
+from shared.backups import ArchivedVm, series_id
+from shared.codec import unpack
+from shared.errors import BackupDamaged, NovacronError, Unavailable
+from shared.guests import GuestAnswer
+from shared.history_entries import FinishedOperation
+from shared.model import AttemptState, Node, Operation, Problem, Vm, VmSpec
+from shared.problems import problem
+from shared.protocol import Query, QueryKind
+from shared.spec_parts import HaSpec
+from shared.timeouts import TIMEOUT_FACTOR
+from shared.vault import (
+    Accepted,
+    EndWork,
+    KeepFile,
+    ReadRecord,
+    RecordRead,
+    Stage,
+    VerifyBackup,
+    WorkState,
+)
+
+log = logging.getLogger("controlplane.sagas.verify")
+
+# Parameters.
+
+AWAY_LIMIT = timedelta(minutes=10)
+# Other restores come first, and a full cluster has no room for a trial.
+PLACE_LIMIT = timedelta(minutes=30)
+# Without KVM, a guest with many services takes several minutes.
+BOOT_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
+# What a guest writes to its serial port once its services run, or for a login.
+SIGNS_OF_LIFE = re.compile(rb"login:|Reached target|Startup finished")
+CONSOLE_BYTES = 65536
+PICTURES, PICTURES_KEPT = "screenshots", 100
+# Of the trial's name: the VM's own, and characters that no other one has. Names have at most 63.
+NAME_PART, UNIQUE = 40, 8
+
+# Actions and undos, in the order of the steps.
+
+
+async def _read(context: StepContext) -> Outcome:
+    """Have the vault compare all data with its checksums."""
+    journal = journal_of(context.operation)
+    request = VerifyBackup(
+        target=journal.target, vm=journal.vm, backup=journal.backup, work=context.operation.id
+    )
+    try:
+        state = await ask_vault(context, vault_of(context, journal.target), request, WorkState)
+    except Unavailable as away:
+        if context.is_over_limit(AWAY_LIMIT):
+            raise StepFailed(problem(away.code, str(away), retryable=True)) from away
+        return await look_again(str(away))
+    fault = state.problem
+    is_damaged = fault is not None and fault.code == BackupDamaged.code
+    if state.stage is Stage.FAILED and not is_damaged:
+        raise StepFailed(_unchecked(fault))
+    if state.stage not in (Stage.DONE, Stage.FAILED):
+        context.report_progress(state.bytes_done, state.bytes_total)
+        return await look_again("the vault is reading the backup")
+    await _end_work(context)
+    return Done(unchanged if fault is None else found_damage(fault.detail))
+
+
+async def _stop_reading(context: StepContext) -> Outcome:
+    await _end_work(context)
+    return Done(note_failure)
+
+
+async def _boot(context: StepContext) -> Outcome:
+    """Start a VM without NICs from the backup; what it does not read is never copied."""
+    journal = journal_of(context.operation)
+    if not journal.boots or journal.problem:
+        return Done(unchanged)
+    if not journal.restore:
+        if context.is_over_limit(AWAY_LIMIT):
+            raise StepFailed(problem("trial_failed", "no VM could be made of the backup in time"))
+        return Writes(make_trial(await _trial(context, journal)))
+    restore = context.state.find(Operation, journal.restore)
+    if restore is not None and restore.phase != FOLLOW:
+        if restore.phase == PLACE and context.is_over_limit(PLACE_LIMIT):
+            raise StepFailed(problem("unschedulable", "no node has had room to start the backup"))
+        return Waits("the VM of the backup is being restored")
+    vm = context.state.find(Vm, journal.trial)
+    if vm is None or vm.deleting:
+        raise StepFailed(problem("trial_failed", _why_no_trial(context, journal)))
+    return Done(unchanged)
+
+
+async def _delete_trial(context: StepContext) -> Outcome:
+    """Delete the VM, or what there is of it."""
+    journal = journal_of(context.operation)
+    vm = context.state.find(Vm, journal.trial)
+    if vm is None or (vm.deleting and vm.status.node is None):
+        return Done(unchanged)
+    return Waits("the VM is being deleted") if vm.deleting else Writes(end_trial)
+
+
+async def _look(context: StepContext) -> Outcome:
+    """Wait for a sign of life, and keep a picture of the screen."""
+    journal = journal_of(context.operation)
+    if not journal.boots or journal.problem:
+        return Done(unchanged)
+    vm = context.state.find(Vm, journal.trial)
+    if vm is None or vm.deleting:
+        raise StepFailed(problem("trial_failed", "somebody has deleted the VM of the backup"))
+    attempt = vm.status.attempt
+    runs = attempt is not None and attempt.state is AttemptState.RUNNING
+    if runs and await _answers(context, vm):
+        return Done(found(booted=True, screenshot=await _keep_picture(context, journal, vm)))
+    if not context.is_over_limit(BOOT_LIMIT):
+        return await look_again("the guest has not answered yet")
+    if runs:
+        # Many guests have neither an agent nor a serial console. People see more in the picture.
+        return Done(guest_was_silent(await _keep_picture(context, journal, vm)))
+    fault = vm.status.fault
+    why = "" if fault is None else f": {fault.detail}"
+    node = context.state.find(Node, vm.status.node or "")
+    where = "" if node is None else f" on node {node.name!r}"
+    detail = f"all data of the backup is good, but no guest of it could run{where}{why}"
+    raise StepFailed(problem("trial_failed", detail, retryable=True))
+
+
+async def _judge(context: StepContext) -> Outcome:
+    """Record the result; the operation of a damaged backup fails, so that nobody overlooks it."""
+    journal = journal_of(context.operation)
+    if not journal.noted:
+        return Writes(note_result)
+    if journal.problem:
+        raise StepFailed(
+            problem("backup_damaged", f"{journal.backup} is no good: {journal.problem}")
+        )
+    return Done(unchanged)
+
+
+# The workflow.
+
+VERIFYING = Saga(
+    kind=VERIFY,
+    steps=(
+        Step(name="read", action=_read, undo=_stop_reading),
+        # Guards against a guest that does its work twice: it has no NIC. The restore's claim keeps
+        # backups and migrations away from it.
+        Step(name="boot", action=_boot, undo=_delete_trial),
+        Step(name="look", action=_look, why="it only reads"),
+        Step(name="clean", action=_delete_trial, why="the undo of boot does the same"),
+        Step(name="judge", action=_judge, why="what was found remains true"),
+    ),
+)
+
+# Parts of the actions.
+
+
+def _unchecked(fault: Problem | None) -> Problem:
+    """Return the problem of a check that could not be made."""
+    if fault is None:
+        return problem("check_failed", "the vault gives no reason", retryable=True)
+    return replace(fault, detail=f"the backup could not be checked: {fault.detail}", retryable=True)
+
+
+async def _end_work(context: StepContext) -> None:
+    journal = journal_of(context.operation)
+    try:
+        vault = vault_of(context, journal.target)
+        await ask_vault(context, vault, EndWork(work=context.operation.id), Accepted)
+    except NovacronError as error:
+        log.info("the vault may still read %s: %s", journal.backup, error)
+
+
+async def _trial(context: StepContext, journal: VerifyJournal) -> RestoreAsVm:
+    """Return the command for a VM like the backed-up one, but alone in the world."""
+    request = ReadRecord(target=journal.target, vm=journal.vm, backup=journal.backup)
+    answer = await ask_vault(context, vault_of(context, journal.target), request, RecordRead)
+    archived = msgspec.json.decode(answer.record, type=ArchivedVm).vm
+    source = Source(series=series_id(journal.vm, journal.target), backup=journal.backup)
+    vm = CreateVm(
+        name=f"{archived.name[:NAME_PART]}-verify-{context.operation.id[-UNIQUE:]}",
+        tenant=archived.tenant,
+        labels={},
+        spec=lonely(archived.spec),
+        by=Author(context.operation.by, trace=context.operation.trace),
+    )
+    course = Course(
+        steps=RESTORING.names,
+        no_return=RESTORING.no_return,
+        follows=True,
+        parent=context.operation.id,
+    )
+    return RestoreAsVm(source=source, vm=vm, course=course, uefi_variables=archived.uefi_variables)
+
+
+def lonely(spec: VmSpec) -> VmSpec:
+    """Return the spec of a VM that reaches nothing, and that others do not reckon with."""
+    return replace(
+        spec,
+        disks=tuple(replace(each, source=None, volume=None) for each in spec.disks),
+        nics=(),
+        cdroms=(),
+        devices=(),
+        placement=replace(spec.placement, affinity=(), anti_affinity=()),
+        ha=HaSpec(restart=False),
+        guest=replace(spec.guest, hostname=None, ssh_keys=()),
+        display=True,
+    )
+
+
+def _why_no_trial(context: StepContext, journal: VerifyJournal) -> str:
+    for entry in context.state.history.values():
+        if isinstance(entry, FinishedOperation) and entry.operation.id == journal.restore:
+            error = entry.operation.error
+            if error is not None:
+                return f"no VM could be made of the backup: {error.detail}"
+    return f"no VM could be made of the backup: see {journal.restore}"
+
+
+async def _answers(context: StepContext, vm: Vm) -> bool:
+    """Return whether the guest's agent answers, or its console shows that it has started."""
+    if vm.status.node is None:
+        return False
+    try:
+        answer = await context.nodes.ask(vm.status.node, _query(context, vm, QueryKind.GUEST))
+        if unpack(answer, GuestAnswer).facts is not None:
+            return True
+        console = await context.nodes.ask(
+            vm.status.node, _query(context, vm, QueryKind.CONSOLE_LOG)
+        )
+    except NovacronError:
+        return False  # It is asked again.
+    return SIGNS_OF_LIFE.search(console) is not None
+
+
+def _query(context: StepContext, vm: Vm, kind: QueryKind) -> Query:
+    return Query(
+        id=f"{context.operation.id}-{kind.value}",
+        kind=kind,
+        vm_id=vm.id,
+        domain_name=vm.domain_name,
+        offset=-CONSOLE_BYTES,
+        limit_bytes=CONSOLE_BYTES,
+    )
+
+
+async def _keep_picture(context: StepContext, journal: VerifyJournal, vm: Vm) -> str:
+    """Return the name of the picture in the target; empty if there is none, which is no fault."""
+    name = f"{journal.backup}.png"
+    try:
+        picture = await context.parts.picture(vm)
+        request = KeepFile(
+            target=journal.target, kind=PICTURES, name=name, data=picture, keep=PICTURES_KEPT
+        )
+        await ask_vault(context, vault_of(context, journal.target), request, Accepted)
+    except NovacronError as error:
+        log.warning("there is no picture of %s: %s", vm.name, error)
+        return ""
+    return name

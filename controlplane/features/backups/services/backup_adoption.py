@@ -1,0 +1,85 @@
+"""Lets a vault take over a backup target that has backups, and writes their index anew."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from controlplane.commands.transaction import Command
+from controlplane.features.backups.commands.backup_targets import (
+    SERIES_INDEXED_AT_ONCE,
+    CreateBackupTarget,
+    IndexBackups,
+    MoveBackupTarget,
+)
+from controlplane.features.backups.services.backup_targets import (
+    BACKUP_TARGETS,
+    BackupTargetView,
+    PlaceOfTarget,
+    checked_vault,
+    forget_target,
+)
+from controlplane.services.conditional_write import ConditionalWrite
+from controlplane.services.context import Context, Principal, write_permission
+from controlplane.services.dry_run import dry_run
+from controlplane.services.resources.named_resources import item_after
+from controlplane.services.scope import needs
+from shared.backups import BackupTarget
+from shared.vault import AdoptTarget, TargetAdopted
+
+# The vault opens the repository of each VM, some 5 in a second.
+ADOPT_LIMIT_S = 900.0
+
+
+class AdoptedBackupTarget(PlaceOfTarget, frozen=True, kw_only=True):
+    """A place where another vault, or a lost one, has kept backups, with the passphrase that was
+    shown when it was made. With the name of an existing target, ``vault`` takes that over.
+    """
+
+    passphrase: Annotated[str, Meta(min_length=1, max_length=1024)]
+
+    def __repr__(self) -> str:
+        return f"AdoptedBackupTarget(name={self.name!r}, …)"  # the passphrase stays out of logs
+
+
+@needs(write_permission(BackupTarget))
+async def adopt_backup_target(
+    context: Context, principal: Principal, order: AdoptedBackupTarget
+) -> BackupTargetView:
+    """Adopt a target and return it. After a failure it can be repeated as it is.
+
+    Raises Forbidden, ValidationFailed, NameTaken, StateConflict, UpgradeUnfinished, what the vault
+    refuses with, and what committing raises.
+    """
+    vault = checked_vault(context, order)
+    known = context.state.named(BackupTarget, order.name)
+    by, as_of = principal.author, context.clock.now()
+    command: Command[str]
+    if known is None:
+        target = BackupTarget(
+            id=context.new_id("backup-target"),
+            name=order.name,
+            created_at=as_of,
+            vault=vault.id,
+            url=order.url,
+        )
+        command = CreateBackupTarget(target=target, by=by)
+    else:
+        command = MoveBackupTarget(target_id=known.id, vault=vault.id, url=order.url, by=by)
+    # A target that the cluster would refuse must not be adopted.
+    target_id = await dry_run(context, command)
+    request = AdoptTarget(target=target_id, url=order.url, passphrase=order.passphrase)
+    found = await context.vaults(vault, request, ADOPT_LIMIT_S)
+    assert isinstance(found, TargetAdopted), "the answer to this request"
+    write = context.execute
+    assert isinstance(write, ConditionalWrite), "an adoption is the request of a client"
+    alone, _ = write.split()
+    await ConditionalWrite(alone)(command)
+    for first in range(0, len(found.series), SERIES_INDEXED_AT_ONCE):
+        series = found.series[first : first + SERIES_INDEXED_AT_ONCE]
+        index = IndexBackups(target_id=target_id, series=series, as_of=as_of)
+        await ConditionalWrite(alone)(index)
+    if known is not None and known.vault != vault.id:
+        await forget_target(context, known)
+    return item_after(context, BACKUP_TARGETS, target_id)

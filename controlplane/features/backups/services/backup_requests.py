@@ -1,0 +1,61 @@
+"""Backs up VMs on request, into the target that is asked for or that is theirs."""
+
+from __future__ import annotations
+
+from controlplane.features.backups.commands.backups import RequestBackup
+from controlplane.features.backups.sagas.backup import BACKING_UP
+from controlplane.features.backups.schemas import NewBackup
+from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.operation_starts import start_operation
+from controlplane.services.schemas.views import OperationView
+from controlplane.services.scope import find_vm, needs, shown
+from controlplane.state import ClusterState
+from controlplane.vaults.coverage import covers
+from shared.backups import BackupPlan, BackupTarget
+from shared.errors import FieldError, ValidationFailed
+from shared.model import Vm
+
+
+@needs(Permission.VMS_WRITE)
+async def back_up_vm(
+    context: Context, principal: Principal, reference: str, order: NewBackup
+) -> OperationView:
+    """Start a backup of a VM, or return the one under way.
+
+    Raises Forbidden, NotFound, ValidationFailed without a target, StateConflict, and what
+    committing raises.
+    """
+    vm = find_vm(context, principal, reference).record
+    command = RequestBackup(
+        vm_id=vm.id,
+        target_id=_target(context.state, vm, order.target),
+        steps=BACKING_UP.names,
+        no_return=BACKING_UP.no_return,
+        by=principal.author,
+    )
+    return await start_operation(context, command)
+
+
+def _target(state: ClusterState, vm: Vm, reference: str | None) -> str:
+    """Return the id of the named target, of the first one of the VM's plans, or of the only one."""
+    every = {stored.record.id: stored.record.name for stored in state.all_of(BackupTarget)}
+    names = ", ".join(sorted(every.values()))
+    if reference is not None:
+        found = state.named(BackupTarget, reference)
+        if found is not None:
+            return found.id
+        message = f"there is no backup target {shown(reference)}, only {names or 'none yet'}"
+        raise ValidationFailed((FieldError("/target", "not_found", message),))
+    plans = sorted((stored.record for stored in state.all_of(BackupPlan)), key=lambda plan: plan.id)
+    for plan in plans:
+        if covers(plan, vm) and plan.targets[0] in every:
+            return plan.targets[0]
+    if len(every) == 1:
+        return next(iter(every))
+    message = (
+        f"no plan backs up {vm.name!r}: say which target: {names}"
+        if every
+        else "there is no backup target yet: an administrator creates one (novacron backup target "
+        "create)"
+    )
+    raise ValidationFailed((FieldError("/target", "missing", message),))

@@ -1,0 +1,388 @@
+"""Restores backups of VMs: as a new VM, over the stopped VM itself, or one disk as a volume.
+
+Each restore can be planned first, with the checks and the errors of the restore itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+from msgspec import UNSET, Struct
+from msgspec.structs import replace
+
+from controlplane.commands.upgrade import check_spec
+from controlplane.commands.vm.vms import CreateVm
+from controlplane.features.backups.commands.backup_index import Source, why_absent
+from controlplane.features.backups.commands.restore_over import RestoreOver, check_same_disks
+from controlplane.features.backups.commands.restores import (
+    RESTORE,
+    RESTORE_VOLUME,
+    Course,
+    RestoreAsVm,
+    RestoreDisk,
+)
+from controlplane.features.backups.sagas.restore import RESTORING
+from controlplane.features.backups.schemas import RestoreInto, RestoreOrder
+from controlplane.features.backups.services.backup_list import ask_vault, find_backup
+from controlplane.scheduler.volume_home import volume_home
+from controlplane.services.context import Context, Permission, Principal, Scope, write_permission
+from controlplane.services.dry_run import dry_run
+from controlplane.services.operation_starts import check_room as check_store
+from controlplane.services.operation_starts import start_operation
+from controlplane.services.placement.placement import hypothetical_vm, planned, snapshot_now
+from controlplane.services.placement.plans import plan_view, planned_vm
+from controlplane.services.revisions import cluster_revision
+from controlplane.services.schemas.requests import CloudInit, NewVm
+from controlplane.services.schemas.views import (
+    OperationView,
+    PlannedSpec,
+    PlannedVm,
+    PlanView,
+    ReasonView,
+)
+from controlplane.services.scope import authorize, find_vm, needs
+from controlplane.services.spec.cloud_init import sealed_seed
+from controlplane.services.spec.validation import name_faults, new_vm_faults, pool_faults
+from controlplane.services.spec.vm_copies import (
+    NO_FAULTS,
+    copied_spec,
+    exposed_nics,
+    kept_flavor,
+    without_deleted_references,
+)
+from controlplane.services.vm.disks import check_room
+from controlplane.state import ClusterState
+from shared.backups import ArchivedVm, Backup, BackupSeries, BackupTarget, lack_of
+from shared.cloud_init import SealedSeed
+from shared.errors import FieldError, NotFound, Unavailable, ValidationFailed
+from shared.imports import Import, is_import_id
+from shared.model import Vm, VmSpec
+from shared.names import Labels
+from shared.nic_places import NicPlaces
+from shared.spec_patch import merged
+from shared.vault import ReadRecord, RecordRead
+from shared.volumes import Volume
+
+NAME_MAX = 63
+# Names that a new VM may get if that of the backed-up one is taken.
+NAMES_TRIED = 20
+# The fields of an order that each kind of restore has, besides the common ones.
+_FIELDS: dict[RestoreInto, frozenset[str]] = {
+    RestoreInto.NEW_VM: frozenset(
+        {"name", "spec", "labels", "pool", "keep_addresses", "start", "at_once"}
+    ),
+    RestoreInto.SAME_VM: frozenset({"disks", "start", "at_once"}),
+    RestoreInto.VOLUME: frozenset({"name", "pool", "disk", "attach_to"}),
+}
+_COMMON_FIELDS = ("into", "allow_damaged")
+_BY_POOL = "/spec/disks/"
+
+
+class _Found(Struct, frozen=True):
+    """A backup with the VM that it contains; ``principal`` acts in that VM's tenant."""
+
+    principal: Principal
+    series: BackupSeries
+    backup: Backup
+    archived: Vm
+
+    @property
+    def source(self) -> Source:
+        return Source(series=self.series.id, backup=self.backup.id)
+
+
+@needs(Permission.VMS_WRITE)
+async def restore_backup(
+    context: Context, principal: Principal, reference: str, order: RestoreOrder
+) -> OperationView:
+    """Start a restore.
+
+    Raises Forbidden, NotFound, ValidationFailed with all faults, NameTaken, StateConflict,
+    StoreFull, Unavailable, what committing raises.
+    """
+    found = await _load_backup(context, principal, reference, order)
+    check_store(context)
+    if order.into is RestoreInto.NEW_VM:
+        new = _new_vm(context.state, found, order)
+        # Its user data has run long ago; the guest needs its new addresses.
+        has_seed = found.archived.seed is not None and not order.keep_addresses
+        new = replace(new, cloud_init=CloudInit() if has_seed else None)
+        seed = sealed_seed(context, found.principal, new) if has_seed else None
+        return await start_operation(context, _as_vm(found, order, new, seed))
+    if order.into is RestoreInto.SAME_VM:
+        return await start_operation(context, _restore_in_place(context, found, order))
+    return await start_operation(context, _as_volume(context, found, order))
+
+
+@needs(Permission.VMS_WRITE)
+async def plan_restore(
+    context: Context, principal: Principal, reference: str, order: RestoreOrder
+) -> PlanView:
+    """Return where a restore would bring what. Raises what ``restore_backup`` raises."""
+    found = await _load_backup(context, principal, reference, order)
+    check_store(context)
+    revision = cluster_revision(context.state)
+    notes = (lack_of(found.backup.missing_disks),) if found.backup.missing_disks else ()
+    if order.into is RestoreInto.NEW_VM:
+        new = _new_vm(context.state, found, order)
+        await dry_run(context, _as_vm(found, order, new))
+        vm = hypothetical_vm(context, found.principal, new)
+        placement = await planned(context, principal, vm)
+        made_as = PlannedSpec(labels=vm.labels, flavor=vm.flavor, spec=vm.spec)
+        plan = replace(planned_vm(context, vm, "restore", placement), made_as=made_as, notes=notes)
+        return plan_view(RESTORE, (plan,), revision)
+    if order.into is RestoreInto.SAME_VM:
+        await dry_run(context, _restore_in_place(context, found, order))
+        vm = context.state.vms[found.series.vm].record
+        plan = replace(planned_vm(context, vm, "restore", None), notes=notes)
+        return plan_view(RESTORE, (plan,), revision)
+    command = _as_volume(context, found, order)
+    await dry_run(context, command)
+    return plan_view(RESTORE_VOLUME, (await _planned_volume(context, command),), revision)
+
+
+async def _load_backup(
+    context: Context, principal: Principal, reference: str, order: RestoreOrder
+) -> _Found:
+    if order.into is RestoreInto.VOLUME:
+        authorize(principal, write_permission(Volume))
+    if faults := tuple(_foreign_fields(order)):
+        raise ValidationFailed(faults)
+    series, backup = await find_backup(context, principal, reference)
+    request = ReadRecord(target=series.target, vm=series.vm, backup=backup.id)
+    try:
+        answer = await ask_vault(context, series.target, request, RecordRead)
+    except NotFound as error:
+        target = context.state.find(BackupTarget, series.target)
+        if target is None:
+            raise
+        raise Unavailable(why_absent(target, backup.id, str(error))) from error
+    archived = msgspec.json.decode(answer.record, type=ArchivedVm)
+    acting = replace(principal, scope=Scope(tenant=series.tenant))
+    return _Found(acting, series, backup, archived.vm)
+
+
+def _foreign_fields(order: RestoreOrder) -> Iterator[FieldError]:
+    """Yield a fault for each field that this kind of restore does not have."""
+    usual = RestoreOrder(into=order.into)
+    for name in order.__struct_fields__:
+        given = getattr(order, name)
+        if name not in (*_FIELDS[order.into], *_COMMON_FIELDS) and given != getattr(usual, name):
+            into = " or ".join(kind.value for kind, names in _FIELDS.items() if name in names)
+            message = f"is only for a restore into {into}"
+            yield FieldError(f"/{name}", "not_allowed", message)
+    if order.at_once and not order.start:
+        yield FieldError("/at_once", "not_allowed", "needs a VM that starts (start)")
+
+
+# A new VM.
+
+
+def _as_vm(
+    found: _Found, order: RestoreOrder, new: NewVm, seed: SealedSeed | None = None
+) -> RestoreAsVm:
+    vm = CreateVm(
+        name=new.name,
+        tenant=found.series.tenant,
+        description=new.description,
+        labels=new.labels,
+        spec=new.spec,
+        by=found.principal.author,
+        seed=seed,
+        flavor=None if new.flavor is None else new.flavor.id,
+        nic_places=found.archived.nic_places if _keeps_nics(order) else NicPlaces(),
+    )
+    return RestoreAsVm(
+        source=found.source,
+        vm=vm,
+        course=_course(order),
+        uefi_variables=found.archived.uefi_variables,
+    )
+
+
+def _keeps_nics(order: RestoreOrder) -> bool:
+    return order.spec is None or order.spec.nics is UNSET
+
+
+def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
+    """Return the complete new VM. Raises ValidationFailed with every fault and its remedy."""
+    tenant, archived = found.series.tenant, found.archived
+    spec = copied_spec(archived, found.backup.disks, keep_addresses=order.keep_addresses)
+    spec = without_deleted_references(state, tenant, spec)
+    faults: list[FieldError] = []
+    if order.keep_addresses and _has_old_guest(state, found.series, spec):
+        message = "the VM was imported, and its old guest may use them: see novacron import ls"
+        faults.append(FieldError("/keep_addresses", "not_allowed", message))
+    if order.spec is not None:
+        if order.spec.disks is not UNSET:
+            message = "the disks come from the backup: pool puts them into another storage pool"
+            faults.append(FieldError("/spec/disks", "not_allowed", message))
+        spec = merged(spec, replace(order.spec, disks=UNSET))
+    if order.pool is not None:
+        spec = replace(spec, disks=tuple(replace(each, pool=order.pool) for each in spec.disks))
+    new = NewVm(
+        name=order.name or _free_name(state, tenant, archived.name),
+        description=archived.description,
+        spec=spec,
+        labels=_labels(archived.labels, order),
+        flavor=kept_flavor(state, tenant, archived, spec),
+    )
+    check_spec(state, new.spec)
+    keeps_nics = _keeps_nics(order)
+    gone = {each.pointer: each for each in exposed_nics(state, tenant, archived) if keeps_nics}
+    others = (each for each in new_vm_faults(state, tenant, new) if each.pointer not in gone)
+    faults += (_with_remedy(each, order) for each in (*gone.values(), *others))
+    faults = [each for each in faults if each.code not in NO_FAULTS]
+    if faults:
+        raise ValidationFailed(tuple(faults))
+    return new
+
+
+def _has_old_guest(state: ClusterState, series: BackupSeries, spec: VmSpec) -> bool:
+    """Return whether a backup is an import's copy, or has a MAC of a VM whose import goes on."""
+    macs = {nic.mac for nic in spec.nics if nic.mac}
+    specs = (stored.record.blueprint.spec for stored in state.all_of(Import))
+    return is_import_id(series.vm) or any(nic.mac in macs for old in specs for nic in old.nics)
+
+
+def _free_name(state: ClusterState, tenant: str, name: str) -> str:
+    """Return the name of the backed-up VM, or a similar one if it is taken."""
+    second = f"{name[: NAME_MAX - len('-restored-99')]}-restored"
+    names = (name, second, *(f"{second}-{number}" for number in range(2, NAMES_TRIED)))
+    return next((each for each in names if state.vm_id_by_name(tenant, each) is None), name)
+
+
+def _labels(archived: Labels, order: RestoreOrder) -> Labels:
+    if order.labels is None:
+        return {}
+    changes = {} if order.labels is UNSET else order.labels
+    both = {**archived, **changes}
+    return {key: value for key, value in both.items() if value is not None}
+
+
+def _with_remedy(fault: FieldError, order: RestoreOrder) -> FieldError:
+    """Return a fault of a value from the backup with the field that replaces it."""
+    if fault.pointer.startswith(_BY_POOL):
+        if order.pool is not None:
+            return replace(fault, pointer="/pool")
+        message = f"{fault.message}, which the backed-up VM used: name another one"
+        return replace(fault, pointer="/pool", message=message)
+    field = fault.pointer.split("/")[2] if fault.pointer.startswith("/spec/") else ""
+    if not field or (order.spec is not None and getattr(order.spec, field, UNSET) is not UNSET):
+        return fault
+    message = f"{fault.message}; the backed-up VM had that: say otherwise in spec.{field}"
+    return replace(fault, message=message)
+
+
+# Over the VM itself.
+
+
+def _restore_in_place(context: Context, found: _Found, order: RestoreOrder) -> RestoreOver:
+    """Return the command. Raises NotFound, ValidationFailed, StateConflict without room."""
+    stored = context.state.vms.get(found.series.vm)
+    if stored is None or stored.record.deleting:
+        raise NotFound(_deleted(context.state, found.series))
+    then = {each.name: each for each in found.archived.spec.disks}
+    names = order.disks or found.backup.disks
+    if faults := tuple(
+        _no_such_disk(found.backup, f"/disks/{index}")
+        for index, name in enumerate(names)
+        if name not in found.backup.disks or name not in then
+    ):
+        raise ValidationFailed(faults)
+    vm = stored.record
+    volumes = {name: volume for name in names if (volume := then[name].volume) is not None}
+    # A leader of an earlier release does not look.
+    check_same_disks(vm, names, volumes, lambda found: context.state.find(Volume, found))
+    needed: dict[str, int] = {}
+    for disk in vm.spec.disks:
+        if disk.name in names:
+            needed[disk.pool] = needed.get(disk.pool, 0) + then[disk.name].size_gib
+    for pool, size_gib in needed.items():
+        check_room(context, found.principal, vm, pool, size_gib)
+    return RestoreOver(
+        source=found.source,
+        sizes_gib={name: then[name].size_gib for name in names},
+        volumes=volumes,
+        uefi_variables=found.archived.uefi_variables,
+        course=_course(order),
+        by=found.principal.author,
+    )
+
+
+def _deleted(state: ClusterState, series: BackupSeries) -> str:
+    """Return that the VM of a backup was deleted, also if another one has its name."""
+    name = series.vm_name
+    ways = "restore it as a new VM (--name NEW), or one disk as a volume (--volume NAME)"
+    if state.vm_id_by_name(series.tenant, name) is None:
+        return f"the VM {name!r} of this backup was deleted: {ways}"
+    return (
+        f"this is a backup of an earlier VM {name!r}, not of the one that has its name now: {ways}"
+    )
+
+
+# One disk as a volume.
+
+
+def _as_volume(context: Context, found: _Found, order: RestoreOrder) -> RestoreDisk:
+    """Return the command. Raises NotFound, ValidationFailed, StateConflict without room."""
+    state, disks = context.state, found.backup.disks
+    wanted = order.disk or (disks[0] if len(disks) == 1 else "")
+    spec = next((each for each in found.archived.spec.disks if each.name == wanted), None)
+    name = order.name or f"{found.series.vm_name}-{wanted}"[:NAME_MAX]
+    pool = order.pool or ("default" if spec is None else spec.pool)
+    faults = [*name_faults(name), *pool_faults(state, found.series.tenant, pool, "/pool")]
+    if spec is None or wanted not in disks:
+        faults.insert(0, _no_such_disk(found.backup, "/disk"))
+    if spec is None or faults:
+        raise ValidationFailed(tuple(faults))
+    vm = None if order.attach_to is None else find_vm(context, found.principal, order.attach_to)
+    if vm is not None:
+        check_room(context, found.principal, vm.record, pool, spec.size_gib)
+    return RestoreDisk(
+        source=found.source,
+        disk=wanted,
+        name=name,
+        pool=pool,
+        size_gib=spec.size_gib,
+        attach_to="" if vm is None else vm.record.id,
+        course=_course(order),
+        by=found.principal.author,
+    )
+
+
+async def _planned_volume(context: Context, command: RestoreDisk) -> PlannedVm:
+    """Return the node that the volume gets, or why none can take it."""
+    state = context.state
+    vm = state.vms.get(command.attach_to)
+    home = None if vm is None else vm.record.status.node
+    if home is None:
+        home = volume_home(await snapshot_now(context), command.pool, command.size_gib)
+    why = f"no node has {command.size_gib} GiB free in pool {command.pool!r}"
+    return PlannedVm(
+        vm=None if vm is None else vm.record.id,
+        vm_name=command.name if vm is None else vm.record.name,
+        action="restore-volume",
+        node=None,
+        node_name=None,
+        target=home,
+        target_name=None if home is None else state.nodes[home].record.name,
+        reasons=() if home is not None else (ReasonView(code="unschedulable", message=why),),
+        placement=None,
+    )
+
+
+def _no_such_disk(backup: Backup, pointer: str) -> FieldError:
+    message = f"must be a disk of the backup: {', '.join(backup.disks)}"
+    return FieldError(pointer, "not_found", message)
+
+
+def _course(order: RestoreOrder) -> Course:
+    return Course(
+        steps=RESTORING.names,
+        no_return=RESTORING.no_return,
+        power_on=order.start,
+        follows=order.at_once,
+        allow_damaged=order.allow_damaged,
+    )

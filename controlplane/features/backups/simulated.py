@@ -1,0 +1,445 @@
+"""Simulates vaults in memory, for clusters of simulated nodes.
+
+A disk is a map from the numbers of its written blocks to their content, which is a number, too.
+What a vault makes of a base and the marked changes is compared with the disk itself: a backup that
+would restore anything else is in ``wrong``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.features.backups.simulated_sources import Question, SimulatedSources
+from controlplane.ports.vaults import CALL_LIMIT_S
+from shared.backups import ArchivedVm, Backup, BackupMode, Vault
+from shared.clock import Clock
+from shared.errors import (
+    NotFound,
+    NovacronError,
+    SourceFailed,
+    StateConflict,
+    Unauthenticated,
+    Unavailable,
+)
+from shared.problems import problem, problem_of
+from shared.source_calls import CopyDisks
+from shared.units import GIB
+from shared.vault import (
+    Accepted,
+    AdoptTarget,
+    BackupsDeleted,
+    DeleteBackups,
+    EndWork,
+    FileRead,
+    ForgetTarget,
+    FoundSeries,
+    KeepFile,
+    MakeTarget,
+    OfferDisks,
+    ReadFile,
+    ReadRecord,
+    ReadStatus,
+    RecordRead,
+    SaveDisks,
+    Stage,
+    TargetAdopted,
+    TargetMade,
+    TargetState,
+    VaultAnswer,
+    VaultPlace,
+    VaultRequest,
+    VaultStatus,
+    VerifyBackup,
+    WorkState,
+)
+from shared.version import VERSION
+
+Blocks = Mapping[int, int]
+
+BLOCK_BYTES = 65536
+FREE_BYTES = 100 * GIB
+
+
+class SimulatedLink:
+    """A node's connection for one disk. The node closes it when its end is gone."""
+
+    def __init__(self, blocks: Blocks, marked: frozenset[int] | None) -> None:
+        self.blocks = dict(blocks)
+        self.marked = marked
+        self.ended_s: float | None = None
+
+    @property
+    def is_open(self) -> bool:
+        return self.ended_s is None
+
+    def close(self) -> None:
+        if self.ended_s is None:
+            self.ended_s = asyncio.get_running_loop().time()
+
+
+class _Archive(Struct):
+    backup: Backup
+    record: bytes
+    disks: dict[str, dict[int, int]]
+
+
+class _Work:
+    """``request`` has made it; ``tokens`` are by disk, ``links`` by token."""
+
+    def __init__(self, request: SaveDisks | OfferDisks | VerifyBackup, tokens: dict[str, str]):
+        self.request = request
+        self.tokens = tokens
+        self.links: dict[str, SimulatedLink] = {}
+        self.at: datetime | None = None
+        self.due_s = self.ready_s = 0.0
+        self.state = WorkState(stage=Stage.WAITING, tokens=tokens)
+
+
+class _Copy(Struct):
+    """A copy from a source: when it ends, and how guest and disks were at its beginning."""
+
+    due_s: float
+    at: datetime
+    starts: int
+    ran: bool
+    disks: dict[str, dict[int, int]]
+    state: WorkState
+
+
+class SimulatedVault:
+    """One vault. ``problem`` is why its targets cannot be used; ``transfer_s``: for each work."""
+
+    def __init__(self, clock: Clock, min_age_days: float = 7.0) -> None:
+        self.clock = clock
+        self.min_age_days = min_age_days
+        self.is_away = False
+        self.problem = ""
+        self.transfer_s = 2.0
+        # Earlier work on a VM's backups keeps a new one waiting for so long.
+        self.turn_s = 0.0
+        self.targets: dict[str, str] = {}
+        # Of all targets that were ever made here: forgetting one leaves its files.
+        self.urls: dict[str, str] = {}
+        self.archives: dict[tuple[str, str], dict[str, _Archive]] = {}
+        self.files: dict[tuple[str, str], dict[str, bytes]] = {}
+        self.wrong: list[str] = []
+        self.sources = SimulatedSources()
+        self._works: dict[str, _Work] = {}
+        self._copies: dict[str, _Copy] = {}
+        self._tokens = 0
+
+    def restart(self) -> None:
+        """Lose the work under way, as a process does; what is complete stays, and so do offers."""
+        for work in self._works.values():
+            for link in work.links.values():
+                link.close()
+        for copy in self._copies.values():
+            fault = problem("disconnected", "the vault was restarted during this copy")
+            copy.state = WorkState(stage=Stage.FAILED, problem=fault)
+        self._works = {
+            name: work for name, work in self._works.items() if isinstance(work.request, OfferDisks)
+        }
+
+    def save(self, token: str, blocks: Blocks, marked: frozenset[int] | None) -> SimulatedLink:
+        """Take a node's disk. Raises Unauthenticated for a token that admits nobody any more."""
+        work = self._admitted(token)
+        assert isinstance(work.request, SaveDisks), "the token is for sending"
+        link = work.links[token] = SimulatedLink(blocks, marked)
+        work.at = work.at or self.clock.now()
+        if len(work.links) == len(work.tokens):
+            work.due_s = asyncio.get_running_loop().time() + self.transfer_s
+            work.state = replace(work.state, stage=Stage.WORKING)
+        return link
+
+    def fetch(self, token: str) -> Blocks:
+        """Return the content of an offered disk. Raises Unauthenticated."""
+        work = self._admitted(token)
+        assert isinstance(work.request, OfferDisks), "the token is for fetching"
+        disk = next(name for name, each in work.tokens.items() if each == token)
+        work.links[token] = SimulatedLink({}, None)
+        work.state = replace(work.state, stage=Stage.WORKING)
+        return dict(self._archive(work.request).disks[disk])
+
+    def answer(self, request: VaultRequest) -> VaultAnswer:
+        """Raises NotFound, StateConflict."""
+        if self.problem and isinstance(request, SaveDisks | CopyDisks | OfferDisks | VerifyBackup):
+            raise StateConflict(self.problem)
+        if isinstance(request, Question):
+            return self.sources.answer(request)
+        match request:
+            case ReadStatus():
+                return self._status()
+            case MakeTarget() | AdoptTarget():
+                return self._take_target(request)
+            case ForgetTarget():
+                self.targets.pop(request.target, None)
+            case SaveDisks():
+                return self._save(request)
+            case CopyDisks():
+                return self._copy(request)
+            case OfferDisks() | VerifyBackup():
+                return self._read(request)
+            case EndWork():
+                self._copies.pop(request.work, None)
+                ended = self._works.pop(request.work, None)
+                for link in () if ended is None else ended.links.values():
+                    link.close()
+            case ReadRecord():
+                return RecordRead(record=self._archive(request).record)
+            case DeleteBackups():
+                return self._delete(request)
+            case KeepFile():
+                kept = self.files.setdefault((request.target, request.kind), {})
+                kept[request.name] = request.data
+                for name in list(kept)[: -request.keep]:
+                    del kept[name]
+            case ReadFile():
+                return self._read_file(request)
+        return Accepted()
+
+    def _status(self) -> VaultStatus:
+        targets = tuple(
+            TargetState(target=target, url=url, free_bytes=FREE_BYTES, problem=self.problem)
+            for target, url in self.targets.items()
+        )
+        return VaultStatus(
+            version=VERSION, at=self.clock.now(), min_age_days=self.min_age_days, targets=targets
+        )
+
+    def _take_target(self, request: MakeTarget | AdoptTarget) -> VaultAnswer:
+        passphrase = f"passphrase of {request.url}"
+        earlier = next((target for target, url in self.urls.items() if url == request.url), None)
+        if isinstance(request, MakeTarget):
+            if earlier not in (None, request.target):
+                raise StateConflict(f"{request.url} is not empty: adopt it")
+            self.targets[request.target] = self.urls[request.target] = request.url
+            return TargetMade(passphrase=passphrase)
+        if earlier is None or request.passphrase != passphrase:
+            raise StateConflict(f"{request.url} has no target with this passphrase")
+        self.targets.pop(earlier, None)
+        del self.urls[earlier]
+        self.targets[request.target] = self.urls[request.target] = request.url
+        for target, vm in list(self.archives):
+            if target == earlier:
+                self.archives[request.target, vm] = self.archives.pop((target, vm))
+        series = [
+            _found(vm, archives)
+            for (target, vm), archives in self.archives.items()
+            if target == request.target and archives
+        ]
+        return TargetAdopted(series=tuple(series))
+
+    def _save(self, request: SaveDisks) -> WorkState:
+        self._check_target(request.target)
+        archives = self.archives.setdefault((request.target, request.vm), {})
+        if request.backup in archives:
+            return WorkState(stage=Stage.DONE, backup=archives[request.backup].backup)
+        if request.base and request.base not in archives:
+            return WorkState(stage=Stage.FAILED, base_missing=True)
+        work = self._works.get(request.backup)
+        if work is None:
+            work = self._begin(request.backup, request, tuple(request.sizes_bytes))
+            work.ready_s = asyncio.get_running_loop().time() + self.turn_s
+        if asyncio.get_running_loop().time() < work.ready_s:
+            return WorkState(stage=Stage.WAITING)
+        is_read = len(work.links) == len(work.tokens)
+        ends_s = [link.ended_s for link in work.links.values() if link.ended_s is not None]
+        if work.state.stage is Stage.FAILED:
+            return work.state
+        if ends_s and not (is_read and min(ends_s) >= work.due_s):
+            fault = problem("connection_lost", "the node's connection broke", retryable=True)
+            work.state = WorkState(stage=Stage.FAILED, problem=fault)
+        elif is_read and asyncio.get_running_loop().time() >= work.due_s:
+            self._finish(work, request, archives)
+        return work.state
+
+    def _finish(self, work: _Work, request: SaveDisks, archives: dict[str, _Archive]) -> None:
+        """Put the backup together: what is not marked as changed comes from the base."""
+        earlier = archives[request.base].disks if request.base else {}
+        disks: dict[str, dict[int, int]] = {}
+        read = whole = 0
+        for disk, token in work.tokens.items():
+            link = work.links[token]
+            marked = link.marked if disk in earlier else None
+            if marked is None:
+                disks[disk] = dict(link.blocks)
+                read += request.sizes_bytes[disk]
+                whole += 1
+            else:
+                kept = {n: data for n, data in earlier[disk].items() if n not in marked}
+                changed = {n: link.blocks[n] for n in marked if n in link.blocks}
+                disks[disk] = kept | changed
+                read += len(marked) * BLOCK_BYTES
+            if disks[disk] != link.blocks:
+                self.wrong.append(f"{request.backup} of {request.vm}: disk {disk} differs")
+            link.close()
+        assert work.at is not None, "a node has connected"
+        backup = Backup(
+            id=request.backup,
+            at=work.at,
+            mode=BackupMode.FULL if whole == len(disks) else BackupMode.INCREMENTAL,
+            disks=tuple(disks),
+            size_gib=sum(request.sizes_bytes.values()) // GIB,
+            read_bytes=read,
+            kept_bytes=read,
+            took_s=self.transfer_s,
+            plan=request.plan,
+        )
+        archives[request.backup] = _Archive(backup, request.record, disks)
+        del self._works[request.backup]
+        work.state = WorkState(stage=Stage.DONE, backup=backup)
+
+    def _copy(self, request: CopyDisks) -> WorkState:
+        self._check_target(request.target)
+        archives = self.archives.setdefault((request.target, request.vm), {})
+        if request.backup in archives:
+            return WorkState(stage=Stage.DONE, backup=archives[request.backup].backup)
+        copy = self._copies.get(request.backup)
+        if copy is not None and copy.state.stage is Stage.FAILED:
+            return copy.state
+        try:
+            return self._copied(request, archives)
+        except NovacronError as error:
+            failed = WorkState(stage=Stage.FAILED, problem=problem_of(error))
+            if copy is not None:
+                copy.state = failed
+            return failed
+
+    def _copied(self, request: CopyDisks, archives: dict[str, _Archive]) -> WorkState:
+        """Go on with a copy, which has the disks of its beginning. Raises NovacronError."""
+        vm = self.sources.entered(request.place).vms.get(request.key)
+        if vm is None or vm.disks.keys() != {disk.ref for disk in request.disks}:
+            raise SourceFailed(f"{request.key} is gone, or has other disks")
+        now_s, size = asyncio.get_running_loop().time(), sum(d.size_bytes for d in request.disks)
+        disks = {disk.name: dict(vm.disks[disk.ref]) for disk in request.disks}
+        state = WorkState(stage=Stage.WORKING, bytes_done=size // 2, bytes_total=size)
+        begun = _Copy(now_s + self.transfer_s, self.clock.now(), vm.starts, vm.runs, disks, state)
+        copy = self._copies.setdefault(request.backup, begun)
+        many_moments = copy.ran or vm.starts != copy.starts
+        if request.at_rest and many_moments:
+            raise SourceFailed(f"the guest of {request.key} has run during the copy")
+        if now_s < copy.due_s:
+            return copy.state
+        backup = Backup(
+            id=request.backup,
+            at=copy.at,
+            mode=BackupMode.INCREMENTAL if archives else BackupMode.FULL,
+            disks=tuple(disks),
+            size_gib=size // GIB,
+            read_bytes=BLOCK_BYTES * sum(map(len, disks.values())),
+            took_s=self.transfer_s,
+            many_moments=many_moments,
+        )
+        archives[request.backup] = _Archive(backup, request.record, copy.disks)
+        del self._copies[request.backup]
+        return WorkState(stage=Stage.DONE, backup=backup)
+
+    def _read(self, request: OfferDisks | VerifyBackup) -> WorkState:
+        self._archive(request)
+        work = self._works.get(request.work)
+        if work is None:
+            disks = request.disks if isinstance(request, OfferDisks) else ()
+            work = self._begin(request.work, request, disks)
+            work.due_s = asyncio.get_running_loop().time() + self.transfer_s
+        if isinstance(request, VerifyBackup):
+            done = asyncio.get_running_loop().time() >= work.due_s
+            work.state = WorkState(stage=Stage.DONE if done else Stage.WORKING)
+        return work.state
+
+    def _begin(
+        self, name: str, request: SaveDisks | OfferDisks | VerifyBackup, disks: tuple[str, ...]
+    ) -> _Work:
+        self._tokens += 1
+        tokens = {disk: f"{self._tokens:032x}{number:032x}" for number, disk in enumerate(disks)}
+        work = self._works[name] = _Work(request, tokens)
+        return work
+
+    def _read_file(self, request: ReadFile) -> FileRead:
+        data = self.files.get((request.target, request.kind), {}).get(request.name)
+        if data is None:
+            raise NotFound(f"target {request.target} has no {request.kind} {request.name!r}")
+        return FileRead(data=data)
+
+    def _delete(self, request: DeleteBackups) -> BackupsDeleted:
+        archives = self.archives.get((request.target, request.vm), {})
+        oldest = self.clock.now() - timedelta(days=self.min_age_days)
+        kept = {
+            name: f"it is younger than {self.min_age_days:g} days, the vault's least age"
+            for name in request.backups
+            if name in archives and archives[name].backup.at > oldest
+        }
+        deleted = tuple(name for name in request.backups if name not in kept)
+        for name in deleted:
+            archives.pop(name, None)
+        return BackupsDeleted(deleted=deleted, kept=kept)
+
+    def _check_target(self, target: str) -> None:
+        if target not in self.targets:
+            raise NotFound(f"this vault has no target {target}")
+
+    def _archive(self, request: OfferDisks | VerifyBackup | ReadRecord) -> _Archive:
+        self._check_target(request.target)
+        archive = self.archives.get((request.target, request.vm), {}).get(request.backup)
+        if archive is None:
+            raise NotFound(f"target {request.target} has no backup {request.backup}")
+        return archive
+
+    def _admitted(self, token: str) -> _Work:
+        for work in self._works.values():
+            is_used = token in work.links and not isinstance(work.request, OfferDisks)
+            if token in work.tokens.values() and not is_used:
+                return work
+        raise Unauthenticated("the token admits no connection, or has admitted one already")
+
+
+class SimulatedVaults:
+    """Implements ``VaultCalls``, and the vaults as simulated nodes reach them.
+
+    ``at`` has them by address; one that is called or connected to for the first time appears.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self.at: dict[str, SimulatedVault] = {}
+
+    async def __call__(
+        self, vault: Vault, request: VaultRequest, limit_s: float = CALL_LIMIT_S
+    ) -> VaultAnswer:
+        return self.reached(vault.address).answer(request)
+
+    def save(
+        self, place: VaultPlace, token: str, blocks: Blocks, marked: frozenset[int] | None
+    ) -> SimulatedLink:
+        """Bring a disk to a vault, as it is at this moment.
+
+        ``marked`` are the blocks that may have changed since the base; None if nothing marks them.
+        Raises Unavailable, Unauthenticated.
+        """
+        return self.reached(place.address).save(token, blocks, marked)
+
+    def fetch(self, place: VaultPlace, token: str) -> Blocks:
+        """Return the content of a disk that a vault offers. Raises Unavailable, Unauthenticated."""
+        return self.reached(place.address).fetch(token)
+
+    def reached(self, address: str) -> SimulatedVault:
+        vault = self.at.setdefault(address, SimulatedVault(self._clock))
+        if vault.is_away:
+            raise Unavailable(f"the vault at {address} does not answer")
+        return vault
+
+
+def _found(vm: str, archives: dict[str, _Archive]) -> FoundSeries:
+    newest = max(archives.values(), key=lambda archive: archive.backup.at)
+    archived = msgspec.json.decode(newest.record, type=ArchivedVm)
+    return FoundSeries(
+        vm=vm,
+        vm_name=archived.vm.name,
+        tenant=archived.vm.tenant,
+        backups=tuple(sorted((a.backup for a in archives.values()), key=lambda each: each.at)),
+    )

@@ -1,0 +1,1 @@
+"""Implements costs; see README.md."""

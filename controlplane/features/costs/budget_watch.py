@@ -1,0 +1,86 @@
+"""Keeps what tenants have spent in this month, so that alerts and findings only have to read it."""
+
+from __future__ import annotations
+
+from datetime import date
+
+from msgspec import Struct
+
+from controlplane.features.costs.budgets import (
+    BudgetUse,
+    Spending,
+    budget_use,
+    first_day_needed,
+    spending_by_tenant,
+)
+from controlplane.features.costs.prices import Tariff, list_in
+from controlplane.ports.ledger import LedgerReader
+from controlplane.state import ClusterState
+from shared.clock import Clock
+from shared.identity import Tenant
+from shared.price_lists import PriceList
+
+# A look reads a month of the ledger, which takes a thread for about a second with 5,000 VMs.
+KEPT_S = 900.0
+RETRY_S = 60.0
+
+
+class _Look(Struct, frozen=True):
+    today: date
+    at_s: float
+    tariff: Tariff
+    by_tenant: dict[str, Spending]
+
+    def holds(self, today: date, price_list: PriceList | None, now_s: float) -> bool:
+        is_same = self.today == today and self.tariff.price_list == price_list
+        return is_same and now_s - self.at_s < KEPT_S
+
+
+class BudgetWatch:
+    """Runs on every replica, and reads the ledger only while a tenant has a budget.
+
+    The last result stays while the ledger cannot be read.
+    """
+
+    name = "budgets"
+    period_s = 15.0
+
+    def __init__(self, state: ClusterState, ledger: LedgerReader, clock: Clock) -> None:
+        self._state = state
+        self._ledger = ledger
+        self._clock = clock
+        self._look: _Look | None = None
+        self._retry_at_s = 0.0
+
+    async def reconcile(self) -> None:
+        """Read the ledger if the last result is old, or of other prices. Raises Unavailable."""
+        if not self._budgets():
+            self._look = None
+            return
+        today, now_s, last = self._clock.now().date(), self._clock.boottime_s(), self._look
+        price_list = list_in((each.record for each in self._state.all_of(PriceList)), today)
+        if now_s < self._retry_at_s or (last is not None and last.holds(today, price_list, now_s)):
+            return
+        tariff, by_tenant = Tariff(price_list, today), dict[str, Spending]()
+        if price_list is not None:
+            self._retry_at_s = now_s + RETRY_S
+            by_tenant = await self._ledger.read(
+                first_day_needed(today), today, lambda days: spending_by_tenant(days, tariff, today)
+            )
+        self._look, self._retry_at_s = _Look(today, now_s, tariff, by_tenant), 0.0
+
+    def uses(self) -> list[BudgetUse] | None:
+        """Return each present budget with its use; None if the ledger has not been read yet."""
+        budgets, look = self._budgets(), self._look
+        if look is None:
+            return None if budgets else []
+        if look.tariff.price_list is None:
+            return []
+        return [
+            budget_use(tenant, name, budget, look.by_tenant.get(tenant, Spending()), look.tariff)
+            for tenant, name, budget in budgets
+        ]
+
+    def _budgets(self) -> list[tuple[str, str, str]]:
+        tenants = (each.record for each in self._state.all_of(Tenant))
+        return [(each.id, each.name, each.budget) for each in tenants if each.budget is not None]

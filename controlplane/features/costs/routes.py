@@ -1,0 +1,13 @@
+"""Defines the routes of costs."""
+
+from __future__ import annotations
+
+from controlplane.api.route import Route, get
+from controlplane.features.costs.services import reports
+
+CSV = "text/csv; charset=utf-8"
+
+ROUTES: tuple[Route, ...] = (
+    get("/costs", reports.get_costs, "Get what a month has cost, and what was held in it"),
+    get("/costs/export", reports.export_costs, "Download all lines of a month as CSV", text=CSV),
+)

@@ -1,0 +1,187 @@
+"""Serves price lists. Members read them without the flavors and pools that are closed to them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import date, datetime
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from controlplane.commands.holdings import holding_of
+from controlplane.commands.shared_objects import may_use_pool, usable
+from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.features.costs.commands import CreatePriceList, DeletePriceList, unknown_names
+from controlplane.features.costs.prices import Tariff, item_name, list_in, prices_in
+from controlplane.services.context import Context, Principal, write_permission
+from controlplane.services.resources.named_resources import ResourceKind, item_after
+from controlplane.services.schemas.price_views import MonthPriceView
+from controlplane.services.schemas.record_views import view_from
+from controlplane.services.scope import needs
+from controlplane.services.spec.validation import name_faults
+from controlplane.state import ClusterState
+from shared.errors import FieldError
+from shared.flavors import Flavor
+from shared.model import Node, Vm
+from shared.names import Name, OneLine
+from shared.price_lists import (
+    Currency,
+    Money,
+    Month,
+    PriceList,
+    PricesByLabel,
+    PricesByName,
+    ambiguity,
+    currency_warning,
+    decimals_of,
+    month_of,
+)
+
+
+class NewPriceList(Struct, frozen=True, kw_only=True):
+    """The prices from ``first_month`` on (UTC). A month that is over needs ``backdate``: the
+    costs of past months then change, and a list that begins in the same month is replaced.
+
+    Prices by the hour count while a VM runs, those by the month always. A flavor's price replaces
+    those of vCPUs and memory. The tables are by the name of a flavor, device or pool; those of
+    surcharges by a label with its value, as ``os=windows``.
+    """
+
+    name: Name
+    first_month: Month
+    currency: Currency
+    description: OneLine = ""
+    vcpu_hour: Money | None = None
+    memory_gib_hour: Money | None = None
+    flavor_hour: PricesByName = {}
+    device_hour: PricesByName = {}
+    disk_gib_month: PricesByName = {}
+    snapshot_gib_month: PricesByName = {}
+    address_month: Money | None = None
+    label_hour: PricesByLabel = {}
+    label_month: PricesByLabel = {}
+    backdate: bool = False
+
+
+class PriceListView(Struct, frozen=True, kw_only=True):
+    """It counts from ``first_month`` until the next list begins. Prices are decimal numbers in
+    strings, and null where the list has none. Totals have ``decimals`` digits after the point.
+    ``warnings`` name probable mistakes, and are only in the answer to the creation.
+    """
+
+    id: str
+    name: str
+    created_at: datetime
+    description: str
+    first_month: str
+    currency: str
+    decimals: int
+    vcpu_hour: str | None
+    memory_gib_hour: str | None
+    flavor_hour: dict[str, str]
+    device_hour: dict[str, str]
+    disk_gib_month: dict[str, str]
+    snapshot_gib_month: dict[str, str]
+    address_month: str | None
+    label_hour: dict[str, str]
+    label_month: dict[str, str]
+    warnings: tuple[str, ...] = ()
+
+
+class PriceListList(Struct, frozen=True, kw_only=True):
+    items: tuple[PriceListView, ...]
+    next_cursor: str | None
+    revision: str
+
+
+@needs(write_permission(PriceList))
+async def create_price_list(
+    context: Context, principal: Principal, new: NewPriceList
+) -> PriceListView:
+    """Create a price list and return it.
+
+    Raises Forbidden, ValidationFailed, NameTaken, UpgradeUnfinished, and what committing raises.
+    """
+    require_level(context.state, STORAGE_LEVEL, "price lists")
+    fields = asdict(new)
+    del fields["backdate"]
+    price_list = PriceList(
+        id="", created_at=context.clock.now(), decimals=decimals_of(new.currency), **fields
+    )
+    faults = list(name_faults(new.name))
+    if not any(prices_in(price_list)):
+        faults.append(FieldError("/vcpu_hour", "missing", "a list needs this or another price"))
+    command = CreatePriceList(
+        price_list=price_list, faults=tuple(faults), backdate=new.backdate, by=principal.author
+    )
+    view = item_after(context, PRICE_LISTS, await context.execute(command))
+    return replace(view, warnings=tuple(filter(None, _warnings(context.state, price_list))))
+
+
+def _warnings(state: ClusterState, price_list: PriceList) -> Iterator[str]:
+    yield currency_warning(price_list.currency)
+    for item, price in prices_in(price_list):
+        # A price may have three decimals, but then the last one is hardly a zero.
+        if price.endswith("0") and ambiguity(price, price_list.decimals):
+            thousands = price.replace(".", "")
+            yield f"the price {price} of {item_name(item)} means {price[:-1]}, not {thousands}"
+    nodes = (stored.record for stored in state.all_of(Node))
+    flavors = (stored.record for stored in state.all_of(Flavor))
+    for fault in unknown_names(price_list, nodes, flavors):
+        yield fault.message
+
+
+def tariff_in(state: ClusterState, day: date) -> Tariff:
+    """Return the prices that count in the month of a day."""
+    return Tariff(list_in((each.record for each in state.all_of(PriceList)), day), day)
+
+
+def month_price(state: ClusterState, vm: Vm, today: date) -> MonthPriceView | None:
+    """Return what a VM costs in the whole of this month; None if no price list counts."""
+    tariff = tariff_in(state, today)
+    if tariff.price_list is None:
+        return None
+    holding, month_s = holding_of(vm), tariff.month_s
+    held, run = tariff.rates(holding)
+    charges = tariff.charges(holding, month_s, month_s)
+    return MonthPriceView(
+        month=month_of(today),
+        price_list=tariff.price_list.name,
+        currency=tariff.price_list.currency,
+        running=tariff.text(tariff.cents((held + run) * month_s)),
+        stopped=tariff.text(tariff.cents(held * month_s)),
+        unpriced=tuple(item_name(each.item) for each in charges if each.ticks is None),
+    )
+
+
+def _narrowed(context: Context, principal: Principal, view: PriceListView) -> PriceListView:
+    if principal.sees_cell:
+        return view
+    state, tenant = context.state, principal.scope.tenant
+
+    def of_open_pools(prices: dict[str, str]) -> dict[str, str]:
+        return {pool: price for pool, price in prices.items() if may_use_pool(state, pool, tenant)}
+
+    return replace(
+        view,
+        flavor_hour={
+            name: price
+            for name, price in view.flavor_hour.items()
+            if usable(state, Flavor, name, tenant) is not None
+        },
+        disk_gib_month=of_open_pools(view.disk_gib_month),
+        snapshot_gib_month=of_open_pools(view.snapshot_gib_month),
+    )
+
+
+PRICE_LISTS = ResourceKind(
+    record=PriceList,
+    item=PriceListView,
+    listing=PriceListList,
+    view=lambda _, stored: view_from(PriceListView, stored.record),
+    delete=lambda list_id, by: DeletePriceList(price_list_id=list_id, by=by),
+    deletes="Delete a price list whose first month is not over",
+    create=create_price_list,
+    creates="Create a price list: what VMs and volumes cost from a month on",
+    narrowed=_narrowed,
+)

@@ -1,0 +1,1 @@
+"""Implements the capacity forecast; see README.md."""

@@ -1,0 +1,44 @@
+"""Keeps what forecasts have read and worked out, so that most requests only look it up."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Hashable
+from typing import Generic, TypeVar
+
+from controlplane.features.forecast.amounts import Past, Subject
+from controlplane.features.forecast.cpu_use import NodeUse
+from controlplane.features.forecast.outlook import Outlook
+
+Value = TypeVar("Value")
+
+# Different questions whose answers are kept: the alert's, and those of a few people.
+ANSWERS_MAX = 8
+
+
+class Kept(Generic[Value]):
+    """The last few results by their questions. One is made at a time, and none that has failed."""
+
+    def __init__(self, count_max: int) -> None:
+        self._count_max = count_max
+        self._values: dict[Hashable, Value] = {}
+        self._making = asyncio.Lock()
+
+    async def get(self, question: Hashable, make: Callable[[], Awaitable[Value]]) -> Value:
+        if question not in self._values:
+            async with self._making:
+                if question not in self._values:
+                    self._values[question] = await make()
+        self._values[question] = value = self._values.pop(question)
+        if len(self._values) > self._count_max:
+            del self._values[next(iter(self._values))]
+        return value
+
+
+class KeptForecasts:
+    """A replica's days of each subject, their outlooks, and the CPU use of nodes by their ids."""
+
+    def __init__(self) -> None:
+        self.pasts = Kept[dict[Subject, Past]](ANSWERS_MAX)
+        self.outlooks = Kept[dict[Subject, Outlook]](ANSWERS_MAX)
+        self.cpu_use = Kept[dict[str, NodeUse]](1)

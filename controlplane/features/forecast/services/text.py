@@ -1,0 +1,80 @@
+"""Says in words what forecasts mean and how far they look, for the command and the console."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import date
+
+from controlplane.features.forecast.schemas import ForecastQuery, ForecastView
+from controlplane.features.forecast.simulation import DAYS_MIN, HALF_YEAR, YEAR
+from shared.spec_parts import DEFAULT_POOL
+
+
+def outlook_text(
+    earliest: date | None, probable: date | None, horizon_days: int, *, is_full: bool
+) -> str:
+    """Return a forecast's dates in a few words."""
+    if is_full:
+        return "full now"
+    if not horizon_days:
+        return "too few days for a forecast" if probable is None else f"full on {probable}"
+    if probable is not None:
+        return f"probably full on {probable}, at the earliest on {earliest}"
+    if earliest is not None:
+        return f"probably not full within {_span(horizon_days)}, at the earliest on {earliest}"
+    return f"not full within {_span(horizon_days)}, without new projects"
+
+
+def _span(days: int) -> str:
+    return "half a year" if days == HALF_YEAR else f"{days} days"
+
+
+def notes_on(
+    forecasts: Sequence[ForecastView], query: ForecastQuery, added_on: date, lead_days: int
+) -> Iterator[str]:
+    """Yield what a reader has to know of these forecasts."""
+    if not forecasts:
+        yield "No node has reported its room yet."
+        return
+    oldest = max(forecasts, key=lambda each: each.known_days)
+    yield from _on_ledger(oldest, lead_days)
+    if any(each.horizon_days < oldest.horizon_days for each in forecasts):
+        yield "Pools and groups of nodes that are younger than the ledger look less far ahead."
+    if any(each.spare for each in forecasts):
+        where = "of each group " if query.by else ""
+        yield f"The largest node {where}is kept spare, and is in no limit (scheduler.spare_nodes)."
+    if query.add is not None:
+        yield from _on_addition(forecasts, query, added_on)
+    elif oldest.horizon_days:
+        yield "The dates hold without new projects: add the VMs of those that you know of."
+
+
+def _on_ledger(oldest: ForecastView, lead_days: int) -> Iterator[str]:
+    known, horizon = oldest.known_days, oldest.horizon_days
+    if not horizon:
+        yield f"A forecast needs {DAYS_MIN} whole days in the ledger, which has {known}."
+        return
+    if horizon == HALF_YEAR:
+        yield "No forecast looks further ahead than half a year."
+    else:
+        yield f"No forecast looks further ahead than {horizon} days, half of the ledger's {known}."
+    if known < YEAR - 1:
+        yield "With less than a year of figures, the truth lies outside of the range more often."
+    if missing := oldest.past.count(None):
+        yield f"Days without figures: {missing}. They are bridged by a straight line."
+    yield f'"Order by" is {lead_days} days before the earliest date (forecast.lead_days).'
+    if horizon < lead_days:
+        yield "A delivery takes longer than the forecast looks ahead: it cannot warn in time yet."
+
+
+def _on_addition(
+    forecasts: Sequence[ForecastView], query: ForecastQuery, on: date
+) -> Iterator[str]:
+    where = ", in each group" if query.by else ""
+    yield f"Counted on top from {on}{where}: {query.add} of flavor {query.flavor}."
+    if any(each.pool and each.added for each in forecasts):
+        yield f"Their first disks count in the pool {DEFAULT_POOL}."
+    else:
+        yield f"Their disks are not counted: that takes a flavor's size and a pool {DEFAULT_POOL}."
+    if on > max((each.ahead[-1].day for each in forecasts if each.ahead), default=on):
+        yield f"{on} is further ahead than the forecast looks, so they change no date."

@@ -1,0 +1,1 @@
+"""Implements imports; see README.md."""

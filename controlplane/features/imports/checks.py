@@ -1,0 +1,41 @@
+"""Finds imports of which both guests run, or neither. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from controlplane.features.imports.schemas import ImportPhase
+from controlplane.features.imports.services.phases import phase_of
+from controlplane.services.checks.issue import NAME, Issue
+from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
+from controlplane.state import ClusterState
+from shared.imports import Import
+
+_BOTH = (FindingCode.IMPORT_OLD_GUEST_RUNS, "somebody has started its old guest again")
+_NEITHER = {
+    ImportPhase.STRANDED: (
+        FindingCode.IMPORT_STRANDED,
+        "its old guest may be off and locked, and none runs here",
+    ),
+    ImportPhase.HELD: (
+        FindingCode.IMPORT_HELD,
+        "since the cluster was restored, it is not known which of its guests may run",
+    ),
+}
+
+
+def check_imports(state: ClusterState) -> Iterator[Issue]:
+    for stored in state.all_of(Import):
+        record = stored.record
+        found = _BOTH if record.old_runs_since else _NEITHER.get(phase_of(state, record))
+        if found is not None:
+            yield Issue(
+                code=found[0],
+                kind="import",
+                id=record.id,
+                name=record.name,
+                detail=found[1],
+                remedy=f"novacron import show {NAME}",
+                verdict=FindingVerdict.FAILED,
+                since=record.old_runs_since,
+            )

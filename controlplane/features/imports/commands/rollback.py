@@ -1,0 +1,183 @@
+"""Begins the way back of an import, and hands the right to run back to its old guest.
+
+The functions below ``GoBack`` are effects of the steps in ``sagas/import_back.py``.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.object_names import Records
+from controlplane.commands.operations import end_operation, put_vm
+from controlplane.commands.rest import LATE_START_MAX
+from controlplane.commands.sagas import Effect, new_saga, open_saga
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.vm.conditions import without_condition
+from controlplane.commands.vm.vms import ActOnVm
+from controlplane.features.imports.commands.copies import note_failure
+from controlplane.features.imports.commands.starts import by_hand
+from controlplane.features.imports.commands.status import (
+    BACK,
+    check_all_known,
+    hold_of,
+    holder_of_uuid,
+    why_busy,
+    with_hold,
+)
+from shared.errors import StateConflict
+from shared.import_work import Hold, WayBackJournal
+from shared.imports import Import, Runs
+from shared.model import AttemptState, Node, Operation, Power, Vm, VmPhase
+from shared.problems import problem
+from shared.states import OperationEvent, VmAction, vm_phase
+from shared.vm_properties import PLACED, may_run_elsewhere, unknown_node
+
+# Each step has a shorter limit of its own.
+BACK_DEADLINE = timedelta(hours=3)
+
+
+class GoBack(Struct, frozen=True, kw_only=True, tag="import_back"):
+    """Returns the operation's id, also that of one under way. Raises NotFound, StateConflict."""
+
+    import_id: str
+    shutdown_s: int
+    steps: tuple[str, ...]
+    no_return: frozenset[str]
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        record = transaction.resource(Import, self.import_id)
+        under_way = transaction.find(Operation, record.operation)
+        if under_way is not None and under_way.kind == BACK and not under_way.undoing:
+            return under_way.id
+        if why := why_busy(transaction, record) or _why_no_way(transaction, record):
+            raise StateConflict(f"cannot take {record.name!r} back: {why}")
+        check_all_known(transaction)
+        operation = new_saga(
+            transaction,
+            BACK,
+            target=record.id,
+            tenant=transaction.tenant_of_cell(),
+            steps=self.steps,
+            no_return=self.no_return,
+            by=self.by,
+            within=BACK_DEADLINE,
+            journal=WayBackJournal(shutdown_s=self.shutdown_s),
+        )
+        open_saga(transaction, operation)
+        transaction.put(replace(record, operation=operation.id, failure=""))
+        transaction.audit(BACK, record.id, self.by)
+        return operation.id
+
+
+def _why_no_way(transaction: Transaction, record: Import) -> str:
+    vm = transaction.find(Vm, record.vm)
+    if record.runs is Runs.OLD and hold_of(vm) is not Hold.RESTORED:
+        return "its old guest has the right to run already"
+    if holder := holder_of_uuid(transaction.all_of(Vm), record.blueprint.uuid, record.vm):
+        return f"VM {holder.name!r} has its UUID, and may be the same guest: delete that first"
+    for nic in record.blueprint.spec.nics:
+        twin = transaction.find(Vm, transaction.vm_id_by_mac(nic.mac or "") or "")
+        if twin is not None and twin.id != record.vm:
+            return f"VM {twin.name!r} has its MAC, and may be the same guest: delete that first"
+    if vm is not None and vm.status.unproven is not None:
+        return unknown_node(vm)
+    if vm is not None and vm.status.migration is not None:
+        return f"{vm.status.migration.operation} migrates it: wait until that has ended"
+    return ""
+
+
+def journal_of(operation: Operation) -> WayBackJournal:
+    assert isinstance(operation.saga, WayBackJournal), "the journal of a way back"
+    return operation.saga
+
+
+def why_not_ended(records: Records, vm: Vm | None, now: datetime) -> str:
+    """Return why a VM's guest may still run, or start late; empty if it is proven to have ended."""
+    if vm is None:
+        return ""
+    attempt, status = vm.status.attempt, vm.status
+    if status.unproven is not None or status.migration is not None or may_run_elsewhere(vm):
+        return "it may run on another node"
+    if attempt is None:
+        return ""
+    if attempt.state is not AttemptState.ENDED:
+        return "its node has not said that its guest has ended"
+    node = records.find(Node, attempt.node)
+    if node is None or node.boot_id != attempt.boot_id or (attempt.alone and attempt.ran):
+        return ""
+    if node.unheard_since is None and now - attempt.permitted_at >= LATE_START_MAX:
+        return ""
+    return "its node may still carry out a start that had failed"
+
+
+def stop_here(transaction: Transaction, operation: Operation) -> Operation:
+    """Have the VM here shut down, as ``vm shutdown`` does. Raises StateConflict."""
+    journal, vm = journal_of(operation), _vm(transaction, operation)
+    is_to_run = vm is not None and not vm.deleting and vm.spec.power is not Power.STOPPED
+    if vm is not None and is_to_run and not (vm.status.backup and vm.status.backup.restores):
+        ActOnVm(
+            vm_id=vm.id,
+            action=VmAction.SHUTDOWN if vm_phase(vm) is VmPhase.RUNNING else VmAction.STOP,
+            by=Author(operation.by, trace=operation.trace),
+            deadline_s=journal.shutdown_s,
+        ).decide(transaction)
+        journal = replace(journal, was_running=True)
+    return replace(operation, saga=replace(journal, asked=True))
+
+
+def run_here_again(transaction: Transaction, operation: Operation) -> Operation:
+    """Have the VM here run again, if the way back has stopped it."""
+    vm = _vm(transaction, operation)
+    if vm is not None and journal_of(operation).was_running and vm.spec.power is Power.STOPPED:
+        # Its room may have been given away.
+        status = without_condition(vm.status, PLACED)
+        spec = replace(vm.spec, power=Power.RUNNING)
+        put_vm(transaction, replace(vm, spec=spec, request=None, status=status))
+    return replace(operation, notes=())
+
+
+def hand_back(transaction: Transaction, operation: Operation) -> Operation:
+    """Take the right to start from the VM here, for good. Raises StateConflict while it may run."""
+    record, vm = transaction.resource(Import, operation.target), _vm(transaction, operation)
+    if why := why_not_ended(transaction, vm, transaction.now):
+        raise StateConflict(why)
+    if vm is not None:
+        held = with_hold(vm, Hold.BACK)
+        put_vm(transaction, replace(held, spec=replace(vm.spec, power=Power.STOPPED)))
+    # The old guest is to run from now on: also a later start that fails owes it that.
+    record = replace(record, runs=Runs.NEITHER, was_running=True)
+    transaction.put(replace(record, rest="", old_runs_since=None))
+    return replace(operation, notes=())
+
+
+def is_back(note: str) -> Effect:
+    """Record that the old VM has no lock any more."""
+
+    def effect(transaction: Transaction, operation: Operation) -> Operation:
+        record = transaction.resource(Import, operation.target)
+        transaction.put(replace(record, runs=Runs.OLD))
+        transaction.event("import.went_back", record.id, Author(operation.by))
+        return replace(operation, notes=(note,) if note else ())
+
+    return effect
+
+
+def leave_to_a_person(why: str) -> Effect:
+    """End the operation as failed: it cannot be undone any more, nor reach the source."""
+
+    def effect(transaction: Transaction, operation: Operation) -> Operation:
+        record = transaction.resource(Import, operation.target)
+        fault = problem("old_not_started", by_hand(transaction, record, why))
+        failed = note_failure(transaction, replace(operation, error=fault, notes=()))
+        end_operation(transaction, failed, OperationEvent.FAILED, fault)
+        return operation
+
+    return effect
+
+
+def _vm(transaction: Transaction, operation: Operation) -> Vm | None:
+    return transaction.find(Vm, transaction.resource(Import, operation.target).vm)

@@ -1,0 +1,47 @@
+"""Defines the routes of import sources and imports beyond those of all resource kinds."""
+
+from __future__ import annotations
+
+from controlplane.api.route import Route, get, patch, post
+from controlplane.features.imports.services import imports, sources
+
+_SOURCE, _IMPORT = "/import-sources/{import_source}", "/imports/{import}"
+
+ROUTES: tuple[Route, ...] = (
+    post(
+        "/import-sources/actions/probe",
+        sources.probe_import_source,
+        "Read the host key of a machine, to confirm it for an import source",
+        answers_once=True,
+    ),
+    patch(
+        _SOURCE,
+        sources.change_import_source,
+        "Change an import source: its host key, networks or pool",
+        immutable=frozenset({"/name", "/url", "/target"}),
+    ),
+    get(f"{_SOURCE}/vms", sources.list_source_vms, "List the VMs of a source, each with a verdict"),
+    post(
+        "/imports",
+        imports.copy_vm,
+        "Copy a VM of a source while it runs; once more, only what differs",
+        plan=imports.plan_copy,
+    ),
+    post(
+        f"{_IMPORT}/actions/start",
+        imports.start_import,
+        "Shut the old guest down, copy the rest, and start the VM here",
+        plan=imports.plan_start,
+    ),
+    post(
+        f"{_IMPORT}/actions/back",
+        imports.go_back,
+        "Shut an imported VM down for good, and start its old guest again",
+        plan=imports.plan_back,
+    ),
+    post(
+        f"{_IMPORT}/actions/confirm-off",
+        imports.confirm_off,
+        "Confirm that an old guest is off, where its source cannot be asked",
+    ),
+)

@@ -1,0 +1,251 @@
+"""Starts an imported VM: stops its old guest, copies the rest, and restores that copy.
+
+One transaction, that of ``use``, gives the new guest the right to start, right after the source has
+said that the old one is off. Whatever fails before that starts the old one again; nothing does
+afterwards. docs/decisions/0047-imports.md has the reasons.
+"""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from controlplane.commands.sagas import note_delay, unchanged
+from controlplane.features.backups.commands.restores import FETCH, FOLLOW, PLACE, journal_of
+from controlplane.features.backups.sagas.restore import RESTORING, check_place
+from controlplane.features.imports.commands.starts import (
+    asked,
+    forget,
+    hand_over,
+    handover_of,
+    old_is_free,
+    old_is_left,
+    touch,
+    went_off,
+)
+from controlplane.features.imports.commands.status import START, why_unstoppable
+from controlplane.features.imports.sagas.copy import copied, copy_ended
+from controlplane.features.imports.sagas.source_jobs import Visit, is_waiting, waited_for
+from controlplane.sagas.context import (
+    Done,
+    Outcome,
+    Saga,
+    Step,
+    StepContext,
+    StepFailed,
+    Waits,
+    Writes,
+)
+from controlplane.sagas.vault_work import look_again
+from shared.errors import SourceUnreachable, Unavailable
+from shared.import_work import Handover
+from shared.imports import Import, SourceKind
+from shared.model import Vm
+from shared.problems import problem, problem_of
+from shared.source_calls import GuestsSeen, LockGuest, ShutDownGuest
+from shared.source_commands import to_start
+from shared.source_vms import FoundVm, OldGuest, OldPower
+from shared.vm_properties import PLACED, condition
+
+# Parameters.
+
+# The plan has found room a moment ago; a VM that has no node by now has lost it to another.
+PLACE_LIMIT = timedelta(minutes=2)
+# For a vault or source that does not answer. Meanwhile no guest runs, but the undo needs both, too.
+AWAY_LIMIT = timedelta(minutes=2)
+# A guest that boots does not hear its power button, and Windows only wakes its screen at first.
+ASK_AGAIN = timedelta(seconds=20)
+# With the disks on the node, a person gets time to say that a silent source is off.
+ASK_LIMIT = timedelta(minutes=10)
+# A guest that was asked to shut down may still do so for this long, and is started again then.
+WATCH_LIMIT = timedelta(minutes=10)
+# A source that reboots is back by then.
+RELEASE_LIMIT = timedelta(minutes=10)
+
+# Actions and undos, in the order of the steps.
+
+
+async def _place(context: StepContext) -> Outcome:
+    """Wait until the VM has a node, and that is connected."""
+    vm = context.state.find(Vm, context.operation.target)
+    if vm is None or (vm.status.node is not None and context.nodes.trusts(vm.status.node)):
+        return await RESTORING.step(PLACE).action(context)
+    if not context.is_over_limit(PLACE_LIMIT):
+        return Waits("the VM has no connected node yet")
+    placed = condition(vm, PLACED)
+    why = (placed and placed.message) or "its node is not connected"
+    raise StepFailed(problem("unschedulable", f"the old guest was left alone, since {why}"))
+
+
+async def _forget(context: StepContext) -> Outcome:
+    return Done(forget)
+
+
+async def _stop(context: StepContext) -> Outcome:
+    """Ask the old guest to shut down, and lock it once it is off."""
+    handover = handover_of(context.operation)
+    if handover.without_source:
+        return Done(unchanged)
+    visit = Visit(context)
+    check_place(context, journal_of(context.operation))
+    try:
+        if not handover.touched:
+            guest = await visit.look()
+            _check_untouched(visit, handover, guest)
+            return Writes(touch(guest))
+        if visit.record.was_running and handover.asked_at is None:
+            return await _ask_to_shut_down(visit)
+        return await _locked(context, visit, handover)
+    except Unavailable as away:
+        if waits := await waited_for(context, away, AWAY_LIMIT):
+            return waits
+        raise StepFailed(problem_of(away)) from away
+
+
+async def _start_old(context: StepContext) -> Outcome:
+    """Unlock the old VM, and start its guest if it ran; also one that goes off only now."""
+    handover, visit = handover_of(context.operation), Visit(context)
+    record, source = visit.record, visit.source
+    if not handover.touched:
+        return Done(note_delay(""))
+    if source.kind is SourceKind.FILES:
+        # Its copy stays the one at rest, unless the failure says that the files were in use.
+        fault = context.operation.error
+        has_run = fault is not None and fault.code == "old_guest_runs"
+        return Done(old_is_free(f"nothing runs here: {to_start(source, record)}", has_run=has_run))
+    try:
+        guest = await visit.release(start=record.was_running)
+    except (Unavailable, StepFailed) as error:
+        advice = f"to start the old guest by hand, {to_start(source, record)}"
+        # A person who says that it is off does not wait for this source.
+        limit = timedelta() if handover.confirmed else RELEASE_LIMIT
+        return await waited_for(context, error, limit, advice) or Done(old_is_left(str(error)))
+    if not record.was_running:
+        return Done(old_is_free("", has_run=guest.stamp != handover.stamp))
+    if handover.is_off or guest.stamp != handover.stamp:
+        return Done(old_is_free("the old guest was started again"))
+    if context.is_over_limit(WATCH_LIMIT):
+        return Done(old_is_free("the old guest has run all the time"))
+    watching = "the old guest still runs; if it goes off within 10 minutes, it is started again"
+    if watching not in context.operation.notes:
+        return Writes(note_delay(watching))
+    return await look_again(watching)
+
+
+async def _rest(context: StepContext) -> Outcome:
+    """Copy what has changed since the last copy."""
+    if handover_of(context.operation).without_source:
+        return Done(unchanged)
+    journal = journal_of(context.operation)
+    check_place(context, journal)
+    return await copied(context, journal.backup, AWAY_LIMIT, at_rest=True)
+
+
+async def _end_rest(context: StepContext) -> Outcome:
+    return await copy_ended(context, journal_of(context.operation).backup)
+
+
+async def _use(context: StepContext) -> Outcome:
+    """Hand over, if the old guest is still off and has not run since it was copied."""
+    handover, visit = handover_of(context.operation), Visit(context)
+    check_place(context, journal_of(context.operation))
+    try:
+        guest = await visit.look()
+    except Unavailable as away:
+        if handover.confirmed and away.code == SourceUnreachable.code:
+            return Done(hand_over)
+        advice = (
+            "if that machine is dead and stays off, say so: novacron import start "
+            f"{visit.record.name} --confirm-off"
+        )
+        if waits := await waited_for(context, away, ASK_LIMIT, advice):
+            return waits
+        raise StepFailed(problem_of(away)) from away
+    if handover.without_source:
+        why = f"{visit.source.name!r} answers again: start without --confirm-off"
+        raise StepFailed(problem("source_answers", why))
+    if not _is_off(visit, handover, guest) or guest.stamp != handover.stamp:
+        why = "somebody has started or unlocked the old guest since it was stopped"
+        if guest.power is OldPower.UNKNOWN and guest.stamp == handover.stamp:
+            why = f"{visit.source.name!r} cannot tell any more that the old guest is off"
+        raise StepFailed(problem("old_guest_runs", why))
+    return Done(hand_over)
+
+
+async def _use_not(context: StepContext) -> Outcome:
+    return Done(note_delay(""))
+
+
+# The workflow.
+
+STARTING = Saga(
+    kind=START,
+    steps=(
+        # Guards against a guest that is stopped for nothing: name, addresses and room are taken.
+        Step(name=PLACE, action=_place, undo=_forget),
+        # Guards against a start by somebody who has not heard of the move: the lock.
+        Step(name="stop", action=_stop, undo=_start_old),
+        # Guards against whatever happened to earlier copies: each part is compared with the disk.
+        Step(name="rest", action=_rest, undo=_end_rest),
+        RESTORING.step(FETCH),
+        # Guards against both guests: question and transaction are one step, so that a new leader
+        # asks again instead of acting on an old answer.
+        Step(name="use", action=_use, undo=_use_not, no_return=True),
+        RESTORING.step("run"),
+        RESTORING.step(FOLLOW),
+    ),
+)
+
+# Parts of the actions.
+
+
+def _is_off(visit: Visit, handover: Handover, guest: OldGuest) -> bool:
+    """Return whether an old guest is off and locked. For files, a person's word stands for both."""
+    if visit.source.kind is SourceKind.FILES:
+        return handover.confirmed and guest.power in (OldPower.OFF, OldPower.UNKNOWN)
+    return guest.power is OldPower.OFF and guest.locked
+
+
+def _check_untouched(visit: Visit, handover: Handover, guest: OldGuest) -> None:
+    """Raise StepFailed for an old guest that must be left alone."""
+    if why := why_unstoppable(visit.source, visit.record, guest, confirmed=handover.confirmed):
+        raise StepFailed(problem("old_guest_runs", why))
+
+
+async def _ask_to_shut_down(visit: Visit) -> Outcome:
+    request = ShutDownGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
+    return Writes(asked(visit.guest_in(await visit.ask(request, GuestsSeen))))
+
+
+async def _locked(context: StepContext, visit: Visit, handover: Handover) -> Outcome:
+    request = LockGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
+    found = await visit.vm(request)
+    if _is_off(visit, handover, found.guest):
+        _check_unchanged(visit.record, found)
+        return Done(went_off(found.guest, found.uefi_variables))
+    if found.guest.power is OldPower.OFF and found.obstacles:
+        # Its host does not let it be locked.
+        _check_unchanged(visit.record, found)
+    if is_waiting(context):
+        return Writes(note_delay(""))
+    if handover.asked_at is None:
+        raise StepFailed(problem("old_guest_runs", "the old guest is not off any more"))
+    if context.is_over_limit(timedelta(seconds=handover.shutdown_s)):
+        why = (
+            f"the old guest has not shut down within {handover.shutdown_s} s, and is never forced: "
+            "give it more time (--shutdown-timeout), or shut it down yourself first"
+        )
+        raise StepFailed(problem("old_guest_runs", why))
+    if context.parts.clock.now() - handover.asked_at > ASK_AGAIN:
+        return await _ask_to_shut_down(visit)
+    return await look_again("the old guest is shutting down")
+
+
+def _check_unchanged(record: Import, found: FoundVm) -> None:
+    """Raise StepFailed for a VM that is not the planned one any more, now that it is off."""
+    if found.obstacles:
+        raise StepFailed(problem("source_failed", "; ".join(o.message for o in found.obstacles)))
+    sizes = {disk.ref: disk.size_bytes for disk in record.blueprint.disks}
+    is_same = sizes.keys() == {disk.ref for disk in found.disks}
+    if not is_same or any(disk.size_bytes > sizes[disk.ref] for disk in found.disks):
+        why = "the disks of the old VM have changed since the start was planned: start it again"
+        raise StepFailed(problem("source_failed", why))

@@ -1,0 +1,76 @@
+"""Tells people where an import stands, and what comes next."""
+
+from __future__ import annotations
+
+import shlex
+
+from controlplane.features.imports.commands.old_guests import may_be_freed
+from controlplane.features.imports.commands.status import (
+    COPY,
+    START,
+    deletion_of,
+    hold_of,
+    series_of,
+    source_of,
+    vm_of,
+)
+from controlplane.features.imports.schemas import ImportPhase
+from controlplane.state import ClusterState
+from shared.backup_work import BackupJournal
+from shared.import_work import Hold
+from shared.imports import Import, Runs
+from shared.model import Operation
+from shared.source_commands import to_start
+
+
+def phase_of(state: ClusterState, record: Import) -> ImportPhase:
+    operation = state.find(Operation, record.operation)
+    if operation is not None and operation.kind == COPY:
+        has_slot = isinstance(operation.saga, BackupJournal) and operation.saga.node
+        return ImportPhase.COPYING if has_slot else ImportPhase.QUEUED
+    if operation is not None:
+        return ImportPhase.STARTING if operation.kind == START else ImportPhase.GOING_BACK
+    vm = vm_of(state, record)
+    hold = Hold.NONE if vm is None or vm.deleting else hold_of(vm)
+    if hold is Hold.RESTORED:
+        return ImportPhase.HELD
+    if record.runs is not Runs.OLD:
+        return ImportPhase.STARTED if record.runs is Runs.NEW else ImportPhase.STRANDED
+    if hold is Hold.BACK:
+        return ImportPhase.BACK
+    series = series_of(state, record)
+    return ImportPhase.COPIED if series and series.backups else ImportPhase.NOT_COPIED
+
+
+def advice(state: ClusterState, record: Import, phase: ImportPhase) -> str:
+    """Return what a person can do next; empty while an operation needs nobody."""
+    name, source, vm = record.name, source_of(state, record), vm_of(state, record)
+    back, end = f"novacron import back {name}", f"novacron import rm {name}"
+    if (operation := state.find(Operation, record.operation)) is not None:
+        return "; ".join(operation.notes)
+    if record.old_runs_since is not None and phase is ImportPhase.HELD:
+        return (
+            f"the old guest runs, and may have taken over before the restore: confirm that ({back})"
+        )
+    if record.old_runs_since is not None:
+        return f"the old guest runs, too: shut it down there, or go back to it ({back})"
+    if phase is ImportPhase.HELD and vm is not None and may_be_freed(vm):
+        return (
+            f"the VM here may start once {source.name!r} has said that the old guest is off and "
+            f"locked; otherwise choose the guest here (novacron import confirm-off {name}), or the "
+            f"old one ({back})"
+        )
+    if phase is ImportPhase.HELD:
+        return (
+            "its start was under way, and the old guest may be off and locked: start that again "
+            f"({back}), and delete the VM here, whose disks are not whole"
+        )
+    if phase is ImportPhase.BACK and vm is not None:
+        return f"to try again, delete the VM here first ({deletion_of(state, vm)})"
+    key = shlex.quote(record.key)
+    return {
+        ImportPhase.NOT_COPIED: f"copy it: novacron import copy {source.name} {key}",
+        ImportPhase.COPIED: f"bring it over: novacron import start {name}",
+        ImportPhase.STARTED: f"keep it here ({end}), or go back ({back})",
+        ImportPhase.STRANDED: f"neither guest may run: {back}, or {to_start(source, record)}",
+    }.get(phase, "")

@@ -1,0 +1,227 @@
+"""Serves import sources, and lists the VMs that are there."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import binascii
+import hashlib
+import itertools
+from urllib.parse import urlsplit
+
+from msgspec.structs import replace
+
+from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.features.backups.services.backup_list import ask_vault
+from controlplane.features.imports.commands.sources import (
+    ChangeImportSource,
+    CreateImportSource,
+    DeleteImportSource,
+    with_defaults,
+)
+from controlplane.features.imports.schemas import (
+    HostKeyView,
+    ImportSourceList,
+    ImportSourcePatch,
+    ImportSourceView,
+    NewImport,
+    NewImportSource,
+    PlaceOfSource,
+    SourceVmList,
+)
+from controlplane.features.imports.services.plans import plan_vm, wishes_for
+from controlplane.services.context import Context, Principal, write_permission
+from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
+from controlplane.services.schemas.record_views import view_from
+from controlplane.services.scope import needs, shown
+from controlplane.services.spec.validation import name_faults
+from controlplane.state import ClusterState, Versioned
+from shared.backups import BackupTarget
+from shared.errors import FieldError, ValidationFailed
+from shared.imports import Import, ImportSource
+from shared.source_calls import HostKeyRead, ListVms, ReadHostKey, VmsFound
+from shared.source_vms import KEY_SEPARATOR, FoundVm, keys_in
+
+# Clients and proxies wait a minute for an answer. Proxmox VE takes seconds for each question.
+LIST_LIMIT_S = 50.0
+# What people call the network of a NIC that is in none there.
+UNNAMED = "unnamed"
+
+
+@needs(write_permission(ImportSource))
+async def probe_import_source(
+    context: Context, principal: Principal, place: PlaceOfSource
+) -> HostKeyView:
+    """Return the key that a machine shows to a target's vault, and the line that lets the vault in.
+
+    Raises Forbidden, ValidationFailed, UpgradeUnfinished, Unavailable, what the vault refuses with.
+    """
+    target = _checked_target(context.state, place, [])
+    read = await ask_vault(context, target.id, ReadHostKey(url=place.url), HostKeyRead)
+    return HostKeyView(
+        host_key=read.host_key,
+        fingerprint=_fingerprint(read.host_key),
+        authorized_line=read.authorized_line,
+    )
+
+
+@needs(write_permission(ImportSource))
+async def create_import_source(
+    context: Context, principal: Principal, new: NewImportSource
+) -> ImportSourceView:
+    """Create a source, which need not let the vault in yet.
+
+    Raises what ``probe_import_source`` raises, NameTaken, and what committing raises.
+    """
+    target = _checked_target(context.state, new, [*name_faults(new.name)])
+    url = new.url.rstrip("/")
+    source = ImportSource(
+        id="",
+        name=new.name,
+        created_at=context.clock.now(),
+        url=url,
+        target=target.id,
+        host_key=new.host_key,
+        authorized_line=await _line_for(context, target.id, url, new.host_key),
+    )
+    command = CreateImportSource(
+        source=with_defaults(source, new.networks, new.pool), by=principal.author
+    )
+    return item_after(context, IMPORT_SOURCES, await context.execute(command))
+
+
+@needs(write_permission(ImportSource))
+async def change_import_source(
+    context: Context, principal: Principal, reference: str, patch: ImportSourcePatch
+) -> ImportSourceView:
+    """Change a source. Raises Forbidden, NotFound, ValidationFailed, what committing raises."""
+    source = find_item(context, principal, IMPORT_SOURCES, reference).record
+    line = None
+    if patch.host_key is not None:
+        line = await _line_for(context, source.target, source.url, patch.host_key)
+    command = ChangeImportSource(
+        source_id=source.id,
+        host_key=patch.host_key,
+        authorized_line=line,
+        networks=patch.networks,
+        pool=patch.pool,
+        by=principal.author,
+    )
+    return item_after(context, IMPORT_SOURCES, await context.execute(command))
+
+
+@needs(write_permission(Import))
+async def list_source_vms(context: Context, principal: Principal, reference: str) -> SourceVmList:
+    """Return the VMs of a source, each with the plan of a copy for the request's tenant.
+
+    Raises Forbidden, NotFound, Unavailable, SourceFailed.
+    """
+    source = find_item(context, principal, IMPORT_SOURCES, reference).record
+    found = await source_vms(context, source)
+    imports = (stored.record for stored in context.state.all_of(Import))
+    known = {each.key: each for each in imports if each.source == source.id}
+    # The source lists each bare disk alone, also those that an import has joined to one VM.
+    if joined := [key for key in known if KEY_SEPARATOR in key]:
+        whole = [vm for vm in await source_vms(context, source, *joined) if vm.key in joined]
+        disks = {key for vm in whole for key in keys_in(vm.key)}
+        found = (*whole, *(vm for vm in found if vm.key not in disks))
+    plans = []
+    for vm in sorted(found, key=lambda each: (each.name, each.key)):
+        record = known.get(vm.key)
+        tenant = principal.scope.tenant if record is None else record.for_tenant
+        wishes = wishes_for(source, vm, record, NewImport(source=source.id, vm=vm.key), tenant)
+        plans.append(plan_vm(context.state, source, vm, record, wishes).view)
+        await asyncio.sleep(0)  # Each plan looks at all VMs and nodes.
+    return SourceVmList(items=tuple(plans))
+
+
+async def source_vms(context: Context, source: ImportSource, *wanted: str) -> tuple[FoundVm, ...]:
+    """Return all VMs of a source, or those of some names or keys. Raises as ``ask_vault``."""
+    request = ListVms(place=source.place, wanted=wanted)
+    found = await ask_vault(context, source.target, request, VmsFound, LIST_LIMIT_S)
+    return tuple(map(_with_named_networks, found.vms))
+
+
+def _with_named_networks(vm: FoundVm) -> FoundVm:
+    """Give each nameless network a name of its own: nothing says that they are the same one."""
+    names = (f"{UNNAMED}-{number}" if number > 1 else UNNAMED for number in itertools.count(1))
+    return replace(
+        vm, nics=tuple(replace(nic, network=nic.network or next(names)) for nic in vm.nics)
+    )
+
+
+def _checked_target(
+    state: ClusterState, place: PlaceOfSource, faults: list[FieldError]
+) -> BackupTarget:
+    """Return the target for a source. Raises ValidationFailed, UpgradeUnfinished."""
+    require_level(state, STORAGE_LEVEL, "imports")
+    try:
+        has_password = urlsplit(place.url).password is not None
+    except ValueError as error:
+        faults.append(FieldError("/url", "bad_format", str(error)))
+    else:
+        message = "must not contain a password: the vault logs in with its SSH key"
+        faults += (FieldError("/url", "not_allowed", message),) * has_password
+    every = sorted(stored.record.name for stored in state.all_of(BackupTarget))
+    wanted = every[0] if place.target is None and len(every) == 1 else place.target
+    target = None if wanted is None else state.named(BackupTarget, wanted)
+    if target is None:
+        faults.append(_no_target(wanted, every))
+    if target is None or faults:
+        raise ValidationFailed(tuple(faults))
+    return target
+
+
+def _no_target(wanted: str | None, every: list[str]) -> FieldError:
+    if not every:
+        message = "copies go into a backup target, and there is none yet: see docs/backup.md"
+    elif wanted is None:
+        message = f"say which backup target takes the copies: {', '.join(every)}"
+    else:
+        message = f"there is no backup target {shown(wanted)}, only {', '.join(every)}"
+    return FieldError("/target", "missing" if wanted is None else "not_found", message)
+
+
+async def _line_for(context: Context, target_id: str, url: str, host_key: str) -> str:
+    """Return the line that lets the vault in. Raises ValidationFailed for another key."""
+    read = await ask_vault(context, target_id, ReadHostKey(url=url), HostKeyRead)
+    if read.host_key != host_key:
+        message = (
+            f"the machine shows the key {_fingerprint(read.host_key)}, not "
+            f"{_fingerprint(host_key)}: find out there which one is its own"
+        )
+        raise ValidationFailed((FieldError("/host_key", "not_allowed", message),))
+    return read.authorized_line
+
+
+def _fingerprint(host_key: str) -> str:
+    """Return a key as ``ssh-keygen -l`` shows it."""
+    try:
+        blob = base64.b64decode(host_key.partition(" ")[2])
+    except binascii.Error:
+        return "(not a key)"
+    return "SHA256:" + base64.b64encode(hashlib.sha256(blob).digest()).decode().rstrip("=")
+
+
+def _view(context: Context, versioned: Versioned[ImportSource]) -> ImportSourceView:
+    source, state = versioned.record, context.state
+    target = state.find(BackupTarget, source.target)
+    return view_from(
+        ImportSourceView,
+        source,
+        target_name="" if target is None else target.name,
+        fingerprint=_fingerprint(source.host_key),
+        imports=sum(stored.record.source == source.id for stored in state.all_of(Import)),
+    )
+
+
+IMPORT_SOURCES = ResourceKind(
+    record=ImportSource,
+    item=ImportSourceView,
+    listing=ImportSourceList,
+    view=_view,
+    delete=lambda source_id, by: DeleteImportSource(source_id=source_id, by=by),
+    deletes="Forget an import source that has no imports; nothing there changes",
+    create=create_import_source,
+    creates="Create an import source: a Proxmox VE or libvirt machine, or one with files",
+)

@@ -1,0 +1,1 @@
+"""Implements the ledger; see README.md."""

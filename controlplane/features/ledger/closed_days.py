@@ -1,0 +1,148 @@
+"""Gets the files of closed days: from this replica's disk, from its history, or from its peers.
+
+A replica writes only files whose closing is committed, and each closing in history says how its
+file is made. So a leader that is lost with its disk right after a closing takes nothing with it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Callable, Sequence
+from datetime import date
+from functools import partial
+from typing import Protocol
+
+from controlplane.features.ledger.day_file import DayFile, decoded, file_of
+from controlplane.features.ledger.files import OwnFiles
+from controlplane.features.ledger.notes import Notes
+from controlplane.features.ledger.replay import Sheet, Step, replay, unknown_after
+from controlplane.state import ClusterState
+from shared.codec import unpack
+from shared.errors import NovacronError, RecordUnreadable, Unavailable
+from shared.executor import Offload
+from shared.ledger import DAY_S, ONE_DAY, Closing, Note, Seen, day_of, days_from, start_of
+from shared.ledger_head import LedgerHead
+
+log = logging.getLogger("controlplane.ledger.closed_days")
+
+Fits = Callable[[DayFile], bool]
+
+
+class PeerDays(Protocol):
+    """The files of other replicas."""
+
+    def addresses(self) -> Sequence[str]: ...
+
+    async def ledger_file(self, address: str, day: date) -> bytes:
+        """Return a peer's intact file of a day; nothing if it has none. Raises NovacronError."""
+        ...
+
+
+def first_day(head: LedgerHead) -> date:
+    return day_of(head.begun_s)
+
+
+def whole_day(
+    head: LedgerHead, before: Sheet, steps: Sequence[Step], seen: Seen, day: date
+) -> Sheet:
+    """Return a day that is over."""
+    start_s = start_of(day)
+    return replay(before, steps, seen, day, max(start_s, head.begun_s), start_s + DAY_S)
+
+
+class ClosedDays:
+    """``notes_after`` makes a reader of the notes after a ``seq``."""
+
+    def __init__(
+        self,
+        state: ClusterState,
+        own_files: OwnFiles,
+        notes_after: Callable[[int], Notes],
+        peers: PeerDays,
+        offload: Offload,
+    ) -> None:
+        self._state = state
+        self._own_files = own_files
+        self._notes_after = notes_after
+        self._peers = peers
+        self._offload = offload
+
+    async def obtain(self, head: LedgerHead, day: date, fits: Fits) -> DayFile | None:
+        """Return a day's file, which this replica has then; None if no replica has one that fits.
+
+        Raises Unavailable if one that could not be asked may have it.
+        """
+        failed: Unavailable | None = None
+        for source in (self._own, self._computed, self._fetched):
+            try:
+                file = await source(head, day, fits)
+            except Unavailable as error:
+                failed = error
+                continue
+            if file is not None and fits(file):
+                return file
+        if failed is not None:
+            raise Unavailable(f"the ledger's day {day} cannot be had now: {failed}") from failed
+        return None
+
+    async def _own(self, _head: LedgerHead, day: date, _fits: Fits) -> DayFile | None:
+        return await self._offload(partial(self._own_files.get, day))
+
+    async def _computed(self, head: LedgerHead, day: date, _fits: Fits) -> DayFile | None:
+        """Make the days since the last one that is here as the leader has made them."""
+        file = await self._offload(partial(self._last_before, head, day))
+        before = unknown_after(head.first_seq) if file is None else await self._offload(file.sheet)
+        notes = self._notes_after(before.carry.seq)
+        await notes.read_on(self._state.last_seq, past_losses=False)
+        closings = await self._offload(partial(_closings, notes.steps))
+        for each in days_from(first_day(head) if file is None else file.day + ONE_DAY, day):
+            if (closing := closings.get(each)) is None:
+                return None
+            before = await self._offload(
+                partial(whole_day, head, before, notes.steps, closing.seen, each)
+            )
+            previous = b"" if file is None else file.digest
+            file = await self._offload(partial(file_of, before, closing.room, previous))
+            if file.digest != closing.digest:
+                log.info("this replica's history does not give the ledger's day %s", each)
+                return None
+            await self._offload(partial(self._own_files.put, file))
+        return file
+
+    def _last_before(self, head: LedgerHead, day: date) -> DayFile | None:
+        earlier = (
+            each for each in reversed(self._own_files.days()) if first_day(head) <= each < day
+        )
+        return next(filter(None, map(self._own_files.get, earlier)), None)
+
+    async def _fetched(self, _head: LedgerHead, day: date, fits: Fits) -> DayFile | None:
+        silent: NovacronError | None = None
+        for address in self._peers.addresses():
+            try:
+                data = await self._peers.ledger_file(address, day)
+            except NovacronError as error:
+                silent = error
+                continue
+            file = await self._offload(partial(_checked, day, data))
+            if file is not None and fits(file):
+                await self._offload(partial(self._own_files.put, file))
+                return file
+        if silent is not None:
+            raise Unavailable(f"a replica did not say whether it has the file: {silent}")
+        return None
+
+
+def _closings(steps: Sequence[Step]) -> dict[date, Closing]:
+    """Return the last closing of each day; a restored cluster closes some again."""
+    notes = (unpack(step.note, Note) for step in steps if step.note)
+    return {note.closing.day: note.closing for note in notes if note.closing is not None}
+
+
+def _checked(day: date, data: bytes) -> DayFile | None:
+    """Return a file whose content has its digest."""
+    with contextlib.suppress(RecordUnreadable):
+        if (file := decoded(day, data)) is not None:
+            file.sheet()
+            return file
+    return None

@@ -1,0 +1,86 @@
+"""Defines the file of a closed day. Pure.
+
+    NOVACRON LEDGER 1 <newline>, the SHA-256 of the rest, and a ``DayFile`` in MessagePack
+
+The digest covers the parts before they are compressed, since versions of zlib differ, and the
+digest of the day before. The room is a part of its own, which forecasts read alone.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import zlib
+from datetime import date
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.features.ledger.replay import Sheet
+from shared.codec import pack, unpack
+from shared.errors import RecordUnreadable
+from shared.ledger import Room
+
+MAGIC = b"NOVACRON LEDGER 1\n"
+_BODY_AT = len(MAGIC) + hashlib.sha256().digest_size
+
+
+class DayFile(Struct, frozen=True, kw_only=True):
+    """``previous`` is the digest of the day before; empty for the first."""
+
+    day: date
+    previous: bytes
+    digest: bytes
+    packed_room: bytes
+    packed_sheet: bytes
+
+    def room(self) -> Room:
+        return unpack(_inflated(self.packed_room), Room)
+
+    def sheet(self) -> Sheet:
+        """Return the day with its room. Raises RecordUnreadable unless it has this digest."""
+        room, body = _inflated(self.packed_room), _inflated(self.packed_sheet)
+        if _digest(self.day, self.previous, room, body) != self.digest:
+            raise RecordUnreadable(f"the ledger's file of {self.day} does not match its digest")
+        sheet = unpack(body, Sheet)
+        return replace(sheet, day=replace(sheet.day, room=unpack(room, Room), is_closed=True))
+
+    def encoded(self) -> bytes:
+        body = pack(self)
+        return MAGIC + hashlib.sha256(body).digest() + body
+
+
+def packed_room(room: Room) -> bytes:
+    return zlib.compress(pack(room))
+
+
+def file_of(sheet: Sheet, room: bytes, previous: bytes) -> DayFile:
+    """Return the file of a day; ``room`` is a result of ``packed_room``."""
+    day, body = sheet.day.day, pack(sheet)
+    return DayFile(
+        day=day,
+        previous=previous,
+        digest=_digest(day, previous, _inflated(room), body),
+        packed_room=room,
+        packed_sheet=zlib.compress(body),
+    )
+
+
+def decoded(day: date, data: bytes) -> DayFile | None:
+    """Return a day's file; None if it is damaged, empty or of another day."""
+    body = memoryview(data)[_BODY_AT:]
+    if data[:_BODY_AT] != MAGIC + hashlib.sha256(body).digest():
+        return None
+    file = unpack(bytes(body), DayFile)
+    return file if file.day == day else None
+
+
+def _digest(day: date, previous: bytes, *parts: bytes) -> bytes:
+    digests = [hashlib.sha256(part).digest() for part in parts]
+    return hashlib.sha256(pack((day, previous, *digests))).digest()
+
+
+def _inflated(data: bytes) -> bytes:
+    try:
+        return zlib.decompress(data)
+    except zlib.error as error:
+        raise RecordUnreadable(f"a part of a ledger's file is damaged: {error}") from error

@@ -1,0 +1,266 @@
+"""A replica's ledger: the closed days from its files, and the open ones from history."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from datetime import date, datetime
+from functools import partial
+from itertools import chain
+from typing import Protocol, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.features.ledger.capacity_watch import Rooms
+from controlplane.features.ledger.closed_days import ClosedDays, PeerDays, first_day
+from controlplane.features.ledger.day_file import DayFile
+from controlplane.features.ledger.files import LedgerFiles, OwnFiles
+from controlplane.features.ledger.notes import Notes
+from controlplane.features.ledger.replay import Sheet, Step, replay, unknown_after
+from controlplane.ports.ledger import LedgerFaults
+from controlplane.state import ClusterState
+from controlplane.store.history import History
+from controlplane.store.history_reader import HistoryReader, PeerHistory
+from shared.clock import Clock
+from shared.cluster_settings import LedgerSettings
+from shared.errors import Unavailable
+from shared.executor import Offload
+from shared.ledger import (
+    DAY_S,
+    ONE_DAY,
+    Day,
+    Gap,
+    Room,
+    Seen,
+    day_of,
+    days_from,
+    moment_of,
+    seconds_of,
+    start_of,
+)
+from shared.ledger_head import LEDGER, LedgerHead
+
+log = logging.getLogger("controlplane.ledger.book")
+
+T = TypeVar("T")
+
+# A backup of the control plane has as many days of the ledger as of history.
+DAYS_IN_BACKUP = 30
+
+
+class Peers(PeerHistory, PeerDays, Protocol):
+    """What the ledger asks other replicas for."""
+
+
+class OpenPart(Struct, frozen=True, kw_only=True):
+    """What the days after the ``head``'s are made of: the day ``before``, and steps up to ``seen``.
+
+    ``is_partial``: no replica has that day's file, or some of the entries since. ``has_holes``:
+    that, or a restore has left a hole.
+    """
+
+    head: LedgerHead
+    before: Sheet
+    steps: Sequence[Step]
+    seen: int
+    is_partial: bool
+    has_holes: bool
+
+    @property
+    def day(self) -> date:
+        """The first day that is not closed."""
+        return first_day(self.head) if self.head.day is None else self.head.day + ONE_DAY
+
+    def sheets(self, now_s: int) -> Iterator[Sheet]:
+        """Yield the days until now, as far as they are known. It takes long."""
+        sheet = self.before
+        for day in days_from(self.day, day_of(now_s)):
+            start_s = max(start_of(day), self.head.begun_s)
+            end_s = max(start_s, min(now_s, start_of(day) + DAY_S))
+            sheet = replay(sheet, self.steps, Seen(self.seen, now_s), day, start_s, end_s)
+            yield sheet
+
+
+class Ledger:
+    """Implements ``LedgerReader``. ``offload`` has one thread, which alone uses the files."""
+
+    def __init__(
+        self,
+        state: ClusterState,
+        files: LedgerFiles,
+        history: History,
+        peers: Peers,
+        rooms: Rooms,
+        clock: Clock,
+        offload: Offload,
+    ) -> None:
+        self._state = state
+        self._clock = clock
+        self._notes_after = partial(Notes, HistoryReader(state, history, peers))
+        self._notes: Notes | None = None
+        self._newest: tuple[bytes, Sheet] | None = None
+        self._turn = asyncio.Lock()
+        self.rooms = rooms
+        self.offload = offload
+        self.own_files = OwnFiles(files)
+        self.closed = ClosedDays(state, self.own_files, self._notes_after, peers, offload)
+        # The closed days that no replica had when it was last asked.
+        self.missing: set[date] = set()
+
+    def head(self) -> LedgerHead | None:
+        """Return the ledger's record, once it has begun."""
+        head = self._state.find(LedgerHead, LEDGER)
+        return head if head is not None and head.begun_s else None
+
+    def expires_before(self, head: LedgerHead) -> date:
+        """Return the first day whose file may stay; by the newest closed one, not by the clock.
+
+        A backup from before the ledger's begin lets it begin anew, and the earlier files stay.
+        """
+        cluster = self._state.cluster()
+        settings = LedgerSettings() if cluster is None else cluster.ledger
+        newest = head.day or first_day(head)
+        return newest - (settings.keep_days - 1) * ONE_DAY
+
+    def kept_since(self, head: LedgerHead) -> date:
+        return max(first_day(head), self.expires_before(head))
+
+    def begun_at(self) -> datetime | None:
+        head = self.head()
+        if head is None:
+            return None
+        return moment_of(max(head.begun_s, start_of(self.kept_since(head))))
+
+    async def read(self, first: date, last: date, work: Callable[[Iterator[Day]], T]) -> T:
+        try:
+            return await self._read(first, last, work)
+        except Unavailable as error:
+            # The cause may name a replica or a path, and a tenant's users ask, too.
+            log.warning("the ledger cannot be read: %s", error)
+            raise Unavailable(
+                "a part of the ledger cannot be read now: try again; the replica's log says why"
+            ) from error
+
+    async def _read(self, first: date, last: date, work: Callable[[Iterator[Day]], T]) -> T:
+        head, now_s = self.head(), seconds_of(self._clock.now())
+        if head is None:
+            return await self.offload(lambda: work(iter(())))
+        still_open: Iterator[Day] = iter(())
+        if head.day is None or last > head.day:
+            part = await self.open_part()
+            head, rooms = part.head, await self._open_rooms(part.day, day_of(now_s))
+            days = (sheet.day for sheet in part.sheets(now_s) if first <= sheet.day.day <= last)
+            still_open = (replace(each, room=rooms[each.day]) for each in days)
+        there = await self._gather(head, first, last)
+        closed = (self._closed_day(head, day, is_there=there[day]) for day in there)
+        return await self.offload(lambda: work(chain(closed, still_open)))
+
+    async def read_rooms(self, first: date, work: Callable[[Iterator[tuple[date, Room]]], T]) -> T:
+        head, today = self.head(), self._clock.now().date()
+        if head is None:
+            return await self.offload(lambda: work(iter(())))
+        there = await self._gather(head, first, today)
+        first_open = first_day(head) if head.day is None else head.day + ONE_DAY
+        still_open = await self._open_rooms(max(first, first_open), today)
+        closed = ((day, self._file(day).room()) for day in there if there[day])
+        both = chain(closed, still_open.items())
+        return await self.offload(lambda: work(each for each in both if each[1]))
+
+    async def room_now(self) -> Room:
+        return await self.rooms.now()
+
+    def faults(self) -> LedgerFaults:
+        return LedgerFaults(self.own_files.fault, tuple(sorted(self.missing)))
+
+    async def recent_files(self) -> AsyncIterator[tuple[date, bytes]]:
+        head = self.head()
+        if head is None or head.day is None:
+            return
+        for day in days_from(head.day - (DAYS_IN_BACKUP - 1) * ONE_DAY, head.day):
+            if data := await self.encoded(day):
+                yield day, data
+
+    async def encoded(self, day: date) -> bytes:
+        """Return this replica's file of a day; nothing if it has no intact one."""
+
+        def read() -> bytes:
+            file = self.own_files.get(day)
+            return b"" if file is None else file.encoded()
+
+        return await self.offload(read)
+
+    async def obtain(self, head: LedgerHead, day: date, digest: bytes | None) -> DayFile | None:
+        """Return a closed day's file, with a digest if that is known; None if no replica has it."""
+        file = await self.closed.obtain(head, day, lambda each: digest in (None, each.digest))
+        if file is None:
+            self.missing.add(day)
+        else:
+            self.missing.discard(day)
+        return file
+
+    async def newest(self, head: LedgerHead) -> Sheet | None:
+        """Return the day before the open ones; None if no replica has it. Raises Unavailable."""
+        if head.day is None:
+            return unknown_after(head.first_seq)
+        if self._newest is None or self._newest[0] != head.digest:
+            if (file := await self.obtain(head, head.day, head.digest)) is None:
+                return None
+            self._newest = head.digest, await self.offload(file.sheet)
+        return self._newest[1]
+
+    async def open_part(self) -> OpenPart:
+        """Return what the open days are made of, up to this moment. Raises Unavailable."""
+        async with self._turn:
+            head = self.head()
+            assert head is not None, "the caller has seen that the ledger has begun"
+            before = await self.newest(head)
+            if self._notes is None or self._notes.after > head.seq:
+                self._notes = self._notes_after(head.seq)
+            notes = self._notes
+            notes.drop(head.seq)
+            await notes.read_on(self._state.last_seq)
+            return OpenPart(
+                head=head,
+                before=before or unknown_after(head.seq),
+                steps=tuple(notes.steps),
+                seen=notes.seen,
+                is_partial=before is None or notes.first_loss() is not None,
+                has_holes=before is None or notes.has_holes,
+            )
+
+    async def _open_rooms(self, first: date, today: date) -> dict[date, Room]:
+        return {day: await self.rooms.of(day) for day in days_from(first, today)}
+
+    async def _gather(self, head: LedgerHead, first: date, last: date) -> dict[date, bool]:
+        """Get the closed days between two to this replica; return of each whether it is there."""
+        if head.day is None:
+            return {}
+        days = days_from(max(first, self.kept_since(head)), min(last, head.day))
+        there = await self.offload(
+            lambda: {day: self.own_files.get(day) is not None for day in days}
+        )
+        for day in days:
+            if not there[day] and day not in self.missing:
+                there[day] = await self.obtain(head, day, None) is not None
+        return there
+
+    def _closed_day(self, head: LedgerHead, day: date, *, is_there: bool) -> Day:
+        if is_there:
+            return self._file(day).sheet().day
+        whole = Gap(max(head.begun_s, start_of(day)), start_of(day) + DAY_S)
+        return Day(
+            day=day,
+            start_s=whole.start_s,
+            end_s=whole.end_s,
+            gaps=(whole,),
+            is_closed=True,
+            is_missing=True,
+        )
+
+    def _file(self, day: date) -> DayFile:
+        file = self.own_files.get(day)
+        if file is None:
+            raise Unavailable(f"the ledger's file of {day} has just been lost: try again")
+        return file

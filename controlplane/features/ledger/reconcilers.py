@@ -1,0 +1,175 @@
+"""Opens the ledger and closes its days, on the leader."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
+
+from controlplane.commands.restored import is_recovering
+from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, has_level
+from controlplane.features.ledger.closed_days import whole_day
+from controlplane.features.ledger.commands import BeginBalance, CloseDay, ContinueBalance
+from controlplane.features.ledger.day_file import DayFile, file_of, packed_room
+from controlplane.features.ledger.ledger import Ledger, OpenPart
+from controlplane.features.ledger.replay import Sheet
+from controlplane.features.ledger.times import LedgerTimes
+from controlplane.reconcilers.term_parts import TermParts
+from controlplane.telemetry.windows import Rates
+from shared.errors import Unavailable
+from shared.ledger import DAY_S, Closing, Gap, Seen, seconds_of, start_of
+from shared.ledger_head import LEDGER, LedgerHead
+from shared.model import NodeState
+
+log = logging.getLogger("controlplane.reconcilers.cluster.ledger")
+
+# Returns the newest figures of some nodes, which have the dates of their own clocks.
+Latest = Callable[[Iterable[str]], Awaitable[Mapping[str, Rates]]]
+CLOCKS_ASKED_MAX = 25
+
+
+class OpenLedger:
+    """Notes an opening balance after each restore, and once an upgrade changes what is noted."""
+
+    name = "ledger's opening"
+    period_s = 60.0
+
+    def __init__(self, term: TermParts) -> None:
+        self._term = term
+        self._one = asyncio.Lock()
+
+    async def reconcile(self) -> None:
+        state = self._term.state
+        cluster, head = state.cluster(), state.find(LedgerHead, LEDGER)
+        if cluster is None:
+            return
+        wanted = cluster.epoch, has_level(state, TOPOLOGY_LEVEL)
+        if head is None or (head.epoch, head.has_volume_labels) != wanted:
+            await self.note_balance()
+
+    async def note_balance(self) -> None:
+        """Note what all VMs and volumes hold, if that is known; it changes nothing that is."""
+        term, cluster = self._term, self._term.state.cluster()
+        if cluster is None or cluster.schema_level < STORAGE_LEVEL or is_recovering(cluster):
+            return
+        async with self._one:
+            rest = await term.applier.submit(BeginBalance(after_seq=term.state.last_seq))
+            while rest:
+                rest = await term.applier.submit(ContinueBalance(ids=rest))
+
+
+class CloseDays:
+    """Closes the days that are due, and ends a gap that lost history or a lost file has begun."""
+
+    name = "ledger's closing"
+
+    def __init__(
+        self,
+        term: TermParts,
+        ledger: Ledger,
+        opening: OpenLedger,
+        times: LedgerTimes,
+        latest: Latest,
+    ) -> None:
+        self._latest = latest
+        self._term = term
+        self._ledger = ledger
+        self._opening = opening
+        self._times = times
+        self.period_s = times.period_s
+
+    async def reconcile(self) -> None:
+        if self._ledger.head() is None:
+            return
+        part = await self._ledger.open_part()
+        if await self._is_unknown(part):
+            await self._opening.note_balance()
+        while await self._close_next():
+            pass
+
+    async def _is_unknown(self, part: OpenPart) -> bool:
+        """Return whether nothing is known of the present, in spite of an opening balance."""
+        cluster = self._term.state.cluster()
+        if cluster is None or cluster.epoch != part.head.epoch:
+            return False
+        if not part.has_holes and (part.before.carry.is_known or part.head.day is None):
+            return False
+        now_s = seconds_of(self._term.clock.now())
+        known = await self._ledger.offload(lambda: [s.carry.is_known for s in part.sheets(now_s)])
+        return bool(known) and not known[-1]
+
+    async def _close_next(self) -> bool:
+        # Before the notes are read: a node that is no longer in doubt then has its note among them.
+        doubt_s = self._doubt_since()
+        part = await self._ledger.open_part()
+        end_s = start_of(part.day) + DAY_S
+        age_s = seconds_of(self._term.clock.now()) - end_s
+        file = await self._closed_before_restore(part)
+        if file is not None:
+            sheet = await self._ledger.offload(file.sheet)
+        else:
+            waits = part.is_partial or (doubt_s is not None and doubt_s < end_s)
+            if age_s < (self._times.wait_max_s if waits else self._times.close_after_s):
+                return False
+            if self._is_just_restored():
+                return False
+            await self._check_date(end_s, age_s)
+            sheet, file = await self._made(part)
+        closing = Closing(day=file.day, digest=file.digest, seen=sheet.seen, room=file.packed_room)
+        await self._term.applier.submit(
+            CloseDay(closing=closing, previous=file.previous, seq=sheet.carry.seq)
+        )
+        await self._ledger.offload(partial(self._ledger.own_files.put, file))
+        log.info("the ledger's day %s is closed", file.day)
+        return True
+
+    async def _check_date(self, end_s: int, age_s: int) -> None:
+        """Raise Unavailable unless a day is over by the clocks of the nodes, too.
+
+        A leader whose date is years ahead would close these years for good, and let all earlier
+        files expire. Without any node's date, it may close what a week's wait explains.
+        """
+        nodes = [stored.record for stored in self._term.state.nodes.values()]
+        ready = [node.id for node in nodes if node.state is NodeState.READY][:CLOCKS_ASKED_MAX]
+        dates = sorted(rates.at for rates in (await self._latest(ready)).values())
+        if dates and dates[len(dates) // 2] < end_s:
+            raise Unavailable("the day is not over by the clocks of the nodes: check this one's")
+        if nodes and not dates and age_s > self._times.wait_max_s + DAY_S:
+            raise Unavailable("no node confirms this replica's date, which is long after the day")
+
+    def _is_just_restored(self) -> bool:
+        """Return whether replicas may still be started whose disks know more than the backup."""
+        cluster = self._term.state.cluster()
+        if cluster is None or cluster.restored is None:
+            return False
+        age_s = (self._term.clock.now() - cluster.restored.at).total_seconds()
+        return age_s < self._times.close_after_s
+
+    def _doubt_since(self) -> int | None:
+        """Return since when a node with VMs has been neither connected nor proven off."""
+        state = self._term.state
+        nodes = (stored.record for stored in state.nodes.values())
+        silent = (node for node in nodes if node.state is NodeState.SILENT and not node.is_off)
+        times = (seconds_of(node.state_since) for node in silent if state.vm_ids_on(node.id))
+        return min(times, default=None)
+
+    async def _closed_before_restore(self, part: OpenPart) -> DayFile | None:
+        """Return the file of a day that was closed after the backup: its totals must stay."""
+        cluster, head = self._term.state.cluster(), part.head
+        if cluster is None or cluster.restored is None or part.day >= cluster.restored.at.date():
+            return None
+        return await self._ledger.closed.obtain(
+            head, part.day, lambda file: file.previous == head.digest
+        )
+
+    async def _made(self, part: OpenPart) -> tuple[Sheet, DayFile]:
+        room = await self._ledger.rooms.of(part.day)
+        seen = Seen(part.seen, seconds_of(self._term.clock.now()))
+
+        def make() -> tuple[Sheet, DayFile]:
+            sheet = whole_day(part.head, part.before, part.steps, seen, part.day)
+            is_blank = sheet.day.gaps == (Gap(sheet.day.start_s, sheet.day.end_s),)
+            return sheet, file_of(sheet, packed_room(() if is_blank else room), part.head.digest)
+
+        return await self._ledger.offload(make)

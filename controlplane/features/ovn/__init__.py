@@ -1,0 +1,1 @@
+"""Implements overlay networks; see README.md."""

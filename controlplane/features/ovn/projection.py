@@ -1,0 +1,143 @@
+"""Derives what OVN is told from the records. Pure.
+
+The record alone says where a NIC may be, so that is right again after any crash:
+
+| The VM | Its NICs may be on |
+| --- | --- |
+| has no node, or its node is revoked | no node: they are not in OVN |
+| is bound to a node | that node |
+| migrates, from ``prepare`` until it is known where the guest is | source and destination |
+| is known only from a restored backup | the node that has its guest |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from controlplane.features.ovn.wiring import Switch, SwitchPort, Wiring
+from controlplane.services.node.nodes import ovn_vm_count
+from controlplane.state import ClusterState
+from shared.migration import MigrationStage
+from shared.model import Node, Vm
+from shared.networks import Network
+from shared.ovn import is_older
+
+_ON_BOTH_NODES = frozenset(
+    {MigrationStage.PREPARE, MigrationStage.TRANSFER, MigrationStage.ABORT, MigrationStage.LOOK}
+)
+
+
+def wiring_of(state: ClusterState) -> Wiring:
+    """Return the switches and ports of all overlay networks."""
+    ports: dict[str, SwitchPort] = {}
+    for vm_id in ovn_vm_ids(state):
+        ports |= switch_ports_of(state, state.vms[vm_id].record)
+    return Wiring({each.id: switch_of(each) for each in ovn_networks(state)}, ports)
+
+
+def ovn_networks(state: ClusterState) -> Iterator[Network]:
+    return (state.networks[each].record for each in sorted(state.ovn_network_ids()))
+
+
+def ovn_vm_ids(state: ClusterState) -> list[str]:
+    """Return the VMs with a NIC in an overlay network, oldest first."""
+    return sorted({vm for each in state.ovn_network_ids() for vm in state.vm_ids_in_network(each)})
+
+
+def switch_of(network: Network) -> Switch:
+    assert network.ovn is not None, "only an overlay network has a switch"
+    assert network.subnet is not None, "an overlay network has a subnet"
+    assert network.gateway is not None, "an overlay network reserves its gateway"
+    return Switch(
+        key=network.ovn.key,
+        subnet=network.subnet,
+        gateway=network.gateway,
+        mtu=network.ovn.mtu,
+        dns=network.dns,
+    )
+
+
+def switch_ports_of(state: ClusterState, vm: Vm) -> dict[str, SwitchPort]:
+    """Return the ports of a VM's NICs in overlay networks, by their UUIDs."""
+    nodes: tuple[str, ...] = ()
+    if vm.status.unproven is None:
+        found = (state.find(Node, node_id) for node_id in places_of(vm))
+        nodes = tuple(each.name for each in found if each and is_admitted(state, each))
+        if not nodes:
+            return {}
+    ports = {}
+    for port in vm.ports:
+        if port.ovn is not None and port.address is not None:
+            address, _, prefix = port.address.partition("/")
+            ports[port.ovn.port] = SwitchPort(
+                switch=port.ovn.network,
+                key=_place_in_subnet(address, int(prefix)),
+                mac=port.mac,
+                address=address,
+                guarded=port.guarded,
+                routed=port.gateway is not None,
+                nodes=nodes,
+            )
+    return ports
+
+
+def _place_in_subnet(address: str, prefix: int) -> int:
+    """Return a number that no other NIC of the network has; subnets are at most a /17."""
+    _, third, fourth = address.rsplit(".", 2)
+    return (int(third) << 8 | int(fourth)) % (1 << 32 - prefix)
+
+
+def places_of(vm: Vm) -> tuple[str, ...]:
+    """Return the ids of the nodes on which the guest may run: its own one first."""
+    node_id, claim = vm.status.node, vm.status.migration
+    if node_id is None:
+        return ()
+    if claim is None or claim.destination is None or claim.stage not in _ON_BOTH_NODES:
+        return (node_id,)
+    return node_id, claim.destination
+
+
+def is_admitted(state: ClusterState, node: Node) -> bool:
+    """Return whether a node is neither revoked nor being removed; OVN knows no revocation."""
+    admission = state.admissions.get(node.name)
+    return not node.lost and (admission is None or admission.record.revoked_at is None)
+
+
+def may_have_tunnels(state: ClusterState, name: str) -> bool:
+    """Return whether the node of a name belongs into overlay networks."""
+    node = state.named(Node, name)
+    if node is None or not is_admitted(state, node):
+        return False
+    has_ovn = node.inventory is not None and node.inventory.ovn is not None
+    return has_ovn or ovn_vm_count(state, node) > 0
+
+
+def tunnels_of(state: ClusterState) -> dict[str, str]:
+    """Return the addresses of the nodes' tunnels, by their names."""
+    nodes = (stored.record for stored in state.nodes.values())
+    return {
+        node.name: node.inventory.ovn.address
+        for node in nodes
+        if node.inventory and node.inventory.ovn and is_admitted(state, node)
+    }
+
+
+def nodes_cut_off_by(state: ClusterState, release: str) -> list[str]:
+    """Return the names of the nodes whose guests would lose all traffic by a release's flows.
+
+    Stopped VMs count, since a start never waits. Empty nodes and those that are off do not, or the
+    last one could never be upgraded.
+    """
+    return sorted(
+        node.name
+        for node in (stored.record for stored in state.nodes.values())
+        if has_older_ovn(node, release)
+        and not node.is_off
+        and is_admitted(state, node)
+        and ovn_vm_count(state, node)
+    )
+
+
+def has_older_ovn(node: Node, release: str) -> bool:
+    facts = None if node.inventory is None else node.inventory.ovn
+    return facts is not None and is_older(facts.release, release)

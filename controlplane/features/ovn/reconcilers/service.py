@@ -1,0 +1,187 @@
+"""Serves OVN's databases to the nodes for one term, and writes them from the records.
+
+While it does not serve, nodes keep the flows that they have: guests go on, and changes wait. The
+leader never steps down because of that: replicas with the same fault would take turns for ever.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+
+from controlplane.commands.restored import is_recovering
+from controlplane.features.ovn.port import Central, Databases
+from controlplane.features.ovn.projection import nodes_cut_off_by, tunnels_of, wiring_of
+from controlplane.features.ovn.reconcilers.writer import WiringWriter, wired_part
+from controlplane.state import Changes, ClusterState
+from shared.admission import Admission
+from shared.errors import Unavailable
+from shared.model import Cluster, Node, Record, Vm
+from shared.networks import Network
+from shared.ovn import OvnState
+
+log = logging.getLogger("controlplane.reconcilers.ovn.service")
+
+# OVN may be installed or upgraded at any time. Databases that have just failed wait as long.
+AGAIN_S = 5.0
+# A service that breaks after so long begins again at once.
+STEADY_S = 5.0
+# A leader that cannot reach etcd never hears of its successor, and nodes stay with it while it
+# serves. So it stops once its lease may have ended, this long after its commits.
+UNCONFIRMED_S = 2.0
+# The writer's own timers are checked at this interval.
+LOOK_AGAIN_S = 1.0
+# Every node answers every write, and each look costs time for all nodes.
+PAUSE_S = 0.05
+
+Reserve = Callable[[], AbstractAsyncContextManager[None]]
+
+
+class ServeOvn:
+    """``condition`` is None while there is no overlay network, and ``writer`` unless it serves.
+
+    ``why`` is the error of FAILED. ``changes`` tells of all that may change what is connected.
+    """
+
+    def __init__(
+        self,
+        state: ClusterState,
+        databases: Databases,
+        reserve: Reserve,
+        led_before: Callable[[float], bool],
+    ) -> None:
+        """``reserve`` keeps the replica from copying another one's database. ``led_before`` says
+        whether the term was still confirmed so many seconds ago.
+        """
+        self._state = state
+        self._databases = databases
+        self._reserve = reserve
+        self._led_before = led_before
+        self._woken = asyncio.Event()
+        self._next_writer: WiringWriter | None = None
+        self._observers: list[Callable[[], None]] = []
+        self.changes = Changes()
+        self.condition = OvnState.STARTING if state.ovn_network_ids() else None
+        self.why = ""
+        self.release = ""
+        self.writer: WiringWriter | None = None
+
+    def on_change(self, observer: Callable[[], None]) -> None:
+        """Call ``observer`` whenever ``changes`` tells of one."""
+        self._observers.append(observer)
+
+    async def run(self) -> None:
+        """Serve whenever that is needed and safe, until cancelled."""
+        self._state.observe(self._record_changed)
+        try:
+            while True:
+                self._woken.clear()
+                if self._state.ovn_network_ids():
+                    await self._try_to_serve()
+                else:
+                    self._note(None)
+                    await self._woken.wait()
+        finally:
+            self._state.unobserve(self._record_changed)
+
+    async def _try_to_serve(self) -> None:
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        try:
+            self.release = await self._databases.release()
+            if (obstacle := self._obstacle()) is not None:
+                self._note(obstacle)
+                await self._until_clear()
+                return
+            if self.condition is not OvnState.FAILED:
+                self._note(OvnState.STARTING)
+            await self._serve()
+        except Unavailable as error:
+            was_steady = self.condition is OvnState.SERVING and loop.time() - began_s > STEADY_S
+            log.warning("OVN's databases do not serve, and are started again: %s", error)
+            if was_steady:
+                self._note(OvnState.STARTING)
+            else:
+                self._note(OvnState.FAILED, str(error))
+                await asyncio.sleep(AGAIN_S)
+
+    async def _until_clear(self) -> None:
+        """Wait until the records hold no obstacle, or the installed release may be another."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(AGAIN_S):
+                while self._obstacle() is self.condition and self._state.ovn_network_ids():
+                    self._woken.clear()
+                    await self._woken.wait()
+
+    def _obstacle(self) -> OvnState | None:
+        if not self._led_before(UNCONFIRMED_S):
+            return OvnState.STARTING
+        if not self.release:
+            return OvnState.NOT_INSTALLED
+        if is_recovering(self._state.cluster()):
+            # The backup has guests where they no longer are.
+            return OvnState.RECOVERING
+        return OvnState.TOO_NEW if nodes_cut_off_by(self._state, self.release) else None
+
+    async def _serve(self) -> None:
+        """Serve until there is an obstacle or no network. Raises Unavailable."""
+        async with self._reserve():
+            wiring = wiring_of(self._state)
+            # It notes the records that change while the databases start.
+            writer = self._next_writer = WiringWriter(self._state, wiring)
+            try:
+                async with self._databases.serve(
+                    wiring, tunnels_of(self._state), self._wake
+                ) as central:
+                    await self._write(writer, central)
+            finally:
+                self._next_writer = None
+
+    async def _write(self, writer: WiringWriter, central: Central) -> None:
+        try:
+            while self._state.ovn_network_ids() and self._obstacle() is None:
+                self._woken.clear()
+                await writer.write(central)
+                self.writer = writer
+                self._note(OvnState.SERVING)
+                self._notify()
+                await asyncio.sleep(PAUSE_S)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(LOOK_AGAIN_S):
+                        await self._woken.wait()
+        finally:
+            # No migration may begin while the processes end.
+            self.writer = None
+
+    def _note(self, condition: OvnState | None, why: str = "") -> None:
+        if (condition, why) == (self.condition, self.why):
+            return
+        if condition is not None:
+            log.info("OVN's databases: %s", condition.value.replace("_", " "))
+        self.condition, self.why = condition, why
+        self._notify()
+
+    def _wake(self) -> None:
+        self._woken.set()
+        if self.writer is None:
+            self._notify()
+
+    def _notify(self) -> None:
+        self.changes.notify()
+        for observer in self._observers:
+            observer()
+
+    def _record_changed(self, before: Record | None, after: Record | None) -> None:
+        record = after or before
+        if isinstance(record, Vm):
+            if wired_part(before) == wired_part(after):
+                return
+        elif not isinstance(record, Network | Node | Admission | Cluster):
+            return
+        if self._next_writer is not None:
+            self._next_writer.note(before, after)
+        if self.condition is not None or isinstance(record, Network):
+            self._wake()

@@ -1,0 +1,173 @@
+"""Writes the changes of the records into OVN's databases, for as long as one service lasts.
+
+All that has changed during one write goes into the next, so that ``ovn-northd`` never falls behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Mapping
+
+from controlplane.features.ovn.port import Binding, Central
+from controlplane.features.ovn.projection import (
+    may_have_tunnels,
+    ovn_networks,
+    places_of,
+    switch_of,
+    switch_ports_of,
+    wiring_of,
+)
+from controlplane.features.ovn.wiring import Rewiring, Wiring, difference, rewire
+from controlplane.state import ClusterState
+from shared.admission import Admission
+from shared.model import AttemptState, Node, Record, Vm
+from shared.networks import Network
+from shared.vm_properties import ovn_nics
+
+log = logging.getLogger("controlplane.reconcilers.ovn.writer")
+
+# A write without changes shows which nodes follow.
+PROBE_S = 30.0
+COMPARE_S = 300.0
+# A node counts as one that follows now for so long after it has taken in a write.
+FRESH_S = 3.0
+# A revoked node returns at once, and each return makes all others change their tunnels.
+FORGET_S = 1.0
+
+
+class WiringWriter:
+    """``number`` is that of the last write."""
+
+    def __init__(self, state: ClusterState, written: Wiring) -> None:
+        """``written`` is what the databases begin with: that of the present records."""
+        self._state = state
+        self._written = Wiring(dict(written.switches), dict(written.ports))
+        # The VMs that have changed since the last write began, each with the ports that it had.
+        self._changed: dict[str, set[str]] = {}
+        self._being_written: Mapping[str, set[str]] = {}
+        self._has_new_networks = False
+        # The first write, and the last one for each VM that has changed since.
+        self._first = 0
+        self._numbers: dict[str, int] = {}
+        # By name: the last write that a node has taken in, and when that was seen.
+        self._heard: dict[str, tuple[int, float]] = {}
+        self._written_s = self._forgotten_s = -math.inf
+        self._compared_s = asyncio.get_running_loop().time()
+        self.number = 0
+        self._central: Central | None = None
+
+    @property
+    def nodes(self) -> Mapping[str, int]:
+        return {} if self._central is None else self._central.nodes
+
+    @property
+    def bindings(self) -> Mapping[str, Binding]:
+        return {} if self._central is None else self._central.bindings
+
+    def note(self, before: Record | None, after: Record | None) -> None:
+        """Note a change of a record for the next write."""
+        record = after or before
+        if isinstance(record, Network):
+            self._has_new_networks |= record.ovn is not None
+        elif isinstance(record, Vm):
+            self._note_vm(before if isinstance(before, Vm) else record)
+        elif isinstance(record, Node | Admission) and _standing(before) != _standing(after):
+            node = record if isinstance(record, Node) else self._state.named(Node, record.id)
+            for stored in () if node is None else self._state.vms_on(node.id):
+                if ovn_nics(stored.record):
+                    self._note_vm(stored.record)
+
+    def has_taken_in(self, node: str, vm: Vm) -> bool:
+        """Return whether the node of a name has all that the records now say about a VM."""
+        if vm.id in self._changed or vm.id in self._being_written:
+            return False
+        return self.nodes.get(node, -1) >= self._numbers.get(vm.id, self._first)
+
+    def probe(self, node: str) -> bool:
+        """Return whether a node has taken in a write just now. If not, it soon gets another."""
+        number, heard_s = self._heard.get(node, (-1, -math.inf))
+        if asyncio.get_running_loop().time() - heard_s <= FRESH_S:
+            return True
+        if number >= self.number:
+            self._written_s = -math.inf
+        return False
+
+    async def write(self, central: Central) -> None:
+        """Do what is due. Raises Unavailable."""
+        self._central = central
+        central.check()
+        now_s = asyncio.get_running_loop().time()
+        if now_s - self._compared_s >= COMPARE_S:
+            self._compared_s = now_s
+            self._written = await central.read()
+            await self._write(central, is_whole=True)
+        elif self._changed or self._has_new_networks or now_s - self._written_s >= PROBE_S:
+            await self._write(central, is_whole=False)
+        if now_s - self._forgotten_s >= FORGET_S:
+            for name in [each for each in self.nodes if not may_have_tunnels(self._state, each)]:
+                self._forgotten_s = now_s
+                log.debug("taking the tunnels of %s away: it is not in overlay networks", name)
+                await central.forget(name)
+        self._note_answers()
+
+    def _note_answers(self) -> None:
+        now_s, earlier, self._heard = asyncio.get_running_loop().time(), self._heard, {}
+        for name, number in self.nodes.items():
+            known = earlier.get(name)
+            self._heard[name] = known if known and known[0] == number else (number, now_s)
+
+    async def _write(self, central: Central, *, is_whole: bool) -> None:
+        change = difference(self._written, wiring_of(self._state)) if is_whole else self._change()
+        self._being_written, self._changed, self._has_new_networks = self._changed, {}, False
+        self.number = await central.write(change)
+        rewire(self._written, change)
+        self._first = self._first or self.number
+        self._written_s = asyncio.get_running_loop().time()
+        for vm_id in self._being_written:
+            if vm_id in self._state.vms:
+                self._numbers[vm_id] = self.number
+            else:
+                self._numbers.pop(vm_id, None)
+        self._being_written = {}
+
+    def _change(self) -> Rewiring:
+        """Return the difference for the networks and VMs that have changed."""
+        present, wanted = Wiring(), Wiring()
+        if self._has_new_networks:
+            present.switches.update(self._written.switches)
+            wanted.switches.update({each.id: switch_of(each) for each in ovn_networks(self._state)})
+        written = self._written.ports
+        for vm_id, earlier in self._changed.items():
+            vm = self._state.find(Vm, vm_id)
+            ports = {} if vm is None else switch_ports_of(self._state, vm)
+            wanted.ports.update(ports)
+            present.ports.update(
+                {key: written[key] for key in (*earlier, *ports) if key in written}
+            )
+        return difference(present, wanted)
+
+    def _note_vm(self, vm: Vm) -> None:
+        ports = (port.ovn.port for port in vm.ports if port.ovn is not None)
+        self._changed.setdefault(vm.id, set()).update(ports)
+
+
+def wired_part(vm: Record | None) -> object:
+    """Return the part of a VM's record whose change needs a write.
+
+    A new guest needs one although no row changes: only a node that takes it in proves that the
+    binding is not that of the guest before.
+    """
+    if not isinstance(vm, Vm) or not ovn_nics(vm):
+        return None
+    attempt = vm.status.attempt
+    runs = attempt is not None and attempt.state is AttemptState.RUNNING and attempt.generation
+    return vm.ports, places_of(vm), vm.status.unproven is None, runs
+
+
+def _standing(record: Record | None) -> object:
+    """Return the part of a node's records that says whether it may have ports."""
+    if isinstance(record, Admission):
+        return record.revoked_at
+    return (record.name, record.lost) if isinstance(record, Node) else None

@@ -1,0 +1,267 @@
+"""Simulates OVN's south database, the nodes that follow it, and the packets between them.
+
+A node acts on what it last took in, however old that is. In a tunnel a packet has only the keys of
+its switch and port, which the receiving node looks up in its own flows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.features.ovn.port import Binding
+from controlplane.features.ovn.wiring import Rewiring, Switch, SwitchPort, Wiring, rewire
+from shared.ovn import is_older
+
+BROADCAST = "ff:ff:ff:ff:ff:ff"
+
+Linked = Callable[[str, str], bool]
+# Returns the UUIDs of a node's taps, each with whether its guest is there: the destination of a
+# migration has the tap before the guest.
+Taps = Callable[[], Mapping[str, bool]]
+
+
+class Packet(Struct, frozen=True):
+    """``to`` is a MAC. ``mac`` and ``address`` are set where the sender poses as another."""
+
+    to: str = BROADCAST
+    mac: str = ""
+    address: str = ""
+
+
+class Place(Struct, frozen=True, order=True):
+    """A tap: the name of its node and the UUID of its port."""
+
+    node: str
+    port: str
+
+
+class Lease(Struct, frozen=True):
+    """What DHCP answers. ``router`` is empty for a NIC without the default route."""
+
+    address: str
+    subnet: str
+    router: str
+    mtu: int
+    dns: tuple[str, ...]
+
+
+class Claim(Struct, frozen=True):
+    """The ``node`` that has taken a port, and the ``additional`` one in a migration."""
+
+    node: str = ""
+    up: bool = False
+    additional: str = ""
+
+
+class Flows(Struct, frozen=True):
+    """The south database at one moment; ``release`` is that of the replica that wrote it."""
+
+    wiring: Wiring
+    claims: Mapping[str, Claim]
+    tunnels: Mapping[str, str]
+    release: str
+
+
+class South:
+    """A south database. ``taken`` is the number of the last write that each node has taken in."""
+
+    def __init__(self) -> None:
+        self.wiring = Wiring()
+        self.taken: dict[str, int] = {}
+        self._claims: dict[str, Claim] = {}
+        self._tunnels: dict[str, str] = {}
+        self._release = ""
+        self._number = 0
+        self._flows: Flows | None = None
+        self._bindings: dict[str, Binding] | None = None
+
+    def flows(self) -> Flows:
+        """Return the content: the same object until it changes."""
+        if self._flows is None:
+            wiring = Wiring(dict(self.wiring.switches), dict(self.wiring.ports))
+            self._flows = Flows(wiring, dict(self._claims), dict(self._tunnels), self._release)
+        return self._flows
+
+    def bindings(self) -> Mapping[str, Binding]:
+        if self._bindings is None:
+            self._bindings = {uuid: self._binding(uuid) for uuid in self.wiring.ports}
+        return self._bindings
+
+    def copy(self) -> South:
+        other = South()
+        other.wiring = Wiring(dict(self.wiring.switches), dict(self.wiring.ports))
+        other.taken, other._number = dict(self.taken), self._number
+        other._claims, other._tunnels = dict(self._claims), dict(self._tunnels)
+        other._release = self._release
+        return other
+
+    def fill(self, rows: Rewiring, number: int, tunnels: Mapping[str, str], release: str) -> None:
+        """Replace all rows, add the nodes of ``tunnels``, and put each port on its first node."""
+        self.wiring, self._release = Wiring(), release
+        self._tunnels |= tunnels
+        self.taken = dict.fromkeys(self._tunnels, 0) | self.taken
+        self.write(rows, number)
+        for uuid, port in self.wiring.ports.items():
+            claim = self._claims.get(uuid, Claim())
+            if port.nodes and port.nodes[0] in self._tunnels and claim.node != port.nodes[0]:
+                self._claims[uuid] = Claim(port.nodes[0])
+
+    def write(self, change: Rewiring, number: int) -> None:
+        rewire(self.wiring, change)
+        switches, ports = self.wiring.switches, self.wiring.ports
+        assert all(port.switch in switches for port in ports.values()), "a port has a switch"
+        assert len({each.key for each in switches.values()}) == len(switches), "keys are unique"
+        assert len({(each.switch, each.key) for each in ports.values()}) == len(ports), "also here"
+        self._claims = {uuid: claim for uuid, claim in self._claims.items() if uuid in ports}
+        self._number = number
+        self._changed()
+
+    def forget(self, node: str) -> None:
+        self._tunnels.pop(node, None)
+        self.taken.pop(node, None)
+        self._claims = {uuid: _without(claim, node) for uuid, claim in self._claims.items()}
+        self._changed()
+
+    def take(self, node: str, address: str, taps: Mapping[str, bool]) -> None:
+        """Register a node, and let it claim and release ports as ``ovn-controller`` does."""
+        before = (self._tunnels.get(node), self.taken.get(node), dict(self._claims))
+        self._tunnels[node], self.taken[node] = address, self._number
+        for uuid, port in self.wiring.ports.items():
+            claim = _without(self._claims.get(uuid, Claim()), node)
+            if uuid in taps and port.nodes[:1] in ((), (node,)):
+                claim = replace(claim, node=node, up=True)
+            elif uuid in taps and node in port.nodes:
+                claim = replace(claim, additional=node)
+            self._claims[uuid] = claim
+        if before != (address, self._number, self._claims):
+            self._changed()
+
+    def _binding(self, uuid: str) -> Binding:
+        claim, others = self._claims.get(uuid, Claim()), self.wiring.ports[uuid].nodes[1:]
+        awaited = next((each for each in others if each in self._tunnels), "")
+        return Binding(node=claim.node, up=claim.up, awaited=awaited)
+
+    def _changed(self) -> None:
+        self._flows = self._bindings = None
+
+
+def _without(claim: Claim, node: str) -> Claim:
+    if claim.node == node:
+        claim = replace(claim, node="", up=False)
+    return replace(claim, additional="") if claim.additional == node else claim
+
+
+class Chassis:
+    """OVN on a node.
+
+    Tests clear ``follows`` for an ``ovn-controller`` that is stopped or reaches no replica, and
+    ``forwards`` for an Open vSwitch that is dead.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        address: str,
+        release: str,
+        taps: Taps,
+        nodes: Mapping[str, Chassis],
+        linked: Linked,
+    ) -> None:
+        self.name = name
+        self.address = address
+        self.release = release
+        self.follows = True
+        self.forwards = True
+        self.flows = Flows(Wiring(), {}, {}, "")
+        self._taps = taps
+        self._nodes = nodes
+        self._linked = linked
+        self._seen_taps: Mapping[str, bool] = {}
+        self._open: frozenset[str] = frozenset()
+
+    def follow(self, south: South) -> None:
+        taps = dict(self._taps())
+        if self.flows is south.flows() and taps == self._seen_taps:
+            return
+        south.take(self.name, self.address, taps)
+        self.flows, self._seen_taps = south.flows(), taps
+        self._open = frozenset(uuid for uuid in taps if self._opens(uuid, has_guest=taps[uuid]))
+
+    def reboot(self) -> None:
+        """Lose all flows."""
+        self.flows, self._open = Flows(Wiring(), {}, {}, ""), frozenset()
+
+    def active_ports(self) -> list[str]:
+        """Return the UUIDs of the taps through which a guest sends and receives now."""
+        if not self.forwards or is_older(self.release, self.flows.release):
+            return []
+        return [
+            uuid for uuid, has_guest in self._taps().items() if has_guest and uuid in self._open
+        ]
+
+    def send(self, uuid: str, packet: Packet) -> set[Place]:
+        """Return the taps that get a packet which a guest sends through its own."""
+        if uuid not in self.active_ports():
+            return set()
+        port, switch = self._rows(uuid)
+        is_own = packet.mac in ("", port.mac) and packet.address in ("", port.address)
+        if port.guarded and not is_own:
+            return set()
+        places: set[Place] = set()
+        for other, target in self._targets(port.switch, packet.to).items():
+            claim = self.flows.claims.get(other, Claim())
+            port_key = None if packet.to == BROADCAST else target.key
+            for node in map(self._tunnel_to, (claim.node, claim.additional)):
+                if node is not None:
+                    places |= node._deliver(switch.key, port_key, packet)
+        return places - {Place(self.name, uuid)}
+
+    def dhcp(self, uuid: str) -> Lease | None:
+        """Return the answer to a guest's request, which its own node gives; None for silence."""
+        if uuid not in self.active_ports():
+            return None
+        port, switch = self._rows(uuid)
+        router = switch.gateway if port.routed else ""
+        return Lease(port.address, switch.subnet, router, switch.mtu, switch.dns)
+
+    def _opens(self, uuid: str, *, has_guest: bool) -> bool:
+        """Return whether a tap gets flows.
+
+        The destination of a migration waits for the announcement that a guest sends once, as it
+        arrives. A node that takes the port later blocks it until it is the port's first node.
+        """
+        claim = self.flows.claims.get(uuid, Claim())
+        if claim.additional == self.name:
+            return not has_guest or uuid in self._open
+        return claim.node == self.name
+
+    def _rows(self, uuid: str) -> tuple[SwitchPort, Switch]:
+        port = self.flows.wiring.ports[uuid]
+        return port, self.flows.wiring.switches[port.switch]
+
+    def _targets(self, switch: str, mac: str) -> dict[str, SwitchPort]:
+        """Return the ports for a MAC. Those that are not guarded get what no port is known for."""
+        ports = {u: port for u, port in self.flows.wiring.ports.items() if port.switch == switch}
+        known = {uuid: port for uuid, port in ports.items() if mac in (port.mac, BROADCAST)}
+        return known or {uuid: port for uuid, port in ports.items() if not port.guarded}
+
+    def _tunnel_to(self, name: str) -> Chassis | None:
+        """Return a node if it and this one know each other's address and can reach it."""
+        node = self._nodes.get(name)
+        if node is None or node is self:
+            return node
+        knows = self.flows.tunnels.get(name) == node.address
+        is_known = node.flows.tunnels.get(self.name) == self.address
+        return node if knows and is_known and self._linked(self.name, name) else None
+
+    def _deliver(self, switch_key: int, port_key: int | None, packet: Packet) -> set[Place]:
+        places = set()
+        for uuid in self.active_ports():
+            port, switch = self._rows(uuid)
+            is_allowed = not port.guarded or packet.to in (port.mac, BROADCAST)
+            if switch.key == switch_key and port_key in (None, port.key) and is_allowed:
+                places.add(Place(self.name, uuid))
+        return places

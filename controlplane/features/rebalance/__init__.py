@@ -1,0 +1,1 @@
+"""Implements rebalancing; see README.md."""

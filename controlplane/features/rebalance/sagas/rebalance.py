@@ -1,0 +1,288 @@
+"""Rebalances the cluster: plans once, then migrates VM after VM, each checked again at its turn.
+
+The journal has the plan and the state of each move, so a new leader goes on where the last one
+stopped. A move and its migration begin in one transaction and end in one. Each migration belongs
+to itself: whatever becomes of the run, it ends with its guest on one node. No undo moves a VM back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from controlplane.commands.rebalance_journal import FAILURES_MAX, OPEN, journal_of
+from controlplane.commands.vm.migration_queue import MigrationQueue, newcomer
+from controlplane.commands.vm.migrations import MOTIONLESS
+from controlplane.features.rebalance.commands.holds import why_over, why_paused
+from controlplane.features.rebalance.commands.moves import (
+    abandon_move,
+    begin_move,
+    defer_move,
+    drop_moves,
+    note_end,
+    note_pause,
+    note_plan,
+    waits_for_slot,
+    why_away,
+    why_void,
+    withdraw_move,
+)
+from controlplane.features.rebalance.commands.requests import has_place, why_no_room_needed
+from controlplane.features.rebalance.sagas.order import due_moves
+from controlplane.rules.situation import cpu_figures, situation_of
+from controlplane.sagas.context import (
+    Done,
+    Outcome,
+    Saga,
+    Step,
+    StepContext,
+    StepFailed,
+    Waits,
+    Writes,
+)
+from controlplane.sagas.migrate import MIGRATION
+from controlplane.scheduler.balance.plan import WARNINGS, plan_balance
+from controlplane.scheduler.balance.plans import Situation
+from controlplane.scheduler.balance.recheck import why_dropped
+from shared.errors import FieldError
+from shared.model import Node, Operation, Problem, Vm
+from shared.problems import problem
+from shared.rebalancing import REBALANCE, MoveState, PlannedMove, RebalanceJournal
+
+# Parameters.
+
+# An agent or libvirtd that is restarted is back within this time, and its migrations go on.
+AWAY_LIMIT = timedelta(seconds=60)
+# The scheduler places a VM within seconds once it fits, and a source deletes the copied disks
+# within minutes. After this the room is not kept from other VMs any longer.
+PLACE_LIMIT = timedelta(minutes=10)
+
+# Actions and undos, in the order of the steps.
+
+
+async def _plan(context: StepContext) -> Outcome:
+    """Plan in a thread, and write the moves into the journal."""
+    order = journal_of(context.operation).order
+    if _why_finished(context):
+        return Done(note_plan((), "", left_out=not order.for_vm))
+    if held := _held(context):
+        return held
+    situation = await _situation(context)
+    plan = await context.parts.offload(lambda: plan_balance(situation))
+    if order.for_vm and not plan.room_on and not _why_finished(context):
+        raise StepFailed(
+            _no_room(context, " ".join(plan.notes) or "no moves free enough of a node")
+        )
+    warnings = tuple(note for note in plan.notes if note in WARNINGS)
+    return Done(note_plan(plan.moves, plan.room_on, left_out=plan.left_out, warnings=warnings))
+
+
+async def _move(context: StepContext) -> Outcome:
+    """Begin or drop the next move, until all have ended."""
+    journal = journal_of(context.operation)
+    if journal.failures_in_a_row >= FAILURES_MAX:
+        raise StepFailed(_failed(journal))
+    finished, waiting = _why_finished(context), dict(_in_state(journal, MoveState.WAITING))
+    if finished and waiting:
+        reasons = dict.fromkeys(waiting, finished)
+        return Writes(drop_moves(reasons, left_out=not journal.order.for_vm))
+    if not finished and (why := _why_no_room_comes(context)):
+        raise StepFailed(_no_room(context, why))
+    if tended := _tend_migrations(context):
+        return tended
+    if not any(move.state in OPEN for move in journal.moves):
+        return Done(note_end) if finished or not journal.room_on else _await_place(context)
+    if not waiting:
+        return Waits("its last migrations are under way")
+    void = {at: why for at, move in waiting.items() if (why := why_void(context.state, move))}
+    return _held(context) or (Writes(drop_moves(void)) if void else await _begin_next(context))
+
+
+async def _let_finish(context: StepContext) -> Outcome:
+    """Drop the moves that wait, and wait for those under way."""
+    journal, error = journal_of(context.operation), context.operation.error
+    if waiting := dict(_in_state(journal, MoveState.WAITING)):
+        why = f"the run has ended early ({'' if error is None else error.title.lower()})"
+        return Writes(drop_moves(dict.fromkeys(waiting, why), left_out=True))
+    if tended := _tend_migrations(context):
+        return tended
+    if any(move.state in OPEN for move in journal.moves):
+        return Waits("its migrations must end first")
+    return Done(note_end)
+
+
+# The workflow.
+
+REBALANCING = Saga(
+    kind=REBALANCE,
+    steps=(
+        Step(name="plan", action=_plan, why="a plan changes nothing"),
+        # Guards against all that has changed since the plan: each move is checked against the
+        # cluster as it is, then in the transaction that requests it, and then by its migration.
+        Step(name="move", action=_move, undo=_let_finish),
+    ),
+)
+
+# The next move.
+
+
+def _held(context: StepContext) -> Outcome | None:
+    """Return what to do while nothing may be planned or begun; None if it may."""
+    why = why_paused(context.state.cluster(), _now(context))
+    if context.operation.notes != ((why,) if why else ()):
+        return Writes(note_pause(why))
+    if why:
+        return Waits(why)
+    unconnected = context.unconnected()
+    return Waits(f"{unconnected} may still connect") if unconnected else None
+
+
+async def _begin_next(context: StepContext) -> Outcome:
+    """Check the first move that has a slot and waits for no earlier one."""
+    moves, parts = journal_of(context.operation).moves, context.parts
+    if any(_is_unsettled(context, move, child) for _, move, child in _migrations(context)):
+        return Waits("a migration has yet to book its room, or to end")
+    queue = MigrationQueue(context.state, parts.limits)
+    for position, waits_for in due_moves(moves):
+        move = moves[position]
+        if queue.why_waits(newcomer(move.source), move.destination):
+            continue
+        why = await _check(context, move)
+        if not why:
+            steps, check = (MIGRATION.names, MIGRATION.no_return), parts.capacity.check_move
+            return Writes(begin_move(position, *steps, parts.limits, check))
+        if context.unconnected():
+            break  # The check has taken such a node for silent.
+        return Writes(defer_move(position, waits_for) if waits_for else drop_moves({position: why}))
+    return Waits("its moves wait for slots, or for earlier moves")
+
+
+async def _check(context: StepContext, move: PlannedMove) -> str:
+    situation = await _situation(context)
+    return await context.parts.offload(lambda: why_dropped(situation, move))
+
+
+async def _situation(context: StepContext) -> Situation:
+    order, parts = journal_of(context.operation).order, context.parts
+    figures = await cpu_figures(context.state, parts.cpu_use, order)
+    return situation_of(context.state, parts.capacity.planner(), order, _now(context), *figures)
+
+
+# Migrations under way.
+
+
+def _tend_migrations(context: StepContext) -> Outcome | None:
+    """Let go of a migration that hangs on a node, or that waits in the queue with its VM locked."""
+    for position, move, child in _migrations(context):
+        if _hangs(context, move):
+            return Writes(abandon_move(position, why_away(context.state, move)))
+        if waits_for_slot(child):
+            queue = MigrationQueue(context.state, context.parts.limits)
+            if context.operation.undoing or queue.describe(child.id):
+                return Writes(withdraw_move(position))
+    return None
+
+
+def _hangs(context: StepContext, move: PlannedMove) -> bool:
+    nodes = (context.state.find(Node, each) for each in (move.source, move.destination))
+    return any(node is not None and _is_long_away(context, node) for node in nodes)
+
+
+def _is_long_away(context: StepContext, node: Node) -> bool:
+    since = node.unheard_since
+    return since is not None and _now(context) - max(since, context.parts.since) > AWAY_LIMIT
+
+
+def _is_unsettled(context: StepContext, move: PlannedMove, child: Operation) -> bool:
+    """Return whether the next move would be judged without what a migration is about to record.
+
+    That is its VM's room on the destination, or its failure: an undo frees the slot before it ends.
+    """
+    vm = context.state.find(Vm, move.vm)
+    claim = None if vm is None else vm.status.migration
+    goes_well = claim is not None and claim.generation and claim.stage not in MOTIONLESS
+    if (goes_well and not child.undoing) or why_away(context.state, move):
+        return False
+    return _now(context) - child.updated_at <= AWAY_LIMIT
+
+
+def _migrations(context: StepContext) -> Iterator[tuple[int, PlannedMove, Operation]]:
+    for position, move in _in_state(journal_of(context.operation), MoveState.MOVING):
+        if (child := context.state.find(Operation, move.operation)) is not None:
+            yield position, move, child
+
+
+# The ends of a run.
+
+
+def _why_finished(context: StepContext) -> str:
+    """Return why a run needs no further move; empty while it does.
+
+    Raises StepFailed when the VM that it makes room for no longer wants any.
+    """
+    order = journal_of(context.operation).order
+    if not order.for_vm:
+        return why_over(context.state.cluster(), order, _now(context))
+    vm = context.state.find(Vm, order.for_vm)
+    if vm is not None and has_place(context.state, vm):
+        return f"{vm.name!r} has its place"
+    if why := "it was deleted" if vm is None else why_no_room_needed(context.state, vm):
+        raise StepFailed(problem("superseded", f"{_wanting(context)} needs no room now: {why}"))
+    return ""
+
+
+def _why_no_room_comes(context: StepContext) -> str:
+    """Return why the planned room will not be free; further moves would be in vain."""
+    journal = journal_of(context.operation)
+    if not journal.room_on:
+        return ""
+    for move in journal.moves:
+        vm = context.state.find(Vm, move.vm)
+        stays = vm is not None and vm.status.node == move.source and has_place(context.state, vm)
+        if stays and move.state in (MoveState.DROPPED, MoveState.FAILED):
+            return f"{move.name!r} did not move: {move.outcome}"
+    node = context.state.find(Node, journal.room_on)
+    if node is None or node.cordoned or _is_long_away(context, node):
+        return f"node {journal.room_on if node is None else node.name} takes no VMs at present"
+    return ""
+
+
+def _await_place(context: StepContext) -> Waits:
+    """Keep the room until the scheduler has given it to the order's VM. Raises StepFailed."""
+    if _now(context) - max(context.operation.updated_at, context.parts.since) > PLACE_LIMIT:
+        raise StepFailed(_no_room(context, "it still does not fit after the moves"))
+    return Waits(f"{_wanting(context)} has yet to get its place")
+
+
+def _no_room(context: StepContext, why: str) -> Problem:
+    return problem(
+        "room_not_made",
+        f"no room was made for {_wanting(context)}: {why.rstrip('.')}; novacron vm explain says "
+        "what it lacks",
+    )
+
+
+def _failed(journal: RebalanceJournal) -> Problem:
+    errors = tuple(
+        FieldError(f"/vms/{move.name}", "failed", move.outcome)
+        for _, move in _in_state(journal, MoveState.FAILED)
+    )
+    detail = (
+        f"{FAILURES_MAX} migrations in a row have failed, so no further one was begun: mend the "
+        "cause (novacron migration ls --state failed), and rebalance again"
+    )
+    return problem("rebalance_failed", detail, errors[-FAILURES_MAX:])
+
+
+def _wanting(context: StepContext) -> str:
+    vm_id = journal_of(context.operation).order.for_vm
+    vm = context.state.find(Vm, vm_id)
+    return vm_id if vm is None else repr(vm.name)
+
+
+def _in_state(journal: RebalanceJournal, state: MoveState) -> Iterator[tuple[int, PlannedMove]]:
+    return ((at, move) for at, move in enumerate(journal.moves) if move.state is state)
+
+
+def _now(context: StepContext) -> datetime:
+    return context.parts.clock.now()

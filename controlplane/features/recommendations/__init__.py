@@ -1,0 +1,1 @@
+"""Implements recommendations; see README.md."""

@@ -1,0 +1,1 @@
+"""Implements single sign-on; see README.md."""

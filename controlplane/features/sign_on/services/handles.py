@@ -1,0 +1,54 @@
+"""Seals the state of a sign-on into a text that its client keeps.
+
+So nothing is written before somebody has proved who they are, and any replica finishes what another
+has begun.
+"""
+
+from __future__ import annotations
+
+import base64
+from datetime import datetime
+
+from msgspec import Struct
+
+from controlplane.encryption import Sealed, available
+from controlplane.features.sign_on.client_secret import WHAT
+from controlplane.features.sign_on.commands.people import Joining
+from controlplane.features.sign_on.oidc import Secrets
+from controlplane.services.context import Context
+from shared.codec import pack, unpack
+from shared.errors import RecordUnreadable, SignOnRefused, Unavailable
+
+_OWNER = "a sign-on"
+
+
+class Begun(Struct, frozen=True, kw_only=True):
+    """A sign-on under way: in a browser it has a ``redirect_uri``, otherwise a ``device_code``."""
+
+    provider: str
+    browser: bool
+    secrets: Secrets
+    expires_at: datetime
+    redirect_uri: str = ""
+    device_code: str = ""
+    joining: Joining | None = None
+
+
+def handle_of(context: Context, begun: Begun) -> str:
+    """Return the text for the client. Raises Unavailable without a key file."""
+    sealed = available(context.encryptor, WHAT).seal(pack(begun), _OWNER)
+    return f"{sealed.key_id}.{base64.urlsafe_b64encode(sealed.data).decode()}"
+
+
+def begun_in(context: Context, handle: str) -> Begun:
+    """Return a sign-on that is still under way. Raises SignOnRefused, Unavailable."""
+    encryptor = available(context.encryptor, WHAT)
+    key_id, _, data = handle.partition(".")
+    try:
+        opened = encryptor.open(Sealed(key_id, base64.urlsafe_b64decode(data)), _OWNER)
+        begun = unpack(opened, Begun)
+    except (ValueError, RecordUnreadable, Unavailable):
+        raise SignOnRefused("this sign-on was not begun here: begin again") from None
+    if begun.expires_at <= context.clock.now():
+        raise SignOnRefused("the sign-on has taken too long: begin again")
+    return begun

@@ -1,0 +1,61 @@
+"""Ends the caller's second factor, which takes their own password or that of their directory."""
+
+from __future__ import annotations
+
+from controlplane.commands.identity.held_roles import needs_provider
+from controlplane.commands.identity.second_factor import EndSecondFactor
+from controlplane.features.sign_on.directory_names import plain_name
+from controlplane.features.sign_on.services.directories import person_in_directory
+from controlplane.services.conditional_write import ConditionalWrite
+from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.identity.accounts import USERS, UserView
+from controlplane.services.identity.own_account import own_user, proven_user
+from controlplane.services.resources.named_resources import item_after
+from controlplane.services.schemas.login_views import PasswordCheck
+from controlplane.services.scope import needs
+from shared.errors import Forbidden, SignOnRefused, WrongPassword
+from shared.identity import User
+from shared.sign_on import IdentityProvider
+
+
+@needs(Permission.ME_WRITE)
+async def end_own_second_factor(
+    context: Context, principal: Principal, check: PasswordCheck
+) -> UserView:
+    """Let the caller log in with the password alone.
+
+    Raises Forbidden, TooManyAttempts, ProviderFailed.
+    """
+    user = own_user(context, principal)
+    found = _directory_of(context, user) if needs_provider(user) else None
+    if found is None:
+        await proven_user(context, principal, check.password)
+    else:
+        assert isinstance(context.execute, ConditionalWrite), "it is the request of a client"
+        context, _ = context.execute.split()
+        await _check_at_directory(context, principal.address, user, *found, check.password)
+    command = EndSecondFactor(user_id=user.id, by=principal.author)
+    return item_after(context, USERS, await context.execute(command))
+
+
+def _directory_of(context: Context, user: User) -> tuple[IdentityProvider, str] | None:
+    """Return the first directory at which a user has logged in, and their name there."""
+    for login in user.logins:
+        provider = context.state.find(IdentityProvider, login.provider)
+        name = next(filter(None, map(plain_name, login.names)), None)
+        if provider is not None and name is not None:
+            return provider, name
+    return None
+
+
+async def _check_at_directory(
+    context: Context, address: str, user: User, provider: IdentityProvider, name: str, password: str
+) -> None:
+    try:
+        person = await person_in_directory(context, address, provider, name, password)
+    except (WrongPassword, SignOnRefused) as refused:
+        # A client would take their status for the end of its session.
+        raise Forbidden(f"{provider.name} refuses {name}: {refused}") from refused
+    login = user.login_at(provider.id)
+    if login is None or person.subject != login.subject:
+        raise Forbidden(f"{name} is now somebody else at {provider.name}: log in again")

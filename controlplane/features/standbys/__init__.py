@@ -1,0 +1,1 @@
+"""Implements standbys; see README.md."""

@@ -1,0 +1,219 @@
+"""Brings one copy of a VM's disks to its standby's node, and has that node tidy its files.
+
+Nothing is written before the copy is whole, and then one record. Whatever dies before that, the
+earlier copies and the marks of what has changed since the last one stay, and the next transfer has
+all. The leader's memory alone knows of a transfer: both agents clean up what a dead leader leaves.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+from msgspec import Struct
+
+from controlplane.features.standbys.commands.series import RecordCopy
+from controlplane.features.standbys.sagas.jobs import ask_standby_node
+from controlplane.reconcilers.term_parts import TermParts
+from controlplane.state import ClusterState
+from shared.errors import (
+    HypervisorError,
+    LeadershipLost,
+    NodeUnreachable,
+    NovacronError,
+    Overloaded,
+    StateConflict,
+)
+from shared.model import AttemptState, Node, Problem, Vm
+from shared.standby_orders import (
+    CaptureDisks,
+    EndCapture,
+    ReceiveCopy,
+    StandbyOrder,
+    StandbyWork,
+)
+from shared.standby_starts import StandbyJournal
+from shared.standbys import StandbyCopy, StandbySeries
+from shared.timeouts import TIMEOUT_FACTOR
+from shared.vault import Stage
+
+log = logging.getLogger("controlplane.reconcilers.standby.transfer")
+
+# Most transfers take a second or two, so nodes are asked often at first.
+POLL_FIRST_S = 0.05
+POLL_MAX_S = 1.0
+POLL_GROWTH = 1.3
+# Work that tells no progress for so long hangs in a pool or a link; a flush may take minutes.
+STALL_LIMIT_S = 300.0 * TIMEOUT_FACTOR
+# An agent that restarts has lost its work, but one that was only cut off for a moment has not.
+AWAY_LIMIT_S = 20.0 * TIMEOUT_FACTOR
+
+
+class WorkFailed(HypervisorError):
+    """A node has given its part of a transfer up."""
+
+    def __init__(self, problem: Problem) -> None:
+        super().__init__(problem.detail)
+        self.problem = problem
+
+
+class Interrupted(StateConflict):
+    """The VM or its series has changed, so that a transfer has to be repeated later."""
+
+
+class Transfer(Struct, frozen=True, kw_only=True):
+    """The records as they were when the transfer was decided. ``base`` is the copy that it goes on
+    from; without one, ``why_whole`` has the reason. ``keep`` copies count afterwards.
+    """
+
+    vm: Vm
+    source: Node
+    series: StandbySeries
+    destination: Node
+    base: StandbyCopy | None
+    why_whole: str
+    keep: int
+    mib_per_s: int
+
+
+def starts_from_copy(state: ClusterState, vm_id: str) -> bool:
+    """Return whether a VM's start from a copy is in progress, which needs the copies unchanged."""
+    sagas = (state.operations[each].record.saga for each in state.operation_ids_on(vm_id))
+    return any(isinstance(saga, StandbyJournal) for saga in sagas)
+
+
+async def send_copy(term: TermParts, transfer: Transfer) -> None:
+    """Make a copy and record it. Raises NovacronError."""
+    vm, base = transfer.vm, transfer.base
+    copy_id = term.ids.new("copy")
+    # Until the new copy counts, the next one has to go on from the last.
+    marks = () if base is None else (base.id,)
+    try:
+        copy = await _copy(term, transfer, copy_id)
+        await _record(term, RecordCopy(series_id=transfer.series.id, copy=copy, keep=transfer.keep))
+        marks = (copy.id,)
+    except LeadershipLost:
+        raise
+    except NovacronError:
+        await end_capture(term, vm, marks)
+        raise
+    await end_capture(term, vm, marks)
+
+
+async def end_capture(term: TermParts, vm: Vm, marks: tuple[str, ...]) -> None:
+    """Have a VM's node delete what it has captured; one that misses this does so by itself."""
+    order = EndCapture(vm=vm.id, domain_name=vm.domain_name, keep=marks)
+    try:
+        await finish(term, vm.status.node or "", order)
+    except NovacronError as error:
+        log.info("%s: its node has not ended its capture: %s", vm.name, error, extra={"vm": vm.id})
+
+
+async def finish(
+    term: TermParts, node_id: str, order: StandbyOrder, is_wanted: Callable[[], bool] = lambda: True
+) -> StandbyWork:
+    """Repeat an order until it is done. Raises WorkFailed, Interrupted, NodeUnreachable."""
+    loop = asyncio.get_running_loop()
+    pause_s, work = POLL_FIRST_S, StandbyWork(stage=Stage.WAITING)
+    heard_s = moved_s = loop.time()
+    while is_wanted():
+        try:
+            before, work = work, await ask_standby_node(term.sessions.ask, node_id, order)
+            heard_s = loop.time()
+            moved_s = moved_s if work.bytes_done == before.bytes_done else heard_s
+        except (NodeUnreachable, Overloaded):
+            if loop.time() - heard_s > AWAY_LIMIT_S:
+                raise
+        if work.stage is Stage.DONE:
+            return work
+        if work.problem is not None and work.stage is Stage.FAILED:
+            raise WorkFailed(work.problem)
+        if loop.time() - moved_s > STALL_LIMIT_S:
+            raise HypervisorError(f"nothing was copied for {STALL_LIMIT_S / 60:.0f} minutes")
+        await asyncio.sleep(pause_s)
+        pause_s = min(POLL_MAX_S, pause_s * POLL_GROWTH)
+    raise Interrupted("the VM or its standby has changed")
+
+
+async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCopy:
+    """Have the VM's node capture its disks, and the other one fetch them."""
+    vm, series, base = transfer.vm, transfer.series, transfer.base
+    attempt = vm.status.attempt
+    generation = attempt.generation if attempt and attempt.state is AttemptState.RUNNING else 0
+    began_at = term.clock.now()
+
+    def is_wanted() -> bool:
+        now, kept = term.state.find(Vm, vm.id), term.state.find(StandbySeries, series.id)
+        if now is None or kept is None or kept.superseded or kept.deleting:
+            return False
+        if starts_from_copy(term.state, vm.id):
+            return False
+        source = term.state.find(Node, now.status.node or "")
+        return source is not None and source.id == transfer.source.id and not source.is_off
+
+    had = set() if base is None else {(each.name, each.pool, each.volume) for each in base.disks}
+    capture = CaptureDisks(
+        vm=vm.id,
+        copy=copy_id,
+        domain_name=vm.domain_name,
+        generation=generation,
+        spec=vm.spec,
+        disks=vm.disks,
+        peer=transfer.destination.name,
+        base="" if base is None else base.id,
+        based=tuple(d.name for d in series.disks if (d.name, d.pool, d.volume) in had),
+    )
+    captured = await finish(term, transfer.source.id, capture, is_wanted)
+    assert captured.offer is not None, "captured files are offered"
+    receive = ReceiveCopy(
+        vm=vm.id,
+        series=series.id,
+        copy=copy_id,
+        base=capture.base,
+        disks=series.disks,
+        captured=captured.captured,
+        peer=transfer.source.name,
+        offer=captured.offer,
+        mib_per_s=transfer.mib_per_s,
+    )
+    keeping = asyncio.create_task(_keep_offered(term, transfer.source.id, capture))
+    try:
+        received = await finish(term, transfer.destination.id, receive, is_wanted)
+    finally:
+        keeping.cancel()
+    whys = (each.why_whole for each in captured.captured if each.why_whole)
+    return StandbyCopy(
+        id=copy_id,
+        at=began_at,
+        disks=series.disks,
+        generation=vm.status.generation,
+        change=vm.disks.change,
+        at_rest=not generation,
+        why_whole=transfer.why_whole or next(whys, ""),
+        sent_bytes=received.bytes_total,
+        took_s=round((term.clock.now() - began_at).total_seconds(), 3),
+    )
+
+
+async def _keep_offered(term: TermParts, node_id: str, capture: CaptureDisks) -> None:
+    """Repeat a capture's order until cancelled: its node ends one that no leader asks for."""
+    while True:
+        await asyncio.sleep(AWAY_LIMIT_S / 4)
+        try:
+            await ask_standby_node(term.sessions.ask, node_id, capture)
+        except NovacronError as error:
+            log.info("%s: its captured files may be gone: %s", capture.vm, error)
+
+
+async def _record(term: TermParts, command: RecordCopy) -> None:
+    """Commit until the outcome is known: only then may a node delete anything."""
+    while True:
+        try:
+            return await term.applier.submit(command)
+        except LeadershipLost:
+            raise
+        except NovacronError as error:
+            if not error.retryable:
+                raise
+        await asyncio.sleep(POLL_MAX_S)

@@ -1,0 +1,143 @@
+"""Starts a VM from a copy of its standby: the node confirms the copy, then one commit binds it."""
+
+from __future__ import annotations
+
+import itertools
+from datetime import timedelta
+
+from controlplane.commands.sagas import note, unchanged
+from controlplane.commands.transaction import Transaction
+from controlplane.features.standbys.commands.starts import (
+    STANDBY_START,
+    Confirmed,
+    journal_of,
+    start_from,
+    strike_copy,
+    why_no_start,
+)
+from controlplane.features.standbys.sagas.jobs import ask_standby_node, pools_of
+from controlplane.sagas.context import (
+    Done,
+    Outcome,
+    Saga,
+    Step,
+    StepContext,
+    StepFailed,
+    Waits,
+    Writes,
+)
+from controlplane.sagas.vault_work import look_again
+from shared.errors import DiskMissing, NovacronError, StateConflict
+from shared.model import AttemptState, Node, Power, Vm
+from shared.problems import problem, problem_of
+from shared.standby_orders import ConfirmCopy
+from shared.standbys import StandbySeries
+from shared.timeouts import TIMEOUT_FACTOR
+from shared.vault import Stage
+from shared.volumes import Volume
+
+# An agent that restarts is back by then.
+BEGIN_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
+# The leader ends the attempts and migrations of a node within moments of the proof that it is off.
+SETTLE_LIMIT = timedelta(seconds=5)
+# Most guests run within seconds. The VM has its new disks, whatever keeps this one from running.
+START_LIMIT = timedelta(minutes=5) * TIMEOUT_FACTOR
+# Any node that shares the pool salvages a disk within seconds, but there may be none.
+SALVAGE_LIMIT = timedelta(seconds=15) * TIMEOUT_FACTOR
+
+
+async def _switch(context: StepContext) -> Outcome:
+    """Have the standby's node confirm the copy, and bind the VM to it."""
+    operation, journal = context.operation, journal_of(context.operation)
+    if journal.is_missing:
+        why = "the standby's node lacks a file of this copy: try another one (novacron vm explain)"
+        raise StepFailed(problem(DiskMissing.code, why))
+    vm, stored = (
+        context.state.find(Vm, operation.target),
+        context.state.get(StandbySeries, journal.series),
+    )
+    copies = () if stored is None else stored.record.copies
+    copy = next((each for each in copies if each.id == journal.copy), None)
+    node = None if vm is None else context.state.find(Node, vm.status.node or "")
+    if vm is None or node is None or stored is None or copy is None:
+        raise StepFailed(problem("not_found", "the copy was deleted meanwhile"))
+    if why := why_no_start(vm, node):
+        raise StepFailed(problem(StateConflict.code, why))
+    series = stored.record
+    order = ConfirmCopy(
+        vm=vm.id,
+        series=series.id,
+        revision=stored.revision,
+        copy=copy.id,
+        disks=copy.disks,
+        pools=pools_of(series),
+    )
+    try:
+        work = await ask_standby_node(context.nodes.ask, series.node, order)
+        if work.stage is Stage.DONE:
+            confirmed = Confirmed(series, work.chains, work.other_files)
+            effect = start_from(confirmed, context.parts.capacity.check_standby)
+            # The engine would repeat a refused commit until the deadline, and tell no reason.
+            effect(Transaction(context.state, _DraftIds(), context.parts.clock.now()), operation)
+            return Done(effect)
+    except NovacronError as error:
+        if context.is_over_limit(BEGIN_LIMIT if error.retryable else SETTLE_LIMIT):
+            raise StepFailed(problem_of(error)) from error
+        return await look_again(str(error))
+    if work.stage is not Stage.FAILED:
+        return await look_again("the standby's node is ending its work on the copies")
+    fault = work.problem or problem("hypervisor", "the standby's node gives no reason")
+    if fault.code == DiskMissing.code:
+        return Writes(strike_copy)
+    if fault.retryable and not context.is_over_limit(BEGIN_LIMIT):
+        return await look_again(fault.detail)
+    raise StepFailed(fault)
+
+
+async def _nothing(context: StepContext) -> Outcome:
+    return Done(unchanged)
+
+
+async def _run(context: StepContext) -> Outcome:
+    """Wait until the guest runs, and its old disks in shared pools can be attached."""
+    vm = context.state.find(Vm, context.operation.target)
+    if vm is None or vm.deleting or vm.spec.power is Power.STOPPED:
+        return Done(unchanged)
+    if vm.status.attempt is not None and vm.status.attempt.state is AttemptState.RUNNING:
+        if _awaits_salvage(context, vm) and not context.is_over_limit(SALVAGE_LIMIT):
+            return await look_again("its old disks in shared pools are being salvaged")
+        return Done(unchanged)
+    if context.is_over_limit(START_LIMIT):
+        why = "" if vm.status.fault is None else f" ({vm.status.fault.detail})"
+        return Done(note(f"it has the copy as its disks, but its guest does not run yet{why}"))
+    return Waits("the guest is starting")
+
+
+def _awaits_salvage(context: StepContext, vm: Vm) -> bool:
+    """Return whether an old disk in a shared pool cannot be attached yet."""
+    for left in vm.status.salvaged:
+        volume, node = context.state.find(Volume, left.volume), context.state.find(Node, left.node)
+        is_pending = volume is not None and volume.salvage is not None and volume.salvage.tops
+        if volume and node and is_pending and volume.pool in node.shared_pools:
+            return True
+    return False
+
+
+STARTING_FROM_STANDBY = Saga(
+    kind=STANDBY_START,
+    steps=(
+        # Guards against a node that returns and a copy that changes: the transaction checks both.
+        Step(name="switch", action=_switch, undo=_nothing, no_return=True),
+        Step(name="run", action=_run, why="the VM has its new disks in any case"),
+    ),
+)
+
+
+class _DraftIds:
+    """Makes the ids of a transaction that is never committed."""
+
+    def __init__(self) -> None:
+        self._numbers = itertools.count()
+
+    def new(self, kind: str) -> str:
+        return f"{kind}-{next(self._numbers)}"

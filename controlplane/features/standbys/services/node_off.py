@@ -1,0 +1,76 @@
+"""Plans the proof that a node is off: which VMs would start from copies, and what they lose."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.commands.node.fencing import FENCE
+from controlplane.commands.node.node_off import ConfirmOff
+from controlplane.features.standbys.commands.starts import disk_notes
+from controlplane.features.standbys.services.copies import standby_for
+from controlplane.features.standbys.services.start_checks import check_nodes, why_refused
+from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.dry_run import dry_run
+from controlplane.services.node.fencing import fence_request
+from controlplane.services.placement.plans import plan_view, planned_vm
+from controlplane.services.revisions import cluster_revision
+from controlplane.services.schemas.views import PlannedVm, PlanView
+from controlplane.services.scope import find_node, needs
+from shared.model import Node, Power, Vm
+from shared.standby_rules import KeptCopy, copies_elsewhere, missing_time, why_not_by_itself
+from shared.standby_words import missing_words
+
+START = "start from standby"
+WAIT = "wait"
+
+
+@needs(Permission.NODES_WRITE)
+async def plan_confirm_off(context: Context, principal: Principal, reference: str) -> PlanView:
+    """Return the node's VMs that have copies elsewhere. Raises what ``confirm_off`` raises."""
+    node, revision = find_node(context, reference).record, cluster_revision(context.state)
+    await dry_run(context, ConfirmOff(node_id=node.id, by=principal.author))
+    return plan_view("node.confirm_off", await _with_copies(context, node), revision)
+
+
+@needs(Permission.NODES_WRITE)
+async def plan_fence(context: Context, principal: Principal, reference: str) -> PlanView:
+    """Return the node's VMs that have copies elsewhere. Raises what ``fence_node`` raises."""
+    node, revision = find_node(context, reference).record, cluster_revision(context.state)
+    await dry_run(context, fence_request(node, principal.author))
+    return plan_view(FENCE, await _with_copies(context, node), revision)
+
+
+def planned_start(context: Context, vm: Vm, own: Node, kept: KeptCopy) -> PlannedVm:
+    """Return a VM's start from a copy, with the time and the disks that would be missing."""
+    copy, there = kept.copy, context.state.find(Node, kept.series.node)
+    missing = missing_time(copy, vm, own, context.clock.now())
+    snapshots = ", and its snapshots would stay behind" if vm.disks.snapshots else ""
+    lost = f"{missing_words(copy.at, copy.at + missing)} would be missing{snapshots}"
+    return replace(
+        planned_vm(context, vm, START, None),
+        target=kept.series.node,
+        target_name=None if there is None else there.name,
+        missing_s=missing.total_seconds(),
+        notes=(lost, *disk_notes(vm, own, copy)),
+    )
+
+
+async def _with_copies(context: Context, node: Node) -> tuple[PlannedVm, ...]:
+    checks, state = await check_nodes(context, (node,)), context.state
+    found = []
+    for stored in state.vms_on(node.id):
+        vm, series = stored.record, state.standby_series_of(stored.record.id)
+        copies = copies_elsewhere(series, vm)
+        if vm.status.node != node.id or vm.deleting or not copies:
+            continue
+        planned = planned_start(context, vm, node, copies[-1])
+        lost, *on_disks = planned.notes
+        refused = why_refused(state, checks.get(vm.id), sees_nodes=True)
+        manual = why_not_by_itself(standby_for(state, vm), vm, node, series, context.clock.now())
+        if manual := "it is stopped" if vm.spec.power is Power.STOPPED else manual:
+            lost = f"{manual}; after novacron standby start {vm.name}, {lost}"
+        if refused or manual:
+            notes = tuple(filter(None, (refused, lost, *on_disks)))
+            planned = replace(planned, action=WAIT, notes=notes)
+        found.append(planned)
+    return tuple(found)

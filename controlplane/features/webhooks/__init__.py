@@ -1,0 +1,1 @@
+"""Implements webhooks and sinks; see README.md."""

@@ -1,0 +1,80 @@
+"""Defines the interface by which events reach webhooks."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from controlplane.features.alerts.port import DeliveryFailed
+
+# The hosts that a tenant's webhook may have; None for the cluster's own, which has those of alerts.
+Hosts = tuple[str, ...] | None
+
+
+class NotTaken(DeliveryFailed):
+    """A receiver has not taken a message. ``status`` is that of its answer; 0 without one.
+
+    ``is_reached``: the message was sent, so it may itself be the cause. The text of a tenant's
+    webhook is for the tenant's users.
+    """
+
+    status = 0
+    is_reached = False
+
+    def __init__(
+        self,
+        why: str,
+        *,
+        status: int = 0,
+        is_reached: bool = False,
+        pause_s: float = 0.0,
+        is_gone: bool = False,
+    ) -> None:
+        super().__init__(why, pause_s=pause_s, is_gone=is_gone)
+        self.status = status
+        self.is_reached = is_reached or status > 0
+
+
+class WebhookLine(Protocol):
+    """Connections to one URL that stay open; each message under way has one for itself."""
+
+    async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
+        """Return when the receiver has taken a message, signed with each key. Raises NotTaken."""
+        ...
+
+    async def probe(self) -> None:
+        """Check the URL, open a connection, and close it. Raises NotTaken."""
+        ...
+
+    def close(self) -> None: ...
+
+
+class WebhookWire(Protocol):
+    """The webhooks that a replica may send to."""
+
+    def url_fault(self, url: str, hosts: Hosts) -> str:
+        """Return why nothing may be sent to a URL, and what to change; empty if it may."""
+        ...
+
+    def line(self, url: str, hosts: Hosts) -> WebhookLine:
+        """Return a line, which connects when it is used, and checks the URL then."""
+        ...
+
+
+class NoWebhooks:
+    """Implements both for a replica that reaches nothing."""
+
+    def url_fault(self, url: str, hosts: Hosts) -> str:
+        return ""
+
+    def line(self, url: str, hosts: Hosts) -> WebhookLine:
+        return self
+
+    async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
+        raise NotTaken("this replica sends to no webhooks")
+
+    async def probe(self) -> None:
+        raise NotTaken("this replica sends to no webhooks")
+
+    def close(self) -> None:
+        """It has no connection."""

@@ -1,0 +1,87 @@
+"""Defines what all senders of subscriptions have in common."""
+
+from __future__ import annotations
+
+import abc
+from collections.abc import Callable
+
+from msgspec import Struct
+
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
+from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
+from controlplane.features.webhooks.port import WebhookWire
+from controlplane.features.webhooks.reconcilers.feed import Feed, Selects
+from controlplane.features.webhooks.reconcilers.outage import Outage
+from controlplane.features.webhooks.sink_port import NoSinks, SinkWire
+from controlplane.reconcilers.term_parts import TermParts
+from controlplane.store.history_reader import HistoryReader
+from shared.webhooks import (
+    POSITIONS,
+    Backlog,
+    Position,
+    Positions,
+    Subscription,
+    Trouble,
+    position_of,
+)
+
+
+class Outside(Struct, frozen=True, kw_only=True):
+    """What senders need beside their term. ``console`` returns the URL for links."""
+
+    reader: HistoryReader
+    webhooks: WebhookWire
+    cell: str
+    console: Callable[[], str]
+    sinks: SinkWire = NoSinks()
+
+
+class Sender(abc.ABC):
+    """Sends one turn of a subscription. It writes nothing: ``SendEvents`` asks it each second."""
+
+    def __init__(
+        self, term: TermParts, outside: Outside, subscription: Subscription, selects: Selects
+    ) -> None:
+        self.term = term
+        self.outside = outside
+        self.id = subscription.id
+        self.turn = subscription.turn
+        start = position_of(subscription, term.state.find(Positions, POSITIONS))
+        self.feed = Feed(term.state, outside.reader, term.clock, selects, start)
+        self.outage = Outage(term.clock, self.backlog().trouble)
+        self._record_type = type(subscription)
+        self._has_delivered = False
+
+    @abc.abstractmethod
+    async def run(self) -> None:
+        """Send until cancelled, and close all connections then."""
+
+    @abc.abstractmethod
+    def position(self) -> Position:
+        """Return from where another leader would have to go on."""
+
+    def backlog(self) -> Backlog:
+        return self.term.state.find(Backlog, self.id) or Backlog(id=self.id)
+
+    def delivered(self) -> None:
+        """Note that the receiver has taken a message."""
+        self._has_delivered = True
+        self.outage.taken()
+
+    def trouble(self) -> Trouble | None:
+        return self.outage.trouble()
+
+    def outcomes(self) -> NoteOutcomes:
+        """Return what is not recorded yet."""
+        state = self.term.state
+        record = state.find(self._record_type, self.id)
+        if record is None or record.is_confirmed:
+            # Only a later delivery counts after a failed test.
+            self._has_delivered = False
+        confirms = self._has_delivered and has_level(state, TOPOLOGY_LEVEL)
+        return NoteOutcomes(
+            subscription=self.id, turn=self.turn, trouble=self.trouble(), confirms=confirms
+        )
+
+    def recorded(self, outcomes: NoteOutcomes) -> None:  # noqa: B027
+        """Take note that some outcomes are committed."""

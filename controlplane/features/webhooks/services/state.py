@@ -1,0 +1,129 @@
+"""Says whether a webhook or a sink gets its messages, and how far behind it is."""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+from collections.abc import AsyncIterator
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
+from controlplane.features.alerts.port import DeliveryFailed
+from controlplane.features.webhooks.commands.deliveries import NoteFailedTest
+from controlplane.features.webhooks.services.selection import kinds_for
+from controlplane.services.conditional_write import ConditionalWrite
+from controlplane.services.context import Context
+from controlplane.state import ClusterState
+from controlplane.store.history import time_of
+from shared.errors import NovacronError
+from shared.event_kinds import unmatched_terms
+from shared.webhooks import POSITIONS, REFUSED_MAX, Backlog, Positions, Subscription, position_of
+
+# The leader notes positions once a second, so every subscription is a moment behind.
+BEHIND_MIN = timedelta(seconds=5)
+# A chat collects events for 10 s, and a log server confirms them after 20 s.
+BEHIND_PHASE_AFTER = timedelta(minutes=1)
+
+
+class DeliveryPhase(enum.StrEnum):
+    """WORKING: the receiver has taken a message, and nothing has failed since. UNCONFIRMED: it has
+    taken none since its creation, a failed test, or the end of all earlier secrets. BEHIND: nothing
+    fails, but entries have waited for a minute. NO_MATCH: no entry can pass the filter of kinds.
+    DOWN: the receiver takes nothing, and is asked again and again. GONE: it has answered 410, and
+    gets nothing until a test reaches it. STOPPED: new messages wait, since 100 are refused.
+    """
+
+    WORKING = "working"
+    UNCONFIRMED = "unconfirmed"
+    BEHIND = "behind"
+    NO_MATCH = "no_match"
+    DOWN = "down"
+    GONE = "gone"
+    STOPPED = "stopped"
+
+
+class DeliveryView(Struct, frozen=True, kw_only=True):
+    """``since``, ``why`` and the receiver's last HTTP ``status`` describe a failure, or are null.
+
+    ``behind_since`` is the time of the oldest entry that waits; null if none has for five seconds.
+    ``refused`` messages wait for another try, and ``replays`` were asked for again. The receiver
+    has asked to get nothing before ``quiet_until``. ``warnings`` name probable mistakes in the
+    settings, such as a kind that matches nothing.
+    """
+
+    phase: DeliveryPhase
+    since: datetime | None
+    why: str | None
+    status: int | None
+    behind_since: datetime | None
+    refused: int
+    replays: int
+    quiet_until: datetime | None
+    warnings: tuple[str, ...] = ()
+
+
+def delivery_view(state: ClusterState, subscription: Subscription, now: datetime) -> DeliveryView:
+    backlog = state.find(Backlog, subscription.id) or Backlog(id=subscription.id)
+    trouble, behind_since = backlog.trouble, _behind_since(state, subscription, now)
+    phase, since, why, status = DeliveryPhase.WORKING, None, None, 0
+    unmatched = _unmatched_kinds(subscription)
+    if unmatched and len(unmatched) == len(subscription.kinds):
+        phase, why, unmatched = DeliveryPhase.NO_MATCH, "; ".join(unmatched), ()
+    elif trouble is not None:
+        phase = DeliveryPhase.GONE if trouble.is_gone else DeliveryPhase.DOWN
+        since, why, status = trouble.since, trouble.why, trouble.status
+    elif backlog.refused >= REFUSED_MAX:
+        last = next(each for each in reversed(backlog.retries) if each.tries)
+        phase, since, status = DeliveryPhase.STOPPED, behind_since, last.status
+        why = f"{backlog.refused} messages are refused; the last one: {last.why}"
+    elif not subscription.is_confirmed and has_level(state, TOPOLOGY_LEVEL):
+        phase = DeliveryPhase.UNCONFIRMED
+    elif behind_since is not None and now - behind_since >= BEHIND_PHASE_AFTER:
+        phase = DeliveryPhase.BEHIND
+    return DeliveryView(
+        phase=phase,
+        since=since,
+        why=why,
+        status=status or None,
+        behind_since=behind_since,
+        refused=backlog.refused,
+        replays=len(backlog.retries) - backlog.refused,
+        quiet_until=None if trouble is None else trouble.quiet_until,
+        warnings=unmatched,
+    )
+
+
+@contextlib.asynccontextmanager
+async def recording_failure(context: Context, subscription: Subscription) -> AsyncIterator[None]:
+    """Record that a test has failed, if the block raises DeliveryFailed."""
+    try:
+        yield
+    except DeliveryFailed:
+        # Not under the request's idempotency key: a repeated request has to test again. If the
+        # commit fails, the receiver's error is still the one to report.
+        with contextlib.suppress(NovacronError):
+            if has_level(context.state, TOPOLOGY_LEVEL):
+                if isinstance(context.execute, ConditionalWrite):
+                    context, _ = context.execute.split()
+                await context.execute(NoteFailedTest(subscription=subscription.id))
+        raise
+
+
+def _unmatched_kinds(subscription: Subscription) -> tuple[str, ...]:
+    if not subscription.kinds:
+        return ()
+    return tuple(why for _, why in unmatched_terms(subscription.kinds, kinds_for(subscription)))
+
+
+def _behind_since(
+    state: ClusterState, subscription: Subscription, now: datetime
+) -> datetime | None:
+    position = position_of(subscription, state.find(Positions, POSITIONS))
+    if position.seq >= state.last_seq:
+        return None
+    # In a quiet cell, the position has the time of an entry from long before the next one.
+    following = state.history.get(position.seq + 1)
+    since = position.at if following is None else time_of(following)
+    return since if now - since >= BEHIND_MIN else None

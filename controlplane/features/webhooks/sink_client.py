@@ -1,0 +1,44 @@
+"""Opens the stream of a sink, and tests whether a sink can be sent to."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator
+from datetime import datetime
+
+from controlplane.encryption import Encryptor
+from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.sink_messages import EVENT, position_in, syslog_message
+from controlplane.features.webhooks.sink_port import SinkWire, StreamLine
+from controlplane.features.webhooks.sink_secret import sink_password
+from shared.errors import NovacronError
+from shared.event_sinks import EventSink, SinkType
+
+
+@contextlib.asynccontextmanager
+async def open_stream(
+    wire: SinkWire, encryptor: Encryptor | None, sink: EventSink
+) -> AsyncIterator[StreamLine]:
+    """Yield a connection to a sink's stream. Raises NotTaken."""
+    try:
+        password = sink_password(encryptor, sink)
+    except NovacronError as error:
+        raise NotTaken(f"this replica cannot read the sink's password: {error}") from error
+    line = await wire.stream(sink, password)
+    try:
+        yield line
+    finally:
+        await line.close()
+
+
+async def try_sink(
+    wire: SinkWire, encryptor: Encryptor | None, sink: EventSink, cell: str, now: datetime
+) -> None:
+    """Send a log server a message; check a stream, which gets none. Raises NotTaken."""
+    if sink.type is SinkType.NATS:
+        async with open_stream(wire, encryptor, sink) as stream:
+            position_in(await stream.end(), cell, sink)
+        return
+    with contextlib.closing(await wire.syslog(sink.url)) as line:
+        await line.send([syslog_message(EVENT, now, cell, "test", {"sink": sink.name})])
+        await line.finish()

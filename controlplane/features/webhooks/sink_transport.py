@@ -1,0 +1,107 @@
+"""Connects to log servers and to NATS.
+
+URL and address are checked for each connection, which goes to an address that has passed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import importlib
+import os
+import ssl
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from controlplane.features.alerts.settings import AlertSettings
+from controlplane.features.alerts.webhook import CONNECT_LIMIT_S, TIME_LIMIT_S
+from controlplane.features.webhooks.lookups import NameLookups, Resolver, system_resolver
+from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.sink_port import StreamLine, SyslogLine
+from controlplane.features.webhooks.sink_urls import SinkRefused, SinkUrl, is_loopback, sink_target
+from controlplane.features.webhooks.syslog_connection import TcpSyslog
+from controlplane.http_client import is_usable, tls_trusting
+from shared.event_sinks import EventSink
+
+Line = TypeVar("Line")
+
+
+class NetworkSinks:
+    """Implements ``SinkWire``. Raises ConfigInvalid if the file of CAs cannot be read."""
+
+    def __init__(self, settings: AlertSettings, resolver: Resolver = system_resolver) -> None:
+        self._settings = settings
+        self._tls = tls_trusting(settings.ca, "/alerts/ca", "of alerts")
+        self._lookups = NameLookups(resolver)
+
+    def url_fault(self, url: str) -> str:
+        try:
+            sink_target(url, self._settings)
+        except SinkRefused as refused:
+            return str(refused)
+        return ""
+
+    async def syslog(self, url: str) -> SyslogLine:
+        return await self._connect(url, TcpSyslog.connect)
+
+    async def stream(self, sink: EventSink, password: str) -> StreamLine:
+        # The client of NATS is loaded only for a sink, and not on the event loop.
+        await asyncio.to_thread(importlib.import_module, "nats")
+        from controlplane.features.webhooks.jetstream import JetStream
+
+        return await self._connect(sink.url, JetStream(sink, password).connect)
+
+    async def _connect(
+        self, url: str, connect: Callable[[SinkUrl, str, ssl.SSLContext | None], Awaitable[Line]]
+    ) -> Line:
+        try:
+            target = sink_target(url, self._settings)
+        except SinkRefused as refused:
+            raise NotTaken(f"the URL cannot be used: {refused}") from refused
+        why = ""
+        for address in await self._addresses(target):
+            try:
+                async with asyncio.timeout(CONNECT_LIMIT_S):
+                    return await connect(target, address, self._tls if target.has_tls else None)
+            except OSError as error:
+                why = _why(target, error)
+                if isinstance(error, ssl.SSLError):
+                    break
+        raise NotTaken(why)
+
+    async def _addresses(self, target: SinkUrl) -> list[str]:
+        try:
+            async with asyncio.timeout(TIME_LIMIT_S):
+                found = await self._lookups.addresses(target.host)
+        except OSError as error:
+            why = error.strerror or str(error) or "the resolver does not answer"
+            raise NotTaken(f"the name {target.host} cannot be looked up: {why}") from error
+        usable = [each for each in found if is_usable(target.host, each)]
+        if not usable:
+            raise NotTaken(
+                f"the name {target.host} means {', '.join(found)}, an address that only the "
+                "replica's machine or its network segment has: use that address in the URL, and "
+                "in hosts of [alerts], if it is meant"
+            )
+        if not (target.has_tls or all(map(is_loopback, usable))):
+            raise NotTaken(f"the name {target.host} leads away from loopback: use 127.0.0.1")
+        return usable
+
+
+def _why(target: SinkUrl, error: OSError) -> str:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return (
+            f"the certificate of {target.origin} is not trusted ({error.verify_message}): give the "
+            "server a valid one, or name the file with its CA as ca in [alerts] of the replicas' "
+            "configuration"
+        )
+    if isinstance(error, ssl.SSLError):
+        return (
+            f"TLS with {target.origin} fails ({error.reason}): check that it has TLS at this port"
+        )
+    if isinstance(error, TimeoutError):
+        return (
+            f"{target.origin} does not answer: check firewalls, and that a {target.type.value} "
+            f"server {'with' if target.has_tls else 'without'} TLS has this port"
+        )
+    cause = os.strerror(error.errno) if error.errno else "it has ended the connection"
+    return f"{target.origin} cannot be reached: {cause}"

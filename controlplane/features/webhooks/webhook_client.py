@@ -1,0 +1,71 @@
+"""Posts messages to one webhook, as its record and the cluster's settings are at that moment."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from controlplane.encryption import Encryptor
+from controlplane.features.webhooks.port import Hosts, NotTaken, WebhookLine, WebhookWire
+from controlplane.features.webhooks.secrets import WebhookSecret, secret_of
+from controlplane.state import ClusterState
+from shared.codec import to_json
+from shared.errors import NovacronError
+from shared.webhooks import Webhook
+
+
+def hosts_for(state: ClusterState, tenant: str) -> Hosts:
+    """Return the hosts to which the webhooks of a tenant, or the cluster's own, may send."""
+    cluster = state.cluster()
+    if not tenant:
+        return None
+    return () if cluster is None else cluster.webhooks.hosts
+
+
+def message_id(cell: str, event_id: str) -> str:
+    """Return the header ``webhook-id``, in which Standard Webhooks allows no dot."""
+    return f"{cell}-{event_id.replace('.', '-')}"
+
+
+def standard_body(kind: str, at: datetime, data: object) -> bytes:
+    return to_json({"type": kind, "timestamp": at, "data": data})
+
+
+class WebhookClient:
+    """Its owner closes it."""
+
+    def __init__(self, state: ClusterState, wire: WebhookWire, encryptor: Encryptor | None) -> None:
+        self._state = state
+        self._wire = wire
+        self._encryptor = encryptor
+        self._secret: tuple[bytes, WebhookSecret] | None = None
+        self._line: tuple[Hosts, WebhookLine] | None = None
+
+    async def post(self, webhook: Webhook, now: datetime, name: str, body: bytes) -> None:
+        """Return when the receiver has taken the message with the id ``name``. Raises NotTaken."""
+        keys = self._opened(webhook).keys(webhook, now)
+        await self._line_to(webhook).post(keys, name, body)
+
+    async def probe(self, webhook: Webhook) -> None:
+        """Do all that a message needs, up to the connection. Raises NotTaken."""
+        await self._line_to(webhook).probe()
+
+    def close(self) -> None:
+        if self._line is not None:
+            self._line[1].close()
+            self._line = None
+
+    def _line_to(self, webhook: Webhook) -> WebhookLine:
+        secret, hosts = self._opened(webhook), hosts_for(self._state, webhook.tenant)
+        if self._line is None or self._line[0] != hosts:
+            self.close()
+            self._line = hosts, self._wire.line(secret.url, hosts)
+        return self._line[1]
+
+    def _opened(self, webhook: Webhook) -> WebhookSecret:
+        if self._secret is None or self._secret[0] != webhook.secret:
+            try:
+                self._secret = webhook.secret, secret_of(self._encryptor, webhook)
+            except NovacronError as error:
+                why = "the replica that sends lacks the key of this webhook's secret"
+                raise NotTaken(why if webhook.tenant else f"{why}: {error}") from error
+        return self._secret[1]

@@ -1,1 +1,0 @@
-"""The ledger of what VMs and volumes have held: its days, their files, and who keeps them."""

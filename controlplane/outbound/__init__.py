@@ -1,1 +1,0 @@
-"""The ports by which events leave a replica, and their adapters."""

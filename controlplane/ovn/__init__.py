@@ -1,1 +1,0 @@
-"""Carries overlay networks: OVN's databases, which the leader writes from the records."""

@@ -1,1 +1,0 @@
-"""Pure rules: which VMs and volumes hold more, or less, than they need."""

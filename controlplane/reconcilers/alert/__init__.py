@@ -1,1 +1,0 @@
-"""Reconcilers for alerts."""

@@ -1,1 +1,0 @@
-"""Keeps the dates by which hardware has to be ordered, for their alert."""

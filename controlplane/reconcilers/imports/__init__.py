@@ -1,1 +1,0 @@
-"""Watches the old guests of imports."""

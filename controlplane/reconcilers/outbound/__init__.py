@@ -1,1 +1,0 @@
-"""Sends history to webhooks and sinks, on the leader."""

@@ -1,1 +1,0 @@
-"""Keeps OVN in line with the records, and records what it does."""

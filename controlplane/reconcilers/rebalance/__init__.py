@@ -1,1 +1,0 @@
-"""Loops that recommend and begin rebalancings by the settings ``rebalance.…``."""

@@ -1,1 +1,0 @@
-"""Use cases about price lists, costs and budgets."""

@@ -1,1 +1,0 @@
-"""Serves forecasts of the cluster's room."""

@@ -1,1 +1,0 @@
-"""Serves import sources and imports."""

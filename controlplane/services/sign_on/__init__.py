@@ -1,1 +1,0 @@
-"""Serves identity providers, and logs their people and programs in."""

@@ -1,1 +1,0 @@
-"""Speaks to identity providers: those of OpenID Connect, and directories."""
