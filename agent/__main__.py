@@ -39,17 +39,17 @@ from agent.telemetry.node_sampler import NodeSampler
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader
-from shared.addresses import host_and_port
-from shared.clock import Clock, SystemClock
-from shared.config import load_config
-from shared.daemon import Verb, VerbFunctions, run_daemon
-from shared.executor import Offload, ThreadOffload
-from shared.log import set_log_level, set_up_logging
-from shared.machine_addresses import in_url, listening_at, reachable_at, without_port
-from shared.reload import Reload
-from shared.systemd import Systemd
-from shared.tasks import run_until_asked_to_stop
-from shared.tls import TlsMaterial, load_material
+from shared.runtime.clock import Clock, SystemClock
+from shared.runtime.config import load_config
+from shared.runtime.daemon import Verb, VerbFunctions, run_daemon
+from shared.runtime.executor import Offload, ThreadOffload
+from shared.runtime.log import set_log_level, set_up_logging
+from shared.runtime.reload import Reload
+from shared.runtime.systemd import Systemd
+from shared.runtime.tasks import run_until_asked_to_stop
+from shared.text.addresses import host_and_port
+from shared.text.machine_addresses import in_url, listening_at, reachable_at, without_port
+from shared.transport.tls import TlsMaterial, load_material
 from shared.version import VERSION
 
 log = logging.getLogger(__name__)

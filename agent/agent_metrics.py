@@ -9,7 +9,7 @@ from agent.telemetry.figures import AgentFigures, DomainFigures
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader
-from shared.units import MIB
+from shared.text.units import MIB
 from shared.version import VERSION
 
 

@@ -18,7 +18,7 @@ from agent.fence import Fence
 from agent.files.fetcher import FileFetcher
 from agent.files.offers import FileOffers
 from agent.files.orders import FileOrders
-from agent.files.resting import RestingVms
+from agent.files.stopped_vms import RestingVms
 from agent.guest.console_streams import ConsoleStreams, DialConsole
 from agent.guest.monitor import GuestMonitor
 from agent.guest.uefi_variables import UefiKeeper
@@ -50,7 +50,7 @@ from agent.storage.image_fetch import ImagePorts
 from agent.storage.stopped_merges import StoppedMerges
 from agent.vm.reconciler import VmReconciler
 from agent.workqueue import WorkQueue
-from shared.backup_orders import (
+from shared.messages.backup_orders import (
     BackupOrder,
     EndFetching,
     EndSending,
@@ -58,14 +58,14 @@ from shared.backup_orders import (
     FollowDisks,
     SendDisks,
 )
-from shared.executor import Offload
-from shared.protocol import (
+from shared.messages.protocol import (
     ImageProgress,
     MigrationProgress,
     QueryKind,
     TelemetryHello,
     VmReport,
 )
+from shared.runtime.executor import Offload
 
 
 class GuestPorts(Struct, frozen=True):

@@ -15,8 +15,8 @@ from typing import Protocol
 
 import msgpack
 
-from shared.durable_files import sync_directory
 from shared.errors import RecordUnreadable
+from shared.runtime.durable_files import sync_directory
 
 # The most that an interrupted append can leave: records are a tenth of it. More is damage.
 TORN_BYTES_MAX = 4096

@@ -13,8 +13,8 @@ from typing import Any
 
 import msgspec
 
-from shared.attachments import Port
-from shared.cloud_init import Seed
+from shared.parts.attachments import Port
+from shared.records.cloud_init import Seed
 
 # cloud-init finds the seed by this file-system label.
 _LABEL = "cidata"

@@ -9,11 +9,11 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from shared.config import Address, BareAddress, LogLevel
 from shared.errors import ConfigInvalid, FieldError
-from shared.ids import looks_like_id
-from shared.machine_addresses import address_fault
-from shared.names import Name
+from shared.runtime.config import Address, BareAddress, LogLevel
+from shared.runtime.ids import looks_like_id
+from shared.text.machine_addresses import address_fault
+from shared.text.names import Name
 
 PciAddress = Annotated[
     str,

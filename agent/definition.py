@@ -5,11 +5,11 @@ from __future__ import annotations
 from agent.cloud_init import seed_image
 from agent.hypervisor.ovn_faults import cannot_connect
 from agent.hypervisor.port import DomainDefinition, Hypervisor
+from shared.derived.vm_properties import ports_of
 from shared.errors import HypervisorError
-from shared.images import ImageOrder
-from shared.protocol import Desired
-from shared.spec_parts import Cdrom
-from shared.vm_properties import ports_of
+from shared.messages.protocol import Desired
+from shared.parts.spec_parts import Cdrom
+from shared.records.images import ImageOrder
 
 
 def definition_of(desired: Desired, generation: int) -> DomainDefinition:

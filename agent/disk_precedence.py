@@ -14,9 +14,9 @@ import logging
 from collections.abc import Callable, Iterator
 
 from agent.workqueue import WorkQueue
-from shared.protocol import Desired, Intent
-from shared.standby_orders import CaptureDisks
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.messages.protocol import Desired, Intent
+from shared.messages.standby_orders import CaptureDisks
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 

@@ -29,12 +29,12 @@ from agent.ovn_host import OvnHost, daemon_pid
 from agent.pci_devices import PCI_DIR, VFIO_FILE, find_faults
 from agent.relay.files import BOOT_ID_FILE
 from agent.relay.settings import QEMU_SOCKETS_DIR
-from shared.clock import SystemClock
+from shared.derived.findings import Finding, Verdict, failed, lines, unchecked, warning, well, worst
 from shared.errors import ConfigInvalid
-from shared.findings import Finding, Verdict, failed, lines, unchecked, warning, well, worst
-from shared.inventory import HugePageFacts
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.virtualization import KVM, REMEDIES, KvmFinding
+from shared.parts.inventory import HugePageFacts
+from shared.parts.virtualization import KVM, REMEDIES, KvmFinding
+from shared.runtime.clock import SystemClock
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # Both answer at once if their machine works.
 CONNECT_LIMIT_S = 3.0 * TIMEOUT_FACTOR

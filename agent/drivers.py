@@ -17,8 +17,8 @@ from agent.hypervisor.standbys import StandbyDisks
 from agent.kvm.state import known_finding, probe_file
 from agent.libvirt.driver import LibvirtDriver
 from agent.libvirt.settings import LibvirtSettings
-from shared.clock import Clock
-from shared.virtualization import KvmFinding
+from shared.parts.virtualization import KvmFinding
+from shared.runtime.clock import Clock
 
 
 class Driver(Hypervisor, Protocol):

@@ -18,12 +18,12 @@ from msgspec.structs import replace
 from agent.append_log import AppendLog
 from agent.hypervisor.definitions import ForeignFile
 from agent.state_dir import writing_state
-from shared.codec import pack, unpack
-from shared.disk_moves import DiskMove, MovedFile
+from shared.derived.vm_properties import disk_of_file
 from shared.errors import StaleRevision, StaleTerm
-from shared.executor import Offload
 from shared.model import Term
-from shared.vm_properties import disk_of_file
+from shared.parts.disk_moves import DiskMove, MovedFile
+from shared.runtime.codec import pack, unpack
+from shared.runtime.executor import Offload
 
 log = logging.getLogger(__name__)
 

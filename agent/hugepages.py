@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from shared.inventory import HugePageFacts
+from shared.parts.inventory import HugePageFacts
 
 HUGEPAGES_DIR = Path("/sys/kernel/mm/hugepages")
 MOUNTS_FILE = Path("/proc/self/mounts")

@@ -7,7 +7,7 @@ import platform
 from msgspec import Struct
 
 from agent.hypervisor.port import Hypervisor
-from shared.inventory import Inventory, MigrationFacts, VersionFacts
+from shared.parts.inventory import Inventory, MigrationFacts, VersionFacts
 
 
 class NodeFacts(Struct, frozen=True, kw_only=True):

@@ -7,10 +7,7 @@ from msgspec.structs import replace
 from agent.hypervisor.disk_plan import chain_of
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Caution, Hypervisor, MigrationEnd
-from shared.attachments import PoolFile
-from shared.migration import EndState, MigrationStage
-from shared.protocol import Desired, MigrationOrder, MigrationRole
-from shared.vm_properties import (
+from shared.derived.vm_properties import (
     all_files,
     arrives_paused,
     files_of,
@@ -18,6 +15,9 @@ from shared.vm_properties import (
     is_inherited,
     written_files,
 )
+from shared.journals.migration import EndState, MigrationStage
+from shared.messages.protocol import Desired, MigrationOrder, MigrationRole
+from shared.parts.attachments import PoolFile
 
 # The destination reads the same domain state differently from the source.
 AS_DESTINATION: dict[EndState, EndState] = {

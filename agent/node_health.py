@@ -11,9 +11,9 @@ import logging
 
 from agent.hypervisor.port import Hypervisor
 from shared.errors import HypervisorError, SwitchUnavailable
-from shared.node_faults import NodeFaultKind, ReportedFault
-from shared.ovn import OvnFacts
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.parts.node_faults import NodeFaultKind, ReportedFault
+from shared.parts.ovn import OvnFacts
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 

@@ -20,8 +20,8 @@ from pathlib import Path
 
 from agent.config import OvnConfig
 from agent.hypervisor.ovn_faults import OvnFault, is_switch_down
-from shared.ovn import INTEGRATION_BRIDGE
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.parts.ovn import INTEGRATION_BRIDGE
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 

@@ -60,19 +60,19 @@ from controlplane.telemetry.point_files import PointFolder
 from controlplane.telemetry.prometheus_query import PrometheusQuery
 from controlplane.telemetry.stalls import watch_stalls
 from controlplane.telemetry.windows import Windows
-from shared.addresses import host_and_port
-from shared.clock import Clock, SystemClock
-from shared.config import load_config
-from shared.daemon import run_daemon
-from shared.executor import ThreadOffload
-from shared.log import set_log_level, set_up_logging
-from shared.machine_addresses import listening_at
 from shared.relay.credentials import TlsFiles
-from shared.reload import Reload
-from shared.systemd import Systemd
-from shared.tasks import run_until_asked_to_stop
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tls import load_material
+from shared.runtime.clock import Clock, SystemClock
+from shared.runtime.config import load_config
+from shared.runtime.daemon import run_daemon
+from shared.runtime.executor import ThreadOffload
+from shared.runtime.log import set_log_level, set_up_logging
+from shared.runtime.reload import Reload
+from shared.runtime.systemd import Systemd
+from shared.runtime.tasks import run_until_asked_to_stop
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.text.addresses import host_and_port
+from shared.text.machine_addresses import listening_at
+from shared.transport.tls import load_material
 from shared.version import VERSION
 
 log = logging.getLogger(__name__)

@@ -44,12 +44,12 @@ from controlplane.replica_images import ImageDependencies, ReplicaImages
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.console_tickets import ConsoleTickets
 from controlplane.services.context import Consoles, Context, Leadership
-from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.node import admission
 from controlplane.services.passwords import Passwords
 from controlplane.services.public_urls import public_url_or
 from controlplane.services.refusals import Refusals
+from controlplane.services.snapshot_cache import Snapshots
 from controlplane.services.vm.consoles import ask_serial, take_picture
 from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.sessions.console_streams import ConsoleStreams
@@ -74,15 +74,15 @@ from controlplane.telemetry.health import HealthFigures, HealthSources
 from controlplane.telemetry.node_loads import NodeLoads
 from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.windows import WINDOW_S
-from shared.admission import Issued, Renewal
-from shared.alerts import Alert
-from shared.codec import pack
-from shared.coordination import LeaderKey, Replica
 from shared.errors import NovacronError
-from shared.history_entries import FinishedOperation, HistoryEntry
-from shared.ids import IdSource
+from shared.messages.protocol import ImageProgress, MigrationProgress
 from shared.model import Cluster, Node, Operation, Record, Term, Vm
-from shared.protocol import ImageProgress, MigrationProgress
+from shared.records.admission import Issued, Renewal
+from shared.records.alerts import Alert
+from shared.records.coordination import LeaderKey, Replica
+from shared.records.history_entries import FinishedOperation, HistoryEntry
+from shared.runtime.codec import pack
+from shared.runtime.ids import IdSource
 
 log = logging.getLogger(__name__)
 

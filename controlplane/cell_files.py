@@ -38,13 +38,13 @@ from msgspec import Struct
 
 from controlplane import pki, tokens
 from controlplane.encryption import new_key_line
-from shared import durable_files
-from shared.clock import Clock
 from shared.errors import FieldError, ValidationFailed
-from shared.ids import IdSource, new_cell
 from shared.model import ApiKey
-from shared.text_files import read_text
-from shared.tls import Identity, ProcessRole
+from shared.runtime import durable_files
+from shared.runtime.clock import Clock
+from shared.runtime.ids import IdSource, new_cell
+from shared.text.text_files import read_text
+from shared.transport.tls import Identity, ProcessRole
 
 ADMIN = "admin"
 SEALING_KEYS = "sealing.keys"

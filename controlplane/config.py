@@ -16,8 +16,8 @@ from controlplane.scheduler.request import SchedulerSettings
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.store.port import ETCD_QUOTA_BYTES
 from controlplane.telemetry.prometheus_query import PrometheusSettings
-from shared.config import Address, LogLevel, Url
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.config import Address, LogLevel, Url
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 DEFAULT_CONFIG = Path("/etc/novacron/controlplane.toml")
 

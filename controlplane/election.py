@@ -23,9 +23,6 @@ from msgspec.structs import replace
 
 from controlplane.store import keys
 from controlplane.store.port import KeyValue, Store
-from shared.clock import Clock
-from shared.codec import pack, unpack
-from shared.coordination import LeaderKey
 from shared.errors import (
     LeadershipLost,
     NovacronError,
@@ -33,6 +30,9 @@ from shared.errors import (
     ReleaseTooNew,
     ReleaseTooOld,
 )
+from shared.records.coordination import LeaderKey
+from shared.runtime.clock import Clock
+from shared.runtime.codec import pack, unpack
 
 log = logging.getLogger(__name__)
 

@@ -23,7 +23,7 @@ from msgspec import Struct
 
 from controlplane.tokens import random_bytes
 from shared.errors import RecordUnreadable, Unavailable
-from shared.text_files import read_text
+from shared.text.text_files import read_text
 
 KEY_BYTES = 32
 # Nonce of AES-GCM. A data key is used once; a key-encryption key may encrypt 2^32 texts before the

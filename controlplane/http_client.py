@@ -14,9 +14,9 @@ from pathlib import Path
 import httptools
 from msgspec import Struct
 
-from shared import client_tls
 from shared.errors import ConfigInvalid, Disconnected, FieldError, SourceFailed
-from shared.units import KIB
+from shared.text.units import KIB
+from shared.transport import client_tls
 
 PORTS = {"https": 443, "http": 80}
 

@@ -13,10 +13,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
 
 from controlplane import pki
-from shared.admission import REQUEST_BYTES_MAX, Issued, IssuedToVault, Renewal
-from shared.clock import Clock
 from shared.errors import FieldError, ValidationFailed
-from shared.tls import Identity, ProcessRole
+from shared.records.admission import REQUEST_BYTES_MAX, Issued, IssuedToVault, Renewal
+from shared.runtime.clock import Clock
+from shared.transport.tls import Identity, ProcessRole
 
 # Nothing renews it: ``novacron doctor`` says in time that the vault has to join again.
 VAULT_LIFETIME = pki.LEAF_LIFETIME
@@ -47,7 +47,7 @@ class NodePlan(CertificatePlan, frozen=True, kw_only=True):
 
 
 class Trust(Struct, frozen=True):
-    """The CAs that nodes trust, as PEM: see ``shared.admission.Issued``."""
+    """The CAs that nodes trust, as PEM: see ``shared.records.admission.Issued``."""
 
     ca: bytes
     agents_ca: bytes

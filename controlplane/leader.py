@@ -79,7 +79,7 @@ from controlplane.reconcilers.cluster.deadlines import ExpireOperations
 from controlplane.reconcilers.cluster.history import TrimCopiedHistory
 from controlplane.reconcilers.cluster.idempotency import ForgetOldKeys
 from controlplane.reconcilers.cluster.recovery import Recover
-from controlplane.reconcilers.identity.key_ends import WatchKeyEnds
+from controlplane.reconcilers.identity.key_expiry import WatchKeyEnds
 from controlplane.reconcilers.identity.logins import ForgetOldLogins, RotateSigningKeys
 from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.reconcilers.node.fencing import FenceSilentNodes
@@ -89,11 +89,11 @@ from controlplane.reconcilers.node.lost_vms import RestartLostVms
 from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
 from controlplane.reconcilers.node.node_reboots import EndLostAttempts
 from controlplane.reconcilers.placement.capacity import Capacity
-from controlplane.reconcilers.placement.free_vms import SeekOtherNodes
+from controlplane.reconcilers.placement.cooldowns import EndRests
 from controlplane.reconcilers.placement.own_reboots import ArmReboots
 from controlplane.reconcilers.placement.placement import PlaceVms
-from controlplane.reconcilers.placement.rests import EndRests
 from controlplane.reconcilers.placement.starts import PermitStarts
+from controlplane.reconcilers.placement.unpinned_vms import SeekOtherNodes
 from controlplane.reconcilers.resources.image_release import ReleaseImages
 from controlplane.reconcilers.resources.temporary_snapshots import DropTemporarySnapshots
 from controlplane.reconcilers.resources.volumes import DeleteVolumes
@@ -112,13 +112,13 @@ from controlplane.store.applier import Applier
 from controlplane.store.informer import Informer
 from controlplane.store.port import Store
 from controlplane.telemetry.exporter import Metrics
-from shared.busy_moments import CpuUse, NoCpuUse
-from shared.clock import Clock
+from shared.derived.busy_moments import CpuUse, NoCpuUse
 from shared.errors import LeadershipLost, NoLeader, NovacronError
-from shared.executor import Offload
-from shared.ids import IdSource
+from shared.messages.protocol import ImageProgress, MigrationProgress, Query
 from shared.model import ApiKey, Cluster, Term
-from shared.protocol import ImageProgress, MigrationProgress, Query
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
+from shared.runtime.ids import IdSource
 
 log = logging.getLogger(__name__)
 

@@ -27,10 +27,7 @@ from controlplane.sessions.peer_messages import CommandResult, ForwardedCommand,
 from controlplane.store import keys
 from controlplane.store.etcd_pool import connect
 from controlplane.tokens import digest, new_token
-from shared.clock import Clock
-from shared.codec import unpack
-from shared.config import load_config
-from shared.coordination import Replica
+from shared.derived.problems import error_of
 from shared.errors import (
     ConfigInvalid,
     FieldError,
@@ -39,12 +36,15 @@ from shared.errors import (
     TextUnreadable,
     Unavailable,
 )
-from shared.ids import IdSource
-from shared.machine_addresses import in_url
 from shared.model import ApiKey
-from shared.problems import error_of
-from shared.text_files import read_text
-from shared.tls import TlsMaterial, load_material
+from shared.records.coordination import Replica
+from shared.runtime.clock import Clock
+from shared.runtime.codec import unpack
+from shared.runtime.config import load_config
+from shared.runtime.ids import IdSource
+from shared.text.machine_addresses import in_url
+from shared.text.text_files import read_text
+from shared.transport.tls import TlsMaterial, load_material
 
 # The port for agents and replicas, unless a replica's configuration has another.
 AGENTS_PORT = 8444

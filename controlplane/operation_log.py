@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 
 from shared.model import Operation, OperationState
-from shared.tracing import fields_of
+from shared.runtime.tracing import fields_of
 
 log = logging.getLogger(__name__)
 

@@ -19,7 +19,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from msgspec import Struct
 
 from shared.errors import FieldError, ValidationFailed
-from shared.tls import Identity, ProcessRole
+from shared.transport.tls import Identity, ProcessRole
 
 _COMMON_NAME_MAX = 64
 CA_LIFETIME = timedelta(days=3653)

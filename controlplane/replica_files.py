@@ -18,11 +18,11 @@ from controlplane.encryption import KeyRing, read_key_file
 from controlplane.issuer import Issuer, Trust
 from controlplane.leader import Bootstrap
 from controlplane.store.etcd_grpc import EtcdTls
-from shared.clock import Clock
 from shared.errors import ConfigInvalid, FieldError, TextUnreadable, ValidationFailed
 from shared.model import ApiKey, Cluster
-from shared.text_files import read_text
-from shared.tls import load_material
+from shared.runtime.clock import Clock
+from shared.text.text_files import read_text
+from shared.transport.tls import load_material
 
 R = TypeVar("R", Cluster, ApiKey)
 

@@ -11,7 +11,7 @@ from controlplane.images.files import ImageFiles
 from controlplane.images.settings import ImageSettings
 from controlplane.images.sources import Fetch, ImageSources
 from controlplane.reconcilers.resources.image_imports import ImageImports
-from controlplane.reconcilers.resources.image_keeping import KeepImages
+from controlplane.reconcilers.resources.image_sync import KeepImages
 from controlplane.services.context import Execute
 from controlplane.sessions.image_streams import ImageStreams
 from controlplane.sessions.leader_link import PeerCall
@@ -19,10 +19,10 @@ from controlplane.sessions.peer_images import PeerImages
 from controlplane.state import ClusterState
 from controlplane.store import keys
 from controlplane.telemetry.progress import ProgressBoard, ProgressFrame
-from shared.clock import Clock
-from shared.executor import Offload
-from shared.ids import created_at_of
-from shared.images import Image
+from shared.records.images import Image
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
+from shared.runtime.ids import created_at_of
 
 
 class ReplicaImagePorts(Struct, frozen=True):

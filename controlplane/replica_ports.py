@@ -37,8 +37,8 @@ from controlplane.telemetry.cpu_week import WeekFiles
 from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.windows import Windows
-from shared.clock import Clock
-from shared.executor import Offload, inline
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload, inline
 
 
 class ReplicaSettings(Struct, frozen=True, kw_only=True):

@@ -30,8 +30,6 @@ from controlplane.replica_files import (
 )
 from controlplane.store.etcd_pool import connect
 from controlplane.store.history import History
-from shared.clock import Clock
-from shared.config import load_config
 from shared.errors import (
     ConfigInvalid,
     FieldError,
@@ -39,9 +37,11 @@ from shared.errors import (
     RestoreRefused,
     StoreUnavailable,
 )
-from shared.executor import inline
-from shared.ids import IdSource
 from shared.model import Cluster
+from shared.runtime.clock import Clock
+from shared.runtime.config import load_config
+from shared.runtime.executor import inline
+from shared.runtime.ids import IdSource
 
 
 class RestoreRequest(Struct, frozen=True, kw_only=True):

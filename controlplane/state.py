@@ -15,24 +15,16 @@ from msgspec import Struct
 
 from controlplane.record_history import RecordHistory
 from controlplane.record_kinds import IDENTITY, LISTED, NAMED, OTHERS, RESOURCES
-from shared.admission import Admission, JoinToken
-from shared.cloud_init import SealedSeed, SshKey
-from shared.flavors import Flavor
-from shared.history_entries import HistoryEntry
-from shared.idempotency import IdempotencyRecord
-from shared.identity import (
-    Share,
-    Tenant,
+from shared.derived.quotas import (
+    COUNTED,
+    NOTHING,
+    UNLIMITED,
+    Amounts,
+    added,
+    amounts_of,
+    subtracted,
 )
-from shared.images import Image, ImageState
-from shared.model import ApiKey, AttemptState, Cluster, Node, Operation, Power, Record, Vm
-from shared.names import normal_name
-from shared.networks import Network
-from shared.placement_policies import PlacementPolicy
-from shared.quotas import COUNTED, NOTHING, UNLIMITED, Amounts, added, amounts_of, subtracted
-from shared.standbys import StandbySeries
-from shared.templates import Template
-from shared.vm_properties import (
+from shared.derived.vm_properties import (
     held_addresses,
     images_of,
     is_watched,
@@ -41,8 +33,24 @@ from shared.vm_properties import (
     ovn_nics,
     ports_of,
 )
-from shared.vm_sizes import CommonSizes, SizeCounts
-from shared.volumes import Volume
+from shared.derived.vm_sizes import CommonSizes, SizeCounts
+from shared.model import ApiKey, AttemptState, Cluster, Node, Operation, Power, Record, Vm
+from shared.parts.placement_policies import PlacementPolicy
+from shared.records.admission import Admission, JoinToken
+from shared.records.cloud_init import SealedSeed, SshKey
+from shared.records.flavors import Flavor
+from shared.records.history_entries import HistoryEntry
+from shared.records.idempotency import IdempotencyRecord
+from shared.records.identity import (
+    Share,
+    Tenant,
+)
+from shared.records.images import Image, ImageState
+from shared.records.networks import Network
+from shared.records.standbys import StandbySeries
+from shared.records.templates import Template
+from shared.records.volumes import Volume
+from shared.text.names import normal_name
 
 R = TypeVar("R", bound=Record)
 K = TypeVar("K")

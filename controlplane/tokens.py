@@ -13,7 +13,7 @@ import secrets
 from msgspec import Struct
 
 from shared.errors import Unauthenticated
-from shared.ids import base32hex
+from shared.runtime.ids import base32hex
 
 PREFIX = "nck"
 SECRET_BITS = 256

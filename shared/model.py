@@ -17,11 +17,16 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import force_setattr
 
-from shared.adoption import Adoption
-from shared.attachments import DiskOrigin, DiskState, Port
-from shared.backup_work import BackupClaim
-from shared.balancer_status import BalancerStatus
-from shared.cluster_settings import (
+from shared.errors import FieldError
+from shared.journals.backups import BackupClaim
+from shared.journals.imports import OldSelf
+from shared.journals.kinds import Journal
+from shared.journals.migration import Leftover, MigrationClaim
+from shared.journals.standby_starts import SalvagedOn, StandbyStart
+from shared.parts.adoption import Adoption
+from shared.parts.attachments import DiskOrigin, DiskState, Port
+from shared.parts.balancer_status import BalancerStatus
+from shared.parts.cluster_settings import (
     AuditSettings,
     BackupSlots,
     ForecastSettings,
@@ -33,26 +38,19 @@ from shared.cluster_settings import (
     SignOnSettings,
     WebhookSettings,
 )
-from shared.cpu_models import CpuModel, CpuSettings
-from shared.errors import FieldError
-from shared.failed_starts import FailedStarts
-from shared.guest_requests import GuestRequest
-from shared.hardware import HardwareSpec, NicSlot
-from shared.import_work import OldSelf
-from shared.inventory import Inventory
-from shared.mac_addresses import MacText, plain_mac
-from shared.migration import Leftover, MigrationClaim
-from shared.names import Labels, Name, OneLine
-from shared.next_size import EarlierSize, NextSize
-from shared.nic_places import NicPlaces
-from shared.node_faults import NodeFault, NodeFaultKind
-from shared.node_power import NodeLossSettings, NodeOff, NodePower, ended_boot
-from shared.open_enum import OpenEnum
-from shared.ovn import OvnService
-from shared.rebalance_settings import RebalanceSettings
-from shared.restores import NodeRecovery, Restored, Unproven
-from shared.saga_journals import Journal
-from shared.spec_parts import (
+from shared.parts.cpu_models import CpuModel, CpuSettings
+from shared.parts.failed_starts import FailedStarts
+from shared.parts.guest_requests import GuestRequest
+from shared.parts.hardware import HardwareSpec, NicSlot
+from shared.parts.inventory import Inventory
+from shared.parts.next_size import EarlierSize, NextSize
+from shared.parts.nic_places import NicPlaces
+from shared.parts.node_faults import NodeFault, NodeFaultKind
+from shared.parts.node_power import NodeLossSettings, NodeOff, NodePower, ended_boot
+from shared.parts.ovn import OvnService
+from shared.parts.rebalance_settings import RebalanceSettings
+from shared.parts.restores import NodeRecovery, Restored, Unproven
+from shared.parts.spec_parts import (
     CDROMS_MAX,
     DEVICES_MAX,
     HOT_PLUG_PORTS,
@@ -72,8 +70,10 @@ from shared.spec_parts import (
     Sockets,
     Vcpus,
 )
-from shared.standby_starts import SalvagedOn, StandbyStart
-from shared.taints import Taint
+from shared.parts.taints import Taint
+from shared.text.mac_addresses import MacText, plain_mac
+from shared.text.names import Labels, Name, OneLine
+from shared.text.open_enum import OpenEnum
 
 # Level 2 (0.2.0): sagas, migration claims, leftovers. Level 3 (0.4.0): images, volumes, networks.
 # Level 4 (0.5.0): CPU models, CDs, hot-plug ports, power devices, tenants and accounts. Level 5
@@ -111,7 +111,7 @@ class ObservedPower(OpenEnum):
 
 
 class VmPhase(OpenEnum):
-    """The phase shown to users; ``shared.states.vm_phase`` derives it from the record."""
+    """The phase shown to users; ``shared.derived.states.vm_phase`` derives it from the record."""
 
     PENDING = "Pending"
     STARTING = "Starting"

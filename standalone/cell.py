@@ -18,8 +18,8 @@ from cryptography import x509
 from msgspec import Struct
 
 from controlplane.cell_files import SEALING_KEYS, CellFiles
-from shared import durable_files
-from shared.clock import SystemClock
+from shared.runtime import durable_files
+from shared.runtime.clock import SystemClock
 from shared.version import VERSION
 from standalone.layout import AGENT_USER, MEMBER_USER, REPLICA_USER, Layout
 from standalone.ports import LOOPBACK

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from shared.findings import Finding, failed
+from shared.derived.findings import Finding, failed
 
 CPU_FILE = Path("/proc/cpuinfo")
 # Those of x86-64-v2, which numpy needs, as Linux names them.

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from controlplane.cli.core.context import ClientContext, config_path, load_config, remember
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 from standalone.programs import as_user
 
 CONTEXT = "local"

@@ -5,12 +5,12 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from shared import timeouts
+from shared.runtime import timeouts
 from standalone.cell import KEYS, QUOTA_BYTES, Record
 from standalone.layout import AGENT_USER, MEMBER_USER, REPLICA_USER, Layout
-from standalone.needs import SYSTEM_PATH
 from standalone.ports import LOOPBACK
 from standalone.programs import Program
+from standalone.requirements import SYSTEM_PATH
 
 # The port on which etcd members of a larger cell reach each other.
 PEERS_PORT = 2380

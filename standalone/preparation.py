@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 import standalone
 from controlplane.cli.core.errors import CliError
-from shared.findings import Finding, Verdict, lines, worst
+from shared.derived.findings import Finding, Verdict, lines, worst
 from shared.version import VERSION, release_of
-from standalone import needs
+from standalone import requirements
 from standalone.cell import PortNumbers, Record, make_cell, read_record
 from standalone.cpu import cpu
 from standalone.layout import SERVICES, Layout, is_installed, unit_file
@@ -57,16 +57,18 @@ def prepare(layout: Layout, wishes: Wishes, warn: Callable[[str], None]) -> Reco
 
 def refuse_proxmox(layout: Layout) -> None:
     """Raise CliError for a new cell on a host of Proxmox VE, before anything is written."""
-    if read_record(layout) is None and (findings := list(needs.proxmox(needs.SYSTEM_PATH))):
+    if read_record(layout) is None and (
+        findings := list(requirements.proxmox(requirements.SYSTEM_PATH))
+    ):
         raise CliError("this machine cannot run a cell\n" + "\n".join(lines(findings)))
 
 
 def _examine(layout: Layout, record: Record) -> Iterator[Finding]:
     yield from cpu()
-    yield from needs.packages(needs.SYSTEM_PATH)
-    yield from needs.libvirt(needs.LIBVIRT_SOCKET)
+    yield from requirements.packages(requirements.SYSTEM_PATH)
+    yield from requirements.libvirt(requirements.LIBVIRT_SOCKET)
     ports = record.ports
-    yield from needs.ports(
+    yield from requirements.ports(
         {
             "API": ports.api,
             "agents": ports.agents,
@@ -76,7 +78,7 @@ def _examine(layout: Layout, record: Record) -> Iterator[Finding]:
             "etcd's peers": ports.member + 1,
         }
     )
-    yield from needs.room((layout.data_dir, layout.member_dir, layout.log_dir))
+    yield from requirements.room((layout.data_dir, layout.member_dir, layout.log_dir))
 
 
 def _refuse_others(layout: Layout, before: Record | None) -> None:

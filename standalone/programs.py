@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Struct
 
 from controlplane.cli.core.errors import CliError
-from shared.units import MIB
+from shared.text.units import MIB
 
 Say = Callable[[str], None]
 

@@ -14,14 +14,14 @@ from pathlib import Path
 
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.terminal import Terminal
-from shared import durable_files, timeouts
-from standalone.admitting import admit
+from shared.runtime import durable_files, timeouts
 from standalone.cell import Record
+from standalone.joining import admit
 from standalone.layout import SERVICES, SYSTEM, Layout, is_installed, unit_file
 from standalone.parts import member_settings
-from standalone.placing import PLACE, own_environment
 from standalone.preparation import UNITS, Wishes, prepare, refuse_proxmox
 from standalone.programs import POLL_S
+from standalone.python_env import PLACE, own_environment
 from standalone.welcome import READY_LIMIT_S, connected, greet, is_connected
 
 SYSTEMD = Path("/run/systemd/system")

@@ -52,11 +52,11 @@ from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.point_files import PointMemory
 from controlplane.telemetry.windows import Windows
-from shared.clock import SystemClock
-from shared.executor import ThreadOffload, inline
-from shared.tasks import until_one_ends
-from shared.tls import TlsMaterial, load_material
-from shared.vault import VAULT_PORT
+from shared.messages.vault import VAULT_PORT
+from shared.runtime.clock import SystemClock
+from shared.runtime.executor import ThreadOffload, inline
+from shared.runtime.tasks import until_one_ends
+from shared.transport.tls import TlsMaterial, load_material
 from shared.version import VERSION
 from standalone.ports import LOOPBACK, free_ports
 from standalone.simulated_node import Plug, run_node

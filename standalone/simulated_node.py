@@ -30,13 +30,13 @@ from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader
 from controlplane.features.ovn.simulated import SimulatedOvn
-from shared.clock import Clock
-from shared.executor import inline
-from shared.samples import Sample
-from shared.tasks import until_one_ends
-from shared.tls import TlsMaterial
+from shared.messages.samples import Sample
+from shared.parts.virtualization import KVM
+from shared.runtime.clock import Clock
+from shared.runtime.executor import inline
+from shared.runtime.tasks import until_one_ends
+from shared.transport.tls import TlsMaterial
 from shared.version import VERSION
-from shared.virtualization import KVM
 from standalone.ports import LOOPBACK
 
 CPUS = 4

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from controlplane.features.backups.simulated import SimulatedVault
 from controlplane.features.backups.simulated_sources import SimulatedSource
-from shared.hardware import DiskBus, NicModel
-from shared.source_vms import FoundDisk, FoundNic, FoundVm, Loss, Obstacle
-from shared.spec_parts import Firmware
-from shared.units import GIB
+from shared.messages.source_vms import FoundDisk, FoundNic, FoundVm, Loss, Obstacle
+from shared.parts.hardware import DiskBus, NicModel
+from shared.parts.spec_parts import Firmware
+from shared.text.units import GIB
 
 SOURCE_URL = "proxmox://root@pve1"
 # Written blocks of each disk.

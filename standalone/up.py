@@ -18,13 +18,13 @@ from controlplane.cli.core.client import Client
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.terminal import Terminal
 from standalone import parts
-from standalone.admitting import admit
 from standalone.cell import Record, read_record
+from standalone.joining import admit
 from standalone.layout import Layout, is_installed, layout_for
-from standalone.placing import readable_environment
 from standalone.ports import taken
 from standalone.preparation import Wishes, prepare, refuse_proxmox
 from standalone.programs import Programs
+from standalone.python_env import readable_environment
 from standalone.welcome import READY_LIMIT_S, connected, greet, is_connected
 
 LOOK_S = 1.0

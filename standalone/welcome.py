@@ -16,7 +16,7 @@ from controlplane.cli.core.context import ClientContext
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.login_link import browser_step
 from controlplane.cli.core.terminal import Terminal
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 from standalone.cell import Record
 from standalone.layout import Layout
 from standalone.login import log_in

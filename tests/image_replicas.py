@@ -11,7 +11,8 @@ from hashlib import sha256
 
 from agent.storage.image_state import segment_count, segment_offset, segment_size
 from shared.errors import Disconnected
-from shared.images import (
+from shared.model import Problem
+from shared.records.images import (
     PIECE_BYTES,
     ImageAnswer,
     ImageFormat,
@@ -21,8 +22,7 @@ from shared.images import (
     ImageRefused,
     ImageRequest,
 )
-from shared.model import Problem
-from shared.units import MIB
+from shared.text.units import MIB
 
 IMAGE = "image-abcdef00000000000000000001"
 

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from shared.log import ACCESS_LOGGER, add_context
+from shared.runtime.log import ACCESS_LOGGER, add_context
 
 
 class LogLines(logging.Handler):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from shared.ids import domain_uuid
 from shared.model import (
     Attempt,
     AttemptState,
@@ -16,6 +15,7 @@ from shared.model import (
     VmSpec,
     VmStatus,
 )
+from shared.runtime.ids import domain_uuid
 
 
 def typical_spec(vcpus: int) -> VmSpec:

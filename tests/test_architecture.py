@@ -30,37 +30,37 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "agent": ("shared",),
     # Pure: what is placed where follows from records alone.
     "controlplane/scheduler": (
-        "shared.attachments",
-        "shared.busy_moments",
-        "shared.cluster_settings",
-        "shared.cpu_models",
-        "shared.free_vms",
-        "shared.identity",
-        "shared.inventory",
+        "shared.parts.attachments",
+        "shared.derived.busy_moments",
+        "shared.parts.cluster_settings",
+        "shared.parts.cpu_models",
+        "shared.derived.unpinned_vms",
+        "shared.records.identity",
+        "shared.parts.inventory",
         "shared.model",
-        "shared.names",
-        "shared.node_power",
-        "shared.node_faults",
-        "shared.node_rules",
-        "shared.ovn",
-        "shared.placement_policies",
-        "shared.rebalancing",
-        "shared.sharing",
-        "shared.spec_parts",
-        "shared.states",
-        "shared.taints",
-        "shared.virtualization",
-        "shared.vm_properties",
-        "shared.vm_sizes",
+        "shared.text.names",
+        "shared.parts.node_power",
+        "shared.parts.node_faults",
+        "shared.parts.node_rules",
+        "shared.parts.ovn",
+        "shared.parts.placement_policies",
+        "shared.journals.rebalancing",
+        "shared.derived.sharing",
+        "shared.parts.spec_parts",
+        "shared.derived.states",
+        "shared.parts.taints",
+        "shared.parts.virtualization",
+        "shared.derived.vm_properties",
+        "shared.derived.vm_sizes",
     ),
     # Pure: what will be full follows from the ledger's days alone.
-    "controlplane/forecast": ("shared.ledger",),
+    "controlplane/forecast": ("shared.records.ledger",),
     # Pure: costs follow from the ledger's days and a price list.
-    "controlplane/costs": ("shared.ledger", "shared.price_lists"),
+    "controlplane/costs": ("shared.records.ledger", "shared.records.price_lists"),
     # Health figures are made of the records.
     "controlplane/telemetry": (
         # Pure: which API keys end soon.
-        "controlplane.commands.identity.key_ends",
+        "controlplane.commands.identity.key_expiry",
         # Pure: what tenants have spent of their budgets, by the ledger's days.
         "controlplane.costs",
         "controlplane.ports.ledger",
@@ -68,7 +68,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.http_client",
         "controlplane.state",
         # Pure: which VMs lack backups.
-        "controlplane.vaults.coverage",
+        "shared.derived.backup_coverage",
         "shared",
     ),
     # Pure: recommendations follow from records, the ledger's days and figures.
@@ -92,9 +92,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.power.answers",
         "controlplane.record_kinds",
         # Pure: whether a VM waits for room, and whether a rebalancing's window is open.
-        "controlplane.scheduler.held_room",
+        "controlplane.scheduler.reserved_capacity",
         "controlplane.state",
-        "controlplane.vaults.schedule",
+        "shared.derived.backup_schedule",
         "shared",
     ),
     "controlplane/store": (
@@ -156,8 +156,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # Pure: which nodes have VMs in overlay networks.
         "controlplane.features.ovn.projection",
         "controlplane.ports.vaults",
-        "controlplane.vaults.coverage",
-        "controlplane.vaults.schedule",
+        "shared.derived.backup_coverage",
+        "shared.derived.backup_schedule",
         # The rules, for what is shown of alerts, and what can be silenced.
         "controlplane.alerts",
         "controlplane.cluster_backup.take",

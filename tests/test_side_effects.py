@@ -67,7 +67,7 @@ UNCHECKED: dict[str, str] = {
     "second_factor_proof": "is part of a login",
 }
 # Where the date comes from.
-DATES = {"shared/clock.py", "controlplane/cli/core/terminal.py"}
+DATES = {"shared/runtime/clock.py", "controlplane/cli/core/terminal.py"}
 # Giving way between bounded pieces of work is fine; waiting by turning round and round is not.
 TURNS_IN_A_LOOP: dict[str, str] = {}
 PURE_IMPORTS = {
@@ -252,12 +252,12 @@ def test_only_wiring_reads_the_environment() -> None:
         "controlplane/__main__.py",
         "controlplane/cli/main.py",
         # Time limits are constants, so their factor is read as modules load.
-        "shared/timeouts.py",
+        "shared/runtime/timeouts.py",
         "standalone/login.py",
         "vault/__main__.py",
         # borg reads its settings there.
         "vault/engine/run.py",
         # They run at an import source, whose login is all the configuration that they have.
-        "vault/visitor/libvirt_host.py",
-        "vault/visitor/main.py",
+        "vault/importer/libvirt_host.py",
+        "vault/importer/main.py",
     }

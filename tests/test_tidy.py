@@ -89,7 +89,7 @@ RETIRED_WORDS = {
     *("unborn", "whereabouts"),
 }
 # A field of stored records, which keeps its name.
-STORED_NAMES = {"shared/restores.py": {"told"}}
+STORED_NAMES = {"shared/parts/restores.py": {"told"}}
 QUESTION = re.compile(r"(?:What|Which|Who|Whom|Whose|Whether|How|Where|When|Why)\b")
 
 # What makes TLS contexts of Python's own kind for clients.
@@ -118,8 +118,8 @@ ENTRY_POINTS = {
     "vault.__main__",
     "vault.engine.run",
     # A vault sends the first to an import source, where it loads the second.
-    "vault.visitor.loader",
-    "vault.visitor.main",
+    "vault.importer.loader",
+    "vault.importer.main",
 }
 # Imports its commands by the names it spells, so that each start loads only one.
 COMMAND_TABLE = "controlplane/cli/main.py"
@@ -230,7 +230,7 @@ def test_only_the_command_line_prints(file: str) -> None:
     assert printing == []
 
 
-@for_every([file for file in CODE if file != "shared/client_tls.py"])
+@for_every([file for file in CODE if file != "shared/transport/client_tls.py"])
 def test_client_tls_contexts_are_made_in_one_module(file: str) -> None:
     """Python's own ones refuse home-made CAs from 3.13 on."""
     used = {found.attr for found in nodes(file) if isinstance(found, ast.Attribute)}

@@ -11,17 +11,17 @@ import secrets
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from shared.clock import SystemClock
-from shared.config import load_config
-from shared.daemon import Command, CommandFunctions, Verb, VerbFunctions, run_daemon
-from shared.durable_files import replace
 from shared.errors import ConfigInvalid, FieldError
-from shared.log import set_log_level, set_up_logging
-from shared.machine_addresses import listening_at
-from shared.reload import Reload
-from shared.systemd import Systemd
-from shared.tasks import run_until_asked_to_stop
-from shared.tls import load_material
+from shared.runtime.clock import SystemClock
+from shared.runtime.config import load_config
+from shared.runtime.daemon import Command, CommandFunctions, Verb, VerbFunctions, run_daemon
+from shared.runtime.durable_files import replace
+from shared.runtime.log import set_log_level, set_up_logging
+from shared.runtime.reload import Reload
+from shared.runtime.systemd import Systemd
+from shared.runtime.tasks import run_until_asked_to_stop
+from shared.text.machine_addresses import listening_at
+from shared.transport.tls import load_material
 from vault.config import VaultConfig, check_identity, reached_at, tls_files
 from vault.engines import Engines
 from vault.listener import Listener

@@ -8,12 +8,12 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from shared.addresses import host_and_port
-from shared.config import Address, LogLevel
 from shared.errors import ConfigInvalid, FieldError
-from shared.ids import looks_like_id
-from shared.machine_addresses import address_fault, in_url
-from shared.names import Name
+from shared.runtime.config import Address, LogLevel
+from shared.runtime.ids import looks_like_id
+from shared.text.addresses import host_and_port
+from shared.text.machine_addresses import address_fault, in_url
+from shared.text.names import Name
 
 STATE_DIR = Path("/var/lib/novacron/vault")
 MaybeWithPort = Annotated[

@@ -14,15 +14,15 @@ from pathlib import Path
 
 from cryptography import x509
 
-from shared.clock import SystemClock
+from shared.derived.findings import Finding, Verdict, failed, lines, warning, well, worst
 from shared.errors import NovacronError
-from shared.findings import Finding, Verdict, failed, lines, warning, well, worst
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.clock import SystemClock
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 from vault.config import VaultConfig, tls_files
 from vault.engine.ssh_keys import authorized_line
 from vault.engines import KEY_NAME, PYTHON, Engines
 from vault.faults import EngineFault
-from vault.places import SSH
+from vault.locations import SSH
 from vault.target_files import TargetFiles
 
 # Time enough for a person to make a token.

@@ -19,12 +19,12 @@ from pathlib import Path
 from typing import Any
 
 from shared.errors import Overloaded, Unavailable
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 from vault.engine import unfinished
 from vault.engine.channel import Channel
 from vault.engine.order_types import EngineSettings, Order
 from vault.faults import EngineFault
-from vault.places import SSH
+from vault.locations import SSH
 
 log = logging.getLogger(__name__)
 

@@ -11,11 +11,11 @@ import argparse
 import sys
 from pathlib import Path
 
-from shared.admission import IssuedToVault
-from shared.certificate_request import KeyAndRequest, make_request
-from shared.durable_files import replace_text
 from shared.errors import FieldError, ValidationFailed
-from shared.joining import Joining, add_arguments
+from shared.records.admission import IssuedToVault
+from shared.runtime.durable_files import replace_text
+from shared.transport.certificate_request import KeyAndRequest, make_request
+from shared.transport.joining import Joining, add_arguments
 from vault.config import VaultConfig, advertised, tls_files
 
 __all__ = ("add_arguments", "join")

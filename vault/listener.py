@@ -13,16 +13,16 @@ import ssl
 import struct
 import threading
 
-from shared.addresses import host_and_port
-from shared.clock import Clock
-from shared.codec import pack, unpack
+from shared.derived.problems import problem_of
 from shared.errors import MalformedRequest, NovacronError, RecordUnreadable, Unauthenticated
-from shared.problems import problem_of
+from shared.messages.vault import CALL_BYTES_MAX, CALL_MAGIC, Refused, VaultAnswer, VaultRequest
 from shared.relay import link as relay_link
 from shared.relay.credentials import GREETING_LIMIT_S, TlsFiles
 from shared.relay.pump import Pump
-from shared.tls import Identity, ProcessRole, parse_identity
-from shared.vault import CALL_BYTES_MAX, CALL_MAGIC, Refused, VaultAnswer, VaultRequest
+from shared.runtime.clock import Clock
+from shared.runtime.codec import pack, unpack
+from shared.text.addresses import host_and_port
+from shared.transport.tls import Identity, ProcessRole, parse_identity
 from vault.config import TlsConfig
 from vault.service import VaultService
 

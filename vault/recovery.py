@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from shared.errors import FieldError, NotFound, NovacronError, ValidationFailed
-from shared.text_files import read_given
+from shared.text.text_files import read_given
 from vault.engine.order_types import Access, ExtractOrder, Order
 from vault.engines import Engines
 from vault.faults import EngineFault, error_of_input
-from vault.places import checked_url
+from vault.locations import checked_url
 
 STANDARD_OUTPUT = "-"
 OUTPUT_MODE = 0o600

@@ -1,4 +1,4 @@
-"""Answers the calls of replicas, as ``shared/vault.py`` defines them."""
+"""Answers the calls of replicas, as ``shared/messages/vault.py`` defines them."""
 
 from __future__ import annotations
 
@@ -16,17 +16,13 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shared.backups import Backup
-from shared.clock import Clock
 from shared.errors import (
     FieldError,
     NovacronError,
     Unavailable,
     ValidationFailed,
 )
-from shared.ids import ALPHABET
-from shared.model import DEFAULT_TENANT
-from shared.source_calls import (
+from shared.messages.source_calls import (
     CopyDisks,
     ListVms,
     LockGuest,
@@ -35,7 +31,7 @@ from shared.source_calls import (
     ReleaseGuest,
     ShutDownGuest,
 )
-from shared.vault import (
+from shared.messages.vault import (
     Accepted,
     AdoptTarget,
     BackupsDeleted,
@@ -59,16 +55,20 @@ from shared.vault import (
     VaultStatus,
     VerifyBackup,
 )
+from shared.model import DEFAULT_TENANT
+from shared.records.backups import Backup
+from shared.runtime.clock import Clock
+from shared.runtime.ids import ALPHABET
 from shared.version import VERSION
 from vault.engine.order_types import Access, CopyOrder, Order, WorkOrder
 from vault.engines import ANSWER_LIMIT_S, Engines
 from vault.faults import EngineFault, error_of_input, error_of_work
-from vault.places import check_disks, check_file, check_ids, checked_url
+from vault.jobs import WorkRequest, Works
+from vault.locations import check_disks, check_file, check_ids, checked_url
 from vault.source_routes import SourceRoutes
 from vault.sources import Sources
 from vault.target_files import KnownTarget, TargetFiles
 from vault.target_watch import TargetWatch
-from vault.works import WorkRequest, Works
 
 log = logging.getLogger(__name__)
 

@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 from msgspec import Raw, Struct
 
-from shared.source_calls import GuestsSeen, VmsFound
-from shared.source_vms import FoundVm, Obstacle, OldGuest
+from shared.messages.source_calls import GuestsSeen, VmsFound
+from shared.messages.source_vms import FoundVm, Obstacle, OldGuest
 
 VMS_MAX = 10000
 # Of disks, cards, losses and obstacles of one VM.

@@ -8,9 +8,9 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from shared import durable_files
 from shared.errors import Unavailable
-from shared.source_calls import Decided
+from shared.messages.source_calls import Decided
+from shared.runtime import durable_files
 from vault.target_files import SECRET_MODE
 
 

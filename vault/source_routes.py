@@ -10,13 +10,13 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
-from shared import durable_files
 from shared.errors import FieldError, SourceUnreachable, Unavailable, ValidationFailed
-from shared.import_sources import SourcePlace
-from shared.source_calls import HostKeyRead
+from shared.messages.source_calls import HostKeyRead
+from shared.parts.import_sources import SourcePlace
+from shared.runtime import durable_files
 from vault.engine.order_types import Route
 from vault.engines import KEY_NAME, SSH_LIMITS, make_missing_key
-from vault.places import check_ids
+from vault.locations import check_ids
 from vault.target_files import SECRET_MODE
 
 DEFAULT_USER, DEFAULT_PORT = "root", 22

@@ -17,7 +17,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from shared.clock import Clock
 from shared.errors import (
     NovacronError,
     Overloaded,
@@ -26,7 +25,7 @@ from shared.errors import (
     StateConflict,
     Unavailable,
 )
-from shared.source_calls import (
+from shared.messages.source_calls import (
     Decided,
     GuestsSeen,
     ListVms,
@@ -38,15 +37,16 @@ from shared.source_calls import (
     SourceAnswer,
     VmsFound,
 )
-from shared.source_vms import OldGuest, OldPower
+from shared.messages.source_vms import OldGuest, OldPower
+from shared.runtime.clock import Clock
 from vault.engine.faults import Fault
 from vault.engine.order_types import Route
-from vault.engine.visit import UNREACHABLE, Visit, printable
+from vault.engine.source_connection import UNREACHABLE, Visit, printable
 from vault.engines import ANSWER_LIMIT_S
+from vault.importer import frames
 from vault.source_answers import decode_guests, decode_vms
 from vault.source_files import KnownVm, SourceFiles
 from vault.source_routes import SourceRoutes
-from vault.visitor import frames
 
 log = logging.getLogger(__name__)
 

@@ -9,8 +9,8 @@ from pathlib import Path, PurePosixPath
 import msgspec
 from msgspec import Struct
 
-from shared import durable_files
 from shared.errors import FieldError, NotFound, ValidationFailed
+from shared.runtime import durable_files
 from vault.engine.order_types import Access
 
 log = logging.getLogger(__name__)

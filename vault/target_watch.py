@@ -6,12 +6,12 @@ import os
 import threading
 from pathlib import Path
 
-from shared.clock import Clock
 from shared.errors import NovacronError
-from shared.vault import TargetState
+from shared.messages.vault import TargetState
+from shared.runtime.clock import Clock
 from vault.engines import Engines
 from vault.faults import EngineFault
-from vault.places import SSH
+from vault.locations import SSH
 from vault.target_files import KnownTarget, TargetFiles
 
 # A directory costs a system call, an ssh host a login.

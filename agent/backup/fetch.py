@@ -17,15 +17,15 @@ from agent.hypervisor.restores import DiskRestores, Export, short_name
 from agent.relay.port import VaultExports
 from agent.storage.disk_copy import check_room, copy_disk
 from agent.storage.disk_following import DiskFollowing
-from shared.attachments import PoolFile
-from shared.backup_orders import BackupWork, EndFetching, FetchDisks, FollowDisks
-from shared.backup_work import RestoredDisk
+from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, HypervisorUnavailable, NovacronError, StateConflict
+from shared.journals.backups import RestoredDisk
+from shared.messages.backup_orders import BackupWork, EndFetching, FetchDisks, FollowDisks
+from shared.messages.vault import Stage
 from shared.model import Problem
-from shared.problems import problem_of
-from shared.tracing import bind
-from shared.units import GIB
-from shared.vault import Stage
+from shared.parts.attachments import PoolFile
+from shared.runtime.tracing import bind
+from shared.text.units import GIB
 
 log = logging.getLogger(__name__)
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, cast
 
-from shared.backup_orders import BackupOrder, BackupWork
-from shared.codec import pack, unpack
-from shared.protocol import Query
+from shared.messages.backup_orders import BackupOrder, BackupWork
+from shared.messages.protocol import Query
+from shared.runtime.codec import pack, unpack
 
 # Each gets orders of one type only.
 Handler = Callable[[Any], Awaitable[BackupWork]]

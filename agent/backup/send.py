@@ -21,13 +21,13 @@ from agent.hypervisor.backups import BackupSource, GuestBackups, OpenDisks
 from agent.hypervisor.disk_plan import wanted_disks
 from agent.hypervisor.disks import GuestDisks
 from agent.relay.port import Relays
-from shared.backup_orders import BackupWork, EndSending, SendDisks
+from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, NovacronError, PoolAtWork, StateConflict
-from shared.problems import problem_of
-from shared.retry import Backoff
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tracing import bind
-from shared.vault import Stage
+from shared.messages.backup_orders import BackupWork, EndSending, SendDisks
+from shared.messages.vault import Stage
+from shared.runtime.retry import Backoff
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.runtime.tracing import bind
 
 log = logging.getLogger(__name__)
 

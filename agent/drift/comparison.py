@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from agent.hypervisor.definitions import DefinedDisk, Definition, DiskLayer, ForeignFile
 from agent.hypervisor.disk_names import SEED_TARGET, SERIAL_LENGTH_MAX, disk_target
 from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes, WantedDisk
-from shared.attachments import PoolFile
-from shared.vm_properties import disk_of_file, names_volume
+from shared.derived.vm_properties import disk_of_file, names_volume
+from shared.parts.attachments import PoolFile
 
 # Devices that a guest writes to; a CD or a floppy never replaces a disk of the record.
 ADOPT_AGAIN = "release the VM and adopt it again, so that its record has what it has now"

@@ -14,10 +14,10 @@ from agent.hypervisor.definitions import DefinedDisk, Definition, Definitions, F
 from agent.hypervisor.disk_names import SEED_TARGET
 from agent.hypervisor.disk_plan import WantedDisk
 from agent.hypervisor.network_names import recorded_bridge
-from shared.attachments import Port
+from shared.derived.vm_properties import cd_images, names_volume
 from shared.errors import DiskElsewhere, FieldError
 from shared.model import VmSpec
-from shared.vm_properties import cd_images, names_volume
+from shared.parts.attachments import Port
 
 # Keeps reports small, however many changes a domain has.
 DIFFERENCES_MAX = 16

@@ -28,7 +28,7 @@ from agent.fence import Fence
 from agent.hypervisor.definitions import Definition, Definitions, ForeignFile
 from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk, chain_of, new_files, wanted_disks
 from agent.hypervisor.disks import GuestDisks
-from shared.attachments import PoolFile
+from shared.derived.vm_properties import change_of_file, disk_of_file, names_volume, ports_of
 from shared.errors import (
     DiskElsewhere,
     FieldError,
@@ -36,8 +36,8 @@ from shared.errors import (
     HypervisorUnavailable,
     PoolSilent,
 )
-from shared.protocol import Desired
-from shared.vm_properties import change_of_file, disk_of_file, names_volume, ports_of
+from shared.messages.protocol import Desired
+from shared.parts.attachments import PoolFile
 
 
 class Drift(Struct, frozen=True, kw_only=True):

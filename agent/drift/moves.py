@@ -12,11 +12,11 @@ from agent.drift.comparison import ADOPT_AGAIN, recovery_advice
 from agent.drift.differences import differences
 from agent.hypervisor.definitions import Definitions, ForeignFile
 from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk
-from shared.attachments import Port
 from shared.errors import DiskElsewhere, FieldError
+from shared.messages.protocol import Desired
 from shared.model import VmSpec
-from shared.protocol import Desired
-from shared.units import GIB
+from shared.parts.attachments import Port
+from shared.text.units import GIB
 
 # What others did to an adopted domain, which NovaCron does not undo at its next start.
 _WORDS = {

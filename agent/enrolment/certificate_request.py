@@ -11,7 +11,7 @@ import sys
 
 import msgspec
 
-from shared.certificate_request import make_request
+from shared.transport.certificate_request import make_request
 
 
 def main() -> None:

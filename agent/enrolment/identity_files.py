@@ -14,9 +14,9 @@ from msgspec import Struct
 
 from agent.config import AgentConfig
 from agent.relay.node import own_certificate, relay_files
-from shared import durable_files
-from shared.admission import Issued
 from shared.errors import ConfigInvalid, FieldError
+from shared.records.admission import Issued
+from shared.runtime import durable_files
 
 KEY_MODE = 0o600
 # QEMU's group, which new files inherit from the directory, reads its key.

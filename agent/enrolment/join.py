@@ -16,13 +16,13 @@ from agent.config import AgentConfig
 from agent.enrolment.identity_files import KEY_MODE, IdentityFiles
 from agent.fence import used_generations
 from agent.relay.files import BOOT_ID_FILE
-from shared.admission import GENERATIONS_SHOWN_MAX, Issued
-from shared.durable_files import replace_text
 from shared.errors import FieldError, NovacronError, RecordUnreadable, ValidationFailed
-from shared.joining import Joining, add_arguments
+from shared.records.admission import GENERATIONS_SHOWN_MAX, Issued
+from shared.runtime.durable_files import replace_text
+from shared.transport.joining import Joining, add_arguments
 
 if TYPE_CHECKING:
-    from shared.certificate_request import KeyAndRequest
+    from shared.transport.certificate_request import KeyAndRequest
 
 __all__ = ("add_arguments", "join")
 
@@ -30,7 +30,7 @@ __all__ = ("add_arguments", "join")
 def join(config: AgentConfig, arguments: argparse.Namespace) -> None:
     """Join the cell and write the node's certificates. Raises NovacronError for a lasting fault."""
     # Imported here: the daemon imports this module, but never needs the library.
-    from shared.certificate_request import make_request
+    from shared.transport.certificate_request import make_request
 
     files = IdentityFiles(config)
     files.check_own()
@@ -96,7 +96,7 @@ def _kept_key(config: AgentConfig) -> Path:
 
 def _kept_request(config: AgentConfig) -> KeyAndRequest:
     """Return a request for this node's new key, which is written to disk before it is used."""
-    from shared.certificate_request import make_request
+    from shared.transport.certificate_request import make_request
 
     path = _kept_key(config)
     if path.exists():

@@ -15,11 +15,11 @@ from collections.abc import Awaitable, Callable
 from datetime import datetime
 
 from agent.enrolment.identity_files import IdentityFiles, Validity
-from shared.admission import Issued, Renewal, RenewalAnswer
-from shared.clock import Clock
+from shared.derived.problems import error_of
 from shared.errors import Disconnected, NovacronError, RecordUnreadable
-from shared.executor import Offload
-from shared.problems import error_of
+from shared.records.admission import Issued, Renewal, RenewalAnswer
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
 
 log = logging.getLogger(__name__)
 

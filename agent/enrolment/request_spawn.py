@@ -9,7 +9,7 @@ from asyncio.subprocess import PIPE
 import msgspec
 
 from shared.errors import NovacronError
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 MODULE = "agent.enrolment.certificate_request"
 # It loads a library of some megabytes, from a disk that may be busy with guests.

@@ -10,9 +10,9 @@ import socket
 import ssl
 
 from agent.config import TlsConfig
-from shared import client_tls
-from shared.addresses import host_and_port
-from shared.tls import clock_remedy
+from shared.text.addresses import host_and_port
+from shared.transport import client_tls
+from shared.transport.tls import clock_remedy
 
 LIMIT_S = 3.0
 REFUSED = "it refuses this node's certificate, and its log says why"

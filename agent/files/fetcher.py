@@ -18,7 +18,7 @@ from shared.errors import (
     StateConflict,
     Unavailable,
 )
-from shared.file_orders import FetchFiles
+from shared.messages.file_orders import FetchFiles
 
 log = logging.getLogger(__name__)
 

@@ -12,7 +12,7 @@ import logging
 
 from agent.relay.port import Relays
 from shared.errors import NovacronError, StateConflict
-from shared.protocol import FilesOffer
+from shared.messages.protocol import FilesOffer
 
 log = logging.getLogger(__name__)
 

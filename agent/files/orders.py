@@ -1,4 +1,4 @@
-"""Answers the leader's orders of ``shared/file_orders.py``.
+"""Answers the leader's orders of ``shared/messages/file_orders.py``.
 
 The state of a fetch is held in memory: an agent that has restarted begins it again with the
 leader's next order. The fence says whether the files that it finds then are its own. So no file is
@@ -17,14 +17,13 @@ from agent.disk_precedence import Precedence
 from agent.fence import Fence
 from agent.files.fetcher import FileFetch, FileFetcher
 from agent.files.offers import FileOffers
-from agent.files.resting import RestingVms
+from agent.files.stopped_vms import RestingVms
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.restores import DiskRestores
 from agent.storage.image_cache import ImageCopies
-from shared.attachments import PoolFile
-from shared.codec import pack, unpack
+from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, HypervisorUnavailable, NovacronError, StateConflict
-from shared.file_orders import (
+from shared.messages.file_orders import (
     EndFileFetch,
     FetchFiles,
     FileOrder,
@@ -33,12 +32,13 @@ from shared.file_orders import (
     OfferFiles,
     WithdrawFiles,
 )
+from shared.messages.protocol import Query
+from shared.messages.vault import Stage
 from shared.model import Problem
-from shared.problems import problem_of
-from shared.protocol import Query
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tracing import bind
-from shared.vault import Stage
+from shared.parts.attachments import PoolFile
+from shared.runtime.codec import pack, unpack
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.runtime.tracing import bind
 
 log = logging.getLogger(__name__)
 

@@ -11,9 +11,8 @@ import logging
 from typing import Protocol
 
 from agent.hypervisor.consoles import ConsoleEnd, Consoles
-from shared.channel import Channel
-from shared.codec import unpack
-from shared.consoles import (
+from shared.errors import Disconnected, HypervisorError, Overloaded
+from shared.messages.consoles import (
     PART_BYTES_MAX,
     ConsoleData,
     ConsoleHello,
@@ -22,8 +21,9 @@ from shared.consoles import (
     ConsoleOver,
     FromGuest,
 )
-from shared.errors import Disconnected, HypervisorError, Overloaded
-from shared.protocol import Query
+from shared.messages.protocol import Query
+from shared.runtime.codec import unpack
+from shared.transport.channel import Channel
 
 log = logging.getLogger(__name__)
 

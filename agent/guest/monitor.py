@@ -17,13 +17,13 @@ from msgspec.structs import replace
 
 from agent.hypervisor.guest_agents import GuestAgents
 from agent.workqueue import WorkQueue
-from shared.codec import pack
 from shared.errors import GuestSilent, NovacronError, Overloaded
-from shared.guests import GuestAnswer
+from shared.messages.protocol import Query, VmReport
 from shared.model import ObservedPower
-from shared.protocol import Query, VmReport
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tracing import bound
+from shared.parts.guests import GuestAnswer
+from shared.runtime.codec import pack
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.runtime.tracing import bound
 
 log = logging.getLogger(__name__)
 

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from agent.hypervisor.port import Hypervisor
 from shared.errors import NovacronError
-from shared.protocol import Desired, VmReport
-from shared.spec_parts import Firmware
-from shared.units import KIB, MIB
+from shared.messages.protocol import Desired, VmReport
+from shared.parts.spec_parts import Firmware
+from shared.text.units import KIB, MIB
 
 log = logging.getLogger(__name__)
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from shared.file_orders import FileCopy, same_copies
-from shared.protocol import Desired
-from shared.vm_properties import files_of
+from shared.derived.vm_properties import files_of
+from shared.messages.file_orders import FileCopy, same_copies
+from shared.messages.protocol import Desired
 
 
 def backing_files(desired: Desired, copied: Collection[str]) -> tuple[FileCopy, ...]:

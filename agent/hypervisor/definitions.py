@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from lxml import etree
 from msgspec import Struct
 
-from shared.attachments import PoolFile
+from shared.parts.attachments import PoolFile
 
 
 class DiskLayer(Struct, frozen=True):

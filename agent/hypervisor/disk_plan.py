@@ -11,13 +11,8 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct
 
-from shared.attachments import DiskFiles, DiskState, PoolFile
-from shared.disk_merges import mergeable_pairs
-from shared.errors import HypervisorError
-from shared.model import DiskSpec, VmSpec
-from shared.spec_parts import IoLimits
-from shared.units import GIB
-from shared.vm_properties import (
+from shared.derived.disk_merges import mergeable_pairs
+from shared.derived.vm_properties import (
     all_files,
     disk_of_file,
     files_of,
@@ -25,6 +20,11 @@ from shared.vm_properties import (
     next_file,
     written_files,
 )
+from shared.errors import HypervisorError
+from shared.model import DiskSpec, VmSpec
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.spec_parts import IoLimits
+from shared.text.units import GIB
 
 
 class WantedDisk(Struct, frozen=True, kw_only=True):

@@ -19,10 +19,10 @@ from agent.hypervisor.disk_plan import (
     PoolVolumes,
     WantedDisk,
 )
-from shared.attachments import PoolFile
 from shared.errors import HypervisorError
-from shared.file_orders import FileCopy
-from shared.protocol import Desired
+from shared.messages.file_orders import FileCopy
+from shared.messages.protocol import Desired
+from shared.parts.attachments import PoolFile
 
 NO_FREE_PORT = (
     "all PCIe ports of the running guest are in use: detach a disk, or stop the VM and start it "

@@ -14,8 +14,8 @@ from contextlib import asynccontextmanager
 from typing import Protocol
 
 from shared.errors import DomainNotFound, GenerationMismatch, GuestSilent, HypervisorError
-from shared.guests import GuestFacts
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.parts.guests import GuestFacts
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 

@@ -13,8 +13,8 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from shared.images import ImageFormat
-from shared.units import GIB
+from shared.records.images import ImageFormat
+from shared.text.units import GIB
 
 # The pool usually shares its file system with guests' disks, and guests pause when it is full.
 KEPT_FREE_BYTES = 2 * GIB

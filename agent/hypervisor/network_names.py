@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import hashlib
 
-from shared.attachments import Port
-from shared.ovn import INTEGRATION_BRIDGE, OvnPort
+from shared.parts.attachments import Port
+from shared.parts.ovn import INTEGRATION_BRIDGE, OvnPort
 
 # Prefixes of the NAT networks created for VMs, and of their bridges.
 NAT_NAME = "novacron-"

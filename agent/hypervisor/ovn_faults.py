@@ -8,7 +8,7 @@ from collections.abc import Set
 from msgspec.structs import replace
 
 from shared.errors import SwitchUnavailable
-from shared.ovn import INTEGRATION_BRIDGE, OvnFacts
+from shared.parts.ovn import INTEGRATION_BRIDGE, OvnFacts
 
 
 class OvnFault(enum.Enum):

@@ -13,19 +13,26 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from shared.attachments import BridgeFacts, DiskState, PoolFile, Port, UsedSubnet
+from shared.derived.vm_properties import written_files
 from shared.errors import FieldError, HypervisorError
-from shared.foreign_domains import ForeignDomain
-from shared.inventory import CpuFacts, DeviceFacts, ForeignLoad, HugePageFacts, NumaCell, PoolFacts
-from shared.migration import EndState, MigrationFigures
+from shared.journals.migration import EndState, MigrationFigures
+from shared.messages.foreign_domains import ForeignDomain
+from shared.messages.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.messages.samples import Sample
 from shared.model import ObservedPower, VmSpec
-from shared.nic_places import NicPlaces
-from shared.ovn import OvnFacts
-from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
-from shared.samples import Sample
-from shared.spec_parts import Firmware
-from shared.virtualization import KvmFinding
-from shared.vm_properties import written_files
+from shared.parts.attachments import BridgeFacts, DiskState, PoolFile, Port, UsedSubnet
+from shared.parts.inventory import (
+    CpuFacts,
+    DeviceFacts,
+    ForeignLoad,
+    HugePageFacts,
+    NumaCell,
+    PoolFacts,
+)
+from shared.parts.nic_places import NicPlaces
+from shared.parts.ovn import OvnFacts
+from shared.parts.spec_parts import Firmware
+from shared.parts.virtualization import KvmFinding
 
 # The firmware writes several variables in a row, and a part of them may not boot.
 UEFI_QUIET_S = 2.0

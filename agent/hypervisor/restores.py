@@ -13,7 +13,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from agent.hypervisor.disks import OnProgress
-from shared.attachments import PoolFile
+from shared.parts.attachments import PoolFile
 
 
 class Export(Struct, frozen=True):

@@ -13,8 +13,8 @@ from typing import Protocol
 from msgspec import Struct
 
 from agent.hypervisor.disk_plan import WantedDisk
-from shared.attachments import PoolFile
-from shared.standby_orders import CapturedDisk
+from shared.messages.standby_orders import CapturedDisk
+from shared.parts.attachments import PoolFile
 
 # By this the driver tells a capture from the backups of other tools.
 CAPTURE_PREFIX = "novacron-capture-"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from shared.virtualization import KvmCause, KvmFinding
+from shared.parts.virtualization import KvmCause, KvmFinding
 
 # The kvm module creates this directory. An agent under systemd cannot see /dev/kvm.
 KVM_CLASS = Path("/sys/class/misc/kvm")

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from agent.config import HypervisorConfig
 from shared.errors import HypervisorError
-from shared.virtualization import EMULATION, KVM, KvmCause, KvmFinding
+from shared.parts.virtualization import EMULATION, KVM, KvmCause, KvmFinding
 
 log = logging.getLogger(__name__)
 

@@ -11,8 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 import libvirt
 
 from agent.config import AgentConfig
-from agent.libvirt import reboot_ends
 from agent.libvirt.connection import CALLS_AT_ONCE_MAX
+from agent.libvirt.domains import reboot_ends
 from shared.errors import HypervisorError
 
 

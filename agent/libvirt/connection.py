@@ -39,8 +39,8 @@ from shared.errors import (
     PoolAtWork,
     PoolSilent,
 )
-from shared.retry import Backoff
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.retry import Backoff
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 T = TypeVar("T")
 

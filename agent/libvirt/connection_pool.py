@@ -20,7 +20,7 @@ from typing import TypeVar
 import libvirt
 
 from shared.errors import HypervisorError, HypervisorUnavailable
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 T = TypeVar("T")
 Work = Callable[[libvirt.virConnect], T]

@@ -32,49 +32,54 @@ from agent.hypervisor.port import (
     UefiVariables,
     deletion_order,
 )
-from agent.libvirt import checkpoints, foreign, migration, networks, reboot_ends, storage
-from agent.libvirt import domains as libvirt_domains
-from agent.libvirt.adopted import AdoptedDomains
-from agent.libvirt.autostarts import forbid_autostart
-from agent.libvirt.backups import LibvirtBackups, end_helper
+from agent.libvirt.adoption import foreign
+from agent.libvirt.adoption.adopted import AdoptedDomains
+from agent.libvirt.adoption.releases import LibvirtReleases
 from agent.libvirt.connection import REBOOTED, LibvirtLink
-from agent.libvirt.consoles import LibvirtConsoles
-from agent.libvirt.devices import NodeDevices
-from agent.libvirt.disk_domains import is_internal
-from agent.libvirt.disks import LibvirtDisks
-from agent.libvirt.domain_layouts import DomainLayouts, LayOut
-from agent.libvirt.domain_xml import build_domain_xml
-from agent.libvirt.facts import FactsReader
-from agent.libvirt.file_claims import Use
-from agent.libvirt.file_users import FileUsers
-from agent.libvirt.guest_agents import LibvirtGuestAgents
-from agent.libvirt.images import LibvirtImages
-from agent.libvirt.incoming import IncomingDomains
-from agent.libvirt.leases import past_own_leases
-from agent.libvirt.migrated_domains import MigratedDomains
-from agent.libvirt.open_vswitch import OpenVswitch
+from agent.libvirt.definitions.layouts import DomainLayouts, LayOut
+from agent.libvirt.definitions.uefi_variables import LibvirtUefiVariables
+from agent.libvirt.disks import checkpoints
+from agent.libvirt.disks.backups import LibvirtBackups, end_helper
+from agent.libvirt.disks.guest_disks import LibvirtDisks
+from agent.libvirt.disks.leases import past_own_leases
+from agent.libvirt.disks.restores import LibvirtRestores
+from agent.libvirt.disks.standbys import LibvirtStandbys
+from agent.libvirt.domains import lifecycle as libvirt_domains
+from agent.libvirt.domains import reboot_ends
+from agent.libvirt.domains.autostarts import forbid_autostart
+from agent.libvirt.domains.consoles import LibvirtConsoles
+from agent.libvirt.domains.guest_agents import LibvirtGuestAgents
+from agent.libvirt.domains.samples import SampleReader
+from agent.libvirt.domains.slow_starts import SlowStarts
+from agent.libvirt.migration import live
+from agent.libvirt.migration.incoming import IncomingDomains
+from agent.libvirt.migration.migrated_domains import MigratedDomains
+from agent.libvirt.node import networks
+from agent.libvirt.node.devices import NodeDevices
+from agent.libvirt.node.facts import FactsReader
+from agent.libvirt.node.open_vswitch import OpenVswitch
 from agent.libvirt.own_guests import OwnGuests
-from agent.libvirt.pool_mounts import PoolMounts
-from agent.libvirt.pools import LibvirtPools
-from agent.libvirt.releases import LibvirtReleases
-from agent.libvirt.restores import LibvirtRestores
-from agent.libvirt.samples import SampleReader
 from agent.libvirt.settings import LibvirtSettings
-from agent.libvirt.slow_starts import SlowStarts
-from agent.libvirt.standbys import LibvirtStandbys
-from agent.libvirt.uefi_variables import LibvirtUefiVariables
-from shared.attachments import PoolFile
-from shared.clock import Clock
+from agent.libvirt.storage import volumes as storage
+from agent.libvirt.storage.file_claims import Use
+from agent.libvirt.storage.file_users import FileUsers
+from agent.libvirt.storage.helper_domains import is_internal
+from agent.libvirt.storage.images import LibvirtImages
+from agent.libvirt.storage.pool_mounts import PoolMounts
+from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.xml.domain import build_domain_xml
 from shared.errors import FieldError, HypervisorError, HypervisorUnavailable, PoolSilent
-from shared.foreign_domains import ForeignDomain
-from shared.migration import MigrationFigures
+from shared.journals.migration import MigrationFigures
+from shared.messages.foreign_domains import ForeignDomain
+from shared.messages.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.messages.samples import Sample
 from shared.model import ObservedPower
-from shared.ovn import OvnFacts
-from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
-from shared.samples import Sample
-from shared.tasks import until_one_ends
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.virtualization import EMULATION, KvmFinding
+from shared.parts.attachments import PoolFile
+from shared.parts.ovn import OvnFacts
+from shared.parts.virtualization import EMULATION, KvmFinding
+from shared.runtime.clock import Clock
+from shared.runtime.tasks import until_one_ends
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
@@ -420,7 +425,7 @@ class LibvirtDriver:
         self._last_seen.pop(definition.name, None)
 
     async def migration_end(self, name: str) -> MigrationEnd | None:
-        end = await self._link.read_job(functools.partial(migration.migration_end, name=name))
+        end = await self._link.read_job(functools.partial(live.migration_end, name=name))
         if end is None:
             self._incoming.remove(name)
             return None
@@ -429,9 +434,7 @@ class LibvirtDriver:
     async def check_source(self, name: str, generation: int) -> SourceCheck:
         has_run = self._incoming.has_run(name)
         return await self._link.read_job(
-            functools.partial(
-                migration.check_source, name=name, generation=generation, has_run=has_run
-            )
+            functools.partial(live.check_source, name=name, generation=generation, has_run=has_run)
         )
 
     async def check_destination(
@@ -439,9 +442,7 @@ class LibvirtDriver:
     ) -> tuple[FieldError, ...]:
         facts = await self.facts()
 
-        check = functools.partial(
-            migration.check_destination, name=name, question=question, facts=facts
-        )
+        check = functools.partial(live.check_destination, name=name, question=question, facts=facts)
         blockers = await self._link.read(check)
         for pool in sorted({disk.pool for disk in question.spec.disks}):
             blockers += await self._check_arrival(pool, question)
@@ -468,9 +469,7 @@ class LibvirtDriver:
     async def migrate(self, name: str, generation: int, outgoing: MigrationParameters) -> None:
         self._figures.pop(name, None)
         await self._link.run_long(
-            functools.partial(
-                migration.migrate, name=name, generation=generation, outgoing=outgoing
-            )
+            functools.partial(live.migrate, name=name, generation=generation, outgoing=outgoing)
         )
         self._adopted.forget(name)
         with contextlib.suppress(TimeoutError):
@@ -480,15 +479,15 @@ class LibvirtDriver:
                     await self._figures_came.wait()
 
     async def abort_migration(self, name: str, generation: int) -> None:
-        await self._link.act(functools.partial(migration.abort, name=name, generation=generation))
+        await self._link.act(functools.partial(live.abort, name=name, generation=generation))
 
     async def transfer(self, name: str) -> Transfer | None:
-        return await self._link.read_job(functools.partial(migration.transfer, name=name))
+        return await self._link.read_job(functools.partial(live.transfer, name=name))
 
     async def set_max_downtime(self, name: str, generation: int, max_downtime_ms: int) -> None:
         await self._link.act(
             functools.partial(
-                migration.set_max_downtime,
+                live.set_max_downtime,
                 name=name,
                 generation=generation,
                 max_downtime_ms=max_downtime_ms,
@@ -500,7 +499,7 @@ class LibvirtDriver:
 
     async def pause_if_resumed(self, name: str, generation: int) -> bool:
         return await self._link.act(
-            functools.partial(migration.pause_if_resumed, name=name, generation=generation)
+            functools.partial(live.pause_if_resumed, name=name, generation=generation)
         )
 
     def listen(self, listener: DomainListener) -> None:
@@ -538,10 +537,10 @@ class LibvirtDriver:
             listener(name)
 
     def _job_completed(self, name: str, figures: dict[str, Any]) -> None:
-        if not migration.has_left(figures):
+        if not live.has_left(figures):
             return
         self._figures.pop(name, None)
-        self._figures[name] = migration.figures_of(figures)
+        self._figures[name] = live.figures_of(figures)
         while len(self._figures) > FIGURES_KEPT_MAX:
             self._figures.pop(next(iter(self._figures)))
         self._figures_came.set()

@@ -8,7 +8,7 @@ import functools
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.probe import probe_kvm, refusal_of_guest
 from agent.libvirt.settings import LibvirtSettings
-from shared.virtualization import KvmFinding
+from shared.parts.virtualization import KvmFinding
 
 
 class OwnGuests:

@@ -19,10 +19,10 @@ from msgspec import Struct
 from agent.kvm.device import CPU_FILE, KVM_CLASS, diagnose_missing_kvm
 from agent.kvm.probe_guest import Stage, disk_image, stage_of
 from agent.libvirt.connection_pool import is_alive
-from agent.libvirt.disk_domains import PROBE_NAME
-from agent.libvirt.facts import ARCHITECTURE, kvm_is_offered
+from agent.libvirt.node.facts import ARCHITECTURE, kvm_is_offered
 from agent.libvirt.settings import LibvirtSettings
-from agent.libvirt.storage import (
+from agent.libvirt.storage.helper_domains import PROBE_NAME
+from agent.libvirt.storage.volumes import (
     console_log_name,
     delete_console_log,
     delete_volume,
@@ -32,8 +32,8 @@ from agent.libvirt.storage import (
     read_console_log,
 )
 from shared.errors import HypervisorError, PoolAtWork
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.virtualization import KVM, KvmCause, KvmFinding
+from shared.parts.virtualization import KVM, KvmCause, KvmFinding
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 PROBE_DISK = f"{PROBE_NAME}.img"
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 from agent.config import OvnConfig
 from agent.hugepages import HUGEPAGES_DIR
 from agent.pci_devices import PCI_DIR
-from shared.virtualization import KvmFinding
+from shared.parts.virtualization import KvmFinding
 
 _DEFAULT_POOL = "default"
 _LIBVIRT_DIR = Path("/var/lib/libvirt")

@@ -10,8 +10,8 @@ from __future__ import annotations
 import enum
 
 from agent.hypervisor.port import Transfer
-from shared.spec_parts import MigrationSpec
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.parts.spec_parts import MigrationSpec
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # The steps begin at half of QEMU's own limit of 300 ms: most guests never need more.
 DOWNTIME_FIRST_MS = 150

@@ -16,10 +16,10 @@ from agent.migration.file_fetch import FileFetches
 from agent.migration.image_disks import ImageDisks
 from agent.migration_order import copied_volumes, delete_copies, end_of, files_here, relay_name
 from agent.relay.port import Relays
+from shared.derived.vm_properties import moves_by_file
 from shared.errors import DomainNotFound, StateConflict
-from shared.migration import EndState
-from shared.protocol import Desired, MigrationOrder, MigrationTarget
-from shared.vm_properties import moves_by_file
+from shared.journals.migration import EndState
+from shared.messages.protocol import Desired, MigrationOrder, MigrationTarget
 
 log = logging.getLogger(__name__)
 

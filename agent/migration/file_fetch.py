@@ -22,10 +22,10 @@ from agent.hypervisor.port import Hypervisor
 from agent.migration_order import delete_copies, relay_name
 from agent.storage.image_cache import ImageCopies
 from shared.errors import HypervisorError, NovacronError
-from shared.file_orders import FetchFiles
-from shared.images import ImageOrder
-from shared.protocol import Desired, FilesOffer, MigrationOrder, MigrationProgress
-from shared.units import MIB
+from shared.messages.file_orders import FetchFiles
+from shared.messages.protocol import Desired, FilesOffer, MigrationOrder, MigrationProgress
+from shared.records.images import ImageOrder
+from shared.text.units import MIB
 
 
 class _Fetch:

@@ -10,10 +10,10 @@ import logging
 
 from agent.hypervisor.image_pool import ImageDisk, ImagePool
 from agent.migration.file_fetch import FileFetches
+from shared.derived.vm_properties import written_files
 from shared.errors import HypervisorError, HypervisorUnavailable
-from shared.images import ImageOrder
-from shared.protocol import Desired, MigrationOrder
-from shared.vm_properties import written_files
+from shared.messages.protocol import Desired, MigrationOrder
+from shared.records.images import ImageOrder
 
 log = logging.getLogger(__name__)
 

@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable
 
 from agent.hypervisor.port import Hypervisor, Transfer
 from agent.migration.convergence import Convergence, downtime_limit_ms
+from shared.derived.problems import problem, problem_of
 from shared.errors import HypervisorUnavailable, NovacronError
-from shared.migration import EndState
+from shared.journals.migration import EndState
+from shared.messages.protocol import Desired, MigrationOrder, MigrationProgress
 from shared.model import Problem
-from shared.problems import problem, problem_of
-from shared.protocol import Desired, MigrationOrder, MigrationProgress
 
 log = logging.getLogger(__name__)
 

@@ -29,6 +29,8 @@ from agent.migration.job import MigrationCall, MigrationJob, monitor
 from agent.migration_order import delete_copies, end_of, relay_name
 from agent.relay.port import Relays, RelayTarget
 from agent.storage.disk_changes import DiskChanges
+from shared.derived.problems import problem_of
+from shared.derived.vm_properties import arrives_paused, moves_by_file, written_files
 from shared.errors import (
     DomainNotFound,
     HypervisorError,
@@ -37,11 +39,9 @@ from shared.errors import (
     PoolAtWork,
     StateConflict,
 )
-from shared.file_orders import EndFileFetch, FileWork
-from shared.migration import EndState, MigrationFigures, MigrationStage
-from shared.model import Problem
-from shared.problems import problem_of
-from shared.protocol import (
+from shared.journals.migration import EndState, MigrationFigures, MigrationStage
+from shared.messages.file_orders import EndFileFetch, FileWork
+from shared.messages.protocol import (
     Desired,
     FilesOffer,
     Intent,
@@ -51,10 +51,10 @@ from shared.protocol import (
     MigrationRole,
     MigrationTarget,
 )
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tracing import bound
-from shared.vault import Stage
-from shared.vm_properties import arrives_paused, moves_by_file, written_files
+from shared.messages.vault import Stage
+from shared.model import Problem
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.runtime.tracing import bound
 
 log = logging.getLogger(__name__)
 

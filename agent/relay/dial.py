@@ -20,10 +20,10 @@ from pathlib import Path
 from agent.relay.files import claim, dial_file, own_key, socket_file
 from agent.relay.orders import DialOrder, dial_order
 from agent.relay.process import READY, answer, begin, log, set_up_log
-from shared.addresses import host_and_port
 from shared.relay import link as relay_link
 from shared.relay.pump import Pump
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.text.addresses import host_and_port
 
 # Only the socket's owner, and root, may connect.
 _OWN_SOCKET = 0o177

@@ -23,8 +23,8 @@ from agent.relay.orders import ExportOrder, VaultAddress, encode
 from agent.relay.settings import RelaySettings, checked
 from agent.relay.spawn import RelaySpawner, kill
 from shared.errors import Unavailable
-from shared.tracing import log_fields
-from shared.vault import VaultPlace
+from shared.messages.vault import VaultPlace
+from shared.runtime.tracing import log_fields
 
 EXPORT_MODULE = "agent.relay.serve_export"
 

@@ -20,7 +20,7 @@ from agent.relay.settings import RelaySettings, checked
 from agent.relay.spawn import RelaySpawner, kill
 from shared.errors import Overloaded, StateConflict
 from shared.relay.credentials import TOKEN_BYTES
-from shared.tracing import log_fields
+from shared.runtime.tracing import log_fields
 
 log = logging.getLogger(__name__)
 

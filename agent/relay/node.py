@@ -17,10 +17,10 @@ from agent.relay.port import RelayTarget
 from agent.relay.settings import RelaySettings
 from agent.relay.spawn import RelaySpawner
 from shared.errors import ConfigInvalid, FieldError, Unauthenticated
+from shared.messages.vault import VaultPlace
 from shared.relay.credentials import TlsFiles, identity_in
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tls import Identity, parse_identity
-from shared.vault import VaultPlace
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.transport.tls import Identity, parse_identity
 
 # Reading a certificate takes some ten milliseconds, on a busy node seconds.
 READ_LIMIT_S = 60.0 * TIMEOUT_FACTOR

@@ -15,8 +15,8 @@ from agent.relay.port import RelayTarget
 from agent.relay.settings import RelaySettings, checked
 from agent.relay.spawn import RelaySpawner, kill
 from shared.errors import StateConflict
-from shared.tracing import log_fields
-from shared.vault import VaultPlace
+from shared.messages.vault import VaultPlace
+from shared.runtime.tracing import log_fields
 
 DIAL_MODULE = "agent.relay.dial"
 

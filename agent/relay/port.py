@@ -16,7 +16,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from shared.vault import VaultPlace
+from shared.messages.vault import VaultPlace
 
 
 class RelayTarget(Struct, frozen=True):

@@ -17,7 +17,7 @@ import time
 from collections.abc import Mapping
 from types import TracebackType
 
-from shared import journal
+from shared.runtime import journal
 
 LOGGER = "agent.relay"
 # A relay answers the agent with this once its socket listens, otherwise with the reason.
@@ -70,7 +70,7 @@ def set_up_log(fields: Mapping[str, str], *, in_journal: bool) -> None:
 
 
 def log(level: str, message: str, **extra: object) -> None:
-    """Write a log line as ``shared.log`` does, if that takes no waiting."""
+    """Write a log line as ``shared.runtime.log`` does, if that takes no waiting."""
     extra = {**_settings.fields, **extra}
     if not _settings.in_journal:
         _write_line(level, message, extra)

@@ -11,11 +11,11 @@ import contextlib
 import errno
 from collections.abc import Awaitable, Callable
 
-from shared.addresses import host_and_port
-from shared.codec import pack, unpack
 from shared.errors import NodeUnreachable
-from shared.fencing import Reached, RelayProbe, RelayProbed
-from shared.protocol import Query
+from shared.journals.fencing import Reached, RelayProbe, RelayProbed
+from shared.messages.protocol import Query
+from shared.runtime.codec import pack, unpack
+from shared.text.addresses import host_and_port
 
 # The kernel repeats a lost connection request after 1 s and 3 s.
 REACH_LIMIT_S = 3.5

@@ -19,7 +19,7 @@ from agent.relay.orders import Admitted, ServeOrder, serve_order
 from agent.relay.process import CONNECTION_FD, begin, log, set_up_log
 from shared.relay import link as relay_link
 from shared.relay.pump import Pump
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # This exit status tells the agent that no token was used.
 REFUSED = 3

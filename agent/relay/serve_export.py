@@ -19,9 +19,9 @@ from agent.relay.dial import listening
 from agent.relay.files import claim, export_file, fault_file, own_key, place_file
 from agent.relay.orders import ExportOrder, VaultAddress, export_order
 from agent.relay.process import READY, answer, begin, log, set_up_log
-from shared.addresses import host_and_port
 from shared.relay import link as relay_link
 from shared.relay.pump import Pump
+from shared.text.addresses import host_and_port
 
 # The directory of the socket admits QEMU only, so everybody who gets there may connect.
 _OPEN_SOCKET = 0o111

@@ -8,8 +8,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from shared.relay.credentials import GREETING_LIMIT_S, TlsFiles
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tls import Identity, ProcessRole
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.transport.tls import Identity, ProcessRole
 
 # A VM's id and a generation; it becomes part of file names.
 _NAME = re.compile(r"[a-z0-9][a-z0-9.-]{0,63}")

@@ -17,9 +17,9 @@ from pathlib import Path
 
 from agent.relay.files import ProcessKey, lives
 from agent.relay.process import CONNECTION_FD, READY
-from shared import journal
 from shared.errors import OutcomeUnknown, Unavailable
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime import journal
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # A relay listens within a tenth of a second; a machine that swaps takes longer.
 START_LIMIT_S = 10.0 * TIMEOUT_FACTOR

@@ -12,12 +12,12 @@ import contextlib
 import grpc
 
 from agent.guest.console_streams import ConsoleChannel
-from shared.consoles import CONSOLE_METHOD, ConsoleData
 from shared.errors import Disconnected
-from shared.grpc_channel import CHANNEL_OPTIONS, GrpcChannel
-from shared.machine_addresses import dialled
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tls import TlsMaterial
+from shared.messages.consoles import CONSOLE_METHOD, ConsoleData
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.text.machine_addresses import dialled
+from shared.transport.grpc_channel import CHANNEL_OPTIONS, GrpcChannel
+from shared.transport.tls import TlsMaterial
 
 CONNECT_TIMEOUT_S = 5.0 * TIMEOUT_FACTOR
 # The last data is still on its way when the stream ends.

@@ -18,20 +18,20 @@ from agent.session.console import dial_console
 from agent.session.session import LeaderChannel
 from agent.storage.image_fetch import ImageStream
 from agent.telemetry.uploader import TelemetryChannel
-from shared.admission import RENEW_METHOD, Renewal, RenewalAnswer
-from shared.codec import pack, unpack
 from shared.errors import Disconnected
-from shared.grpc_channel import CHANNEL_OPTIONS, GrpcChannel
-from shared.images import IMAGE_METHOD, ImageAnswer, ImageRequest
-from shared.machine_addresses import dialled
-from shared.protocol import (
+from shared.messages.protocol import (
     SESSION_METHOD,
     TELEMETRY_METHOD,
     LeaderMessage,
     TelemetryAnswer,
 )
-from shared.tasks import until_one_ends
-from shared.tls import TlsMaterial
+from shared.records.admission import RENEW_METHOD, Renewal, RenewalAnswer
+from shared.records.images import IMAGE_METHOD, ImageAnswer, ImageRequest
+from shared.runtime.codec import pack, unpack
+from shared.runtime.tasks import until_one_ends
+from shared.text.machine_addresses import dialled
+from shared.transport.grpc_channel import CHANNEL_OPTIONS, GrpcChannel
+from shared.transport.tls import TlsMaterial
 
 # Returns why an address refuses a connection; empty if it accepts one.
 Diagnose = Callable[[str], Awaitable[str]]

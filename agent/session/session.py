@@ -23,8 +23,7 @@ from agent.hypervisor.port import Caution, Hypervisor
 from agent.inventory import NodeFacts, inventory_of
 from agent.node_health import NodeHealth
 from agent.vm.reconciler import VmReconciler
-from shared.channel import Channel
-from shared.codec import pack, unpack
+from shared.derived.problems import problem_of
 from shared.errors import (
     Disconnected,
     DomainNotFound,
@@ -32,10 +31,8 @@ from shared.errors import (
     NovacronError,
     StaleTerm,
 )
-from shared.foreign_domains import ForeignDomains
-from shared.model import Term
-from shared.problems import problem_of
-from shared.protocol import (
+from shared.messages.foreign_domains import ForeignDomains
+from shared.messages.protocol import (
     TOGETHER_MAX,
     AgentMessage,
     Answer,
@@ -64,9 +61,12 @@ from shared.protocol import (
     VmReport,
     Welcome,
 )
-from shared.retry import Backoff
-from shared.tasks import until_one_ends
-from shared.tracing import bind
+from shared.model import Term
+from shared.runtime.codec import pack, unpack
+from shared.runtime.retry import Backoff
+from shared.runtime.tasks import until_one_ends
+from shared.runtime.tracing import bind
+from shared.transport.channel import Channel
 
 log = logging.getLogger(__name__)
 

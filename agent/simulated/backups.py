@@ -11,8 +11,8 @@ from agent.simulated.fabric import OpenDisk
 from agent.simulated.guest import active, check_generation
 from agent.simulated.images import Call
 from agent.simulated.node import OpenBackup, SimulatedNodeState
-from shared.attachments import PoolFile
 from shared.errors import DomainNotFound, HypervisorError
+from shared.parts.attachments import PoolFile
 
 NOT_MARKED = "its changes are not marked: the disk is new, or QEMU was killed"
 

@@ -24,7 +24,6 @@ from agent.simulated.fabric import SimulatedFabric
 from agent.simulated.guest import FOREIGN_SPEC, SimulatedDomain, active, check_generation
 from agent.simulated.images import Call
 from agent.simulated.storage import SimulatedStorage
-from shared.attachments import PoolFile
 from shared.errors import (
     DiskLocked,
     DiskMissing,
@@ -32,9 +31,10 @@ from shared.errors import (
     HypervisorError,
     HypervisorUnavailable,
 )
-from shared.file_orders import FileCopy
+from shared.messages.file_orders import FileCopy
 from shared.model import ObservedPower
-from shared.units import GIB, MIB
+from shared.parts.attachments import PoolFile
+from shared.text.units import GIB, MIB
 
 # libvirt refuses these calls while a backup job has the disks.
 _DISK_JOBS = ("detach_disk", "switch_to_overlays", "resize_disk", "merge_files", "begin_copy")

@@ -33,8 +33,6 @@ from agent.simulated.migration import SimulatedMigration
 from agent.simulated.node import SimulatedNodeState
 from agent.simulated.restores import SimulatedRestores
 from agent.simulated.standbys import SimulatedStandbys
-from shared.attachments import PoolFile
-from shared.clock import Clock
 from shared.errors import (
     ArtefactMissing,
     DomainNotFound,
@@ -42,13 +40,15 @@ from shared.errors import (
     HypervisorError,
     HypervisorUnavailable,
 )
-from shared.foreign_domains import ForeignDomain
-from shared.migration import MigrationFigures
+from shared.journals.migration import MigrationFigures
+from shared.messages.foreign_domains import ForeignDomain
+from shared.messages.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.messages.samples import Sample
 from shared.model import ObservedPower
-from shared.ovn import OvnFacts
-from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
-from shared.samples import Sample
-from shared.spec_parts import Firmware
+from shared.parts.attachments import PoolFile
+from shared.parts.ovn import OvnFacts
+from shared.parts.spec_parts import Firmware
+from shared.runtime.clock import Clock
 
 T = TypeVar("T")
 

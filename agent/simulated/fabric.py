@@ -17,8 +17,8 @@ from agent.relay.port import RelayTarget
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.storage import SimulatedStorage, VolumeContent
 from shared.errors import HypervisorError, NovacronError, StateConflict, Unavailable
-from shared.migration import MigrationFigures
-from shared.vault import VaultPlace
+from shared.journals.migration import MigrationFigures
+from shared.messages.vault import VaultPlace
 
 
 class MigrationTimes(Struct, frozen=True, kw_only=True):

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from agent.hypervisor.port import HypervisorFacts
-from shared.attachments import BridgeFacts
-from shared.inventory import CpuFacts, NumaCell, PoolFacts
-from shared.ovn import OvnFacts
-from shared.spec_parts import Firmware
+from shared.parts.attachments import BridgeFacts
+from shared.parts.inventory import CpuFacts, NumaCell, PoolFacts
+from shared.parts.ovn import OvnFacts
+from shared.parts.spec_parts import Firmware
 
 
 def simulated_ovn(address: str, *, release: str = "23.03.1", mtu: int = 1442) -> OvnFacts:

@@ -8,12 +8,12 @@ from agent.hypervisor.disk_names import disk_target
 from agent.hypervisor.port import DomainDefinition
 from agent.simulated.guest import FOREIGN_SPEC, SimulatedDomain
 from agent.simulated.storage import SimulatedStorage
-from shared.attachments import PoolFile
 from shared.errors import DomainNotFound, HypervisorError
-from shared.foreign_domains import ForeignDomain
-from shared.ids import looks_like_id
-from shared.migration import EndState
+from shared.journals.migration import EndState
+from shared.messages.foreign_domains import ForeignDomain
 from shared.model import ObservedPower
+from shared.parts.attachments import PoolFile
+from shared.runtime.ids import looks_like_id
 
 
 def describe(domain: SimulatedDomain) -> ForeignDomain:

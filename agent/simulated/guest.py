@@ -18,17 +18,17 @@ from typing import Protocol
 
 from agent.hypervisor.definitions import DefinedNic
 from agent.hypervisor.port import DomainInfo, Transfer
-from shared.attachments import PoolFile
 from shared.errors import GenerationMismatch, HypervisorError
-from shared.inventory import ForeignLoad
-from shared.migration import EndState
+from shared.firmware.selftest_guest import READY
+from shared.journals.migration import EndState
+from shared.journals.selftests import TEST_DISK
+from shared.messages.samples import Sample
 from shared.model import ObservedPower, VmSpec
-from shared.samples import Sample
-from shared.selftest_guest import READY
-from shared.selftests import TEST_DISK
-from shared.spec_parts import Watchdog
-from shared.units import KIB, MIB
-from shared.virtualization import EMULATION
+from shared.parts.attachments import PoolFile
+from shared.parts.inventory import ForeignLoad
+from shared.parts.spec_parts import Watchdog
+from shared.parts.virtualization import EMULATION
+from shared.text.units import KIB, MIB
 
 BOOT_S = 1.0
 COUNT_PERIOD_S = 0.2

@@ -11,8 +11,8 @@ from shared.errors import (
     HypervisorError,
     HypervisorUnavailable,
 )
-from shared.guests import GuestFacts, GuestFilesystem, GuestInterface, outer_addresses
-from shared.units import MIB
+from shared.parts.guests import GuestFacts, GuestFilesystem, GuestInterface, outer_addresses
+from shared.text.units import MIB
 
 # The same as in the libvirt driver.
 CLOCK_OFF_S = 0.1

@@ -15,10 +15,10 @@ from agent.simulated.fabric import MigrationEnd, SimulatedFabric, SimulatedRelay
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.storage import VolumeContent
 from shared.errors import HypervisorError
-from shared.migration import MigrationFigures
+from shared.journals.migration import MigrationFigures
 from shared.model import ObservedPower
-from shared.spec_parts import Firmware
-from shared.units import MIB
+from shared.parts.spec_parts import Firmware
+from shared.text.units import MIB
 
 
 class SimulatedMigration:

@@ -18,13 +18,13 @@ from agent.hypervisor.port import DomainDefinition, HypervisorFacts
 from agent.simulated.fabric import OpenDisk, SimulatedFabric
 from agent.simulated.guest import ConsoleLog, SimulatedDomain
 from agent.simulated.storage import SimulatedStorage, VolumeMap
-from shared.attachments import PoolFile
 from shared.errors import HypervisorError
-from shared.migration import MigrationFigures
+from shared.journals.migration import MigrationFigures
 from shared.model import ObservedPower
-from shared.ovn import OvnFacts
-from shared.spec_parts import DEVICE
-from shared.units import GIB
+from shared.parts.attachments import PoolFile
+from shared.parts.ovn import OvnFacts
+from shared.parts.spec_parts import DEVICE
+from shared.text.units import GIB
 
 
 class OpenBackup(Struct, frozen=True):

@@ -10,10 +10,10 @@ from agent.hypervisor.restores import Export
 from agent.simulated.fabric import SimulatedFabric
 from agent.simulated.images import Call
 from agent.simulated.node import SimulatedNodeState
-from shared.attachments import PoolFile
 from shared.errors import HypervisorError
-from shared.units import GIB
-from shared.vault import VaultPlace
+from shared.messages.vault import VaultPlace
+from shared.parts.attachments import PoolFile
+from shared.text.units import GIB
 
 
 class SimulatedExports:

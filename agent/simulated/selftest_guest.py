@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.storage import SimulatedStorage
-from shared.selftest_guest import BLOCKS, checksum
+from shared.firmware.selftest_guest import BLOCKS, checksum
 
 
 def answer_digits(domain: SimulatedDomain, storage: SimulatedStorage, typed: bytes) -> None:

@@ -21,10 +21,10 @@ from agent.simulated import foreign
 from agent.simulated.backups import NOT_MARKED, file_of
 from agent.simulated.images import Call
 from agent.simulated.node import OpenCapture, SimulatedNodeState
-from shared.attachments import PoolFile
 from shared.errors import HypervisorError, PoolAtWork
-from shared.standby_orders import CapturedDisk
-from shared.units import MIB
+from shared.messages.standby_orders import CapturedDisk
+from shared.parts.attachments import PoolFile
+from shared.text.units import MIB
 
 # What a block of a simulated disk counts for.
 _BLOCK_BYTES = MIB

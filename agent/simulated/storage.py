@@ -11,12 +11,12 @@ from typing import TypeVar
 from msgspec import Struct
 
 from agent.simulated.guest import ConsoleLog
-from shared.attachments import PoolFile
+from shared.derived.vm_properties import files_of_disk, written_files
 from shared.errors import DiskMissing, FieldError, HypervisorError, PoolAtWork
-from shared.inventory import PoolFacts
-from shared.protocol import DestinationQuestion
-from shared.units import GIB
-from shared.vm_properties import files_of_disk, written_files
+from shared.messages.protocol import DestinationQuestion
+from shared.parts.attachments import PoolFile
+from shared.parts.inventory import PoolFacts
+from shared.text.units import GIB
 
 T = TypeVar("T")
 

@@ -27,9 +27,8 @@ from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.image_pool import KEPT_FREE_BYTES
 from agent.hypervisor.port import Hypervisor
 from agent.hypervisor.standbys import CAPTURE_PREFIX, CaptureSource, DiskNeed, StandbyDisks
-from agent.standby.works import ANSWER_WITHIN_S, failure
+from agent.standby.jobs import ANSWER_WITHIN_S, failure
 from agent.storage.disk_obstacles import merged_by_others
-from shared.attachments import PoolFile
 from shared.errors import (
     DiskElsewhere,
     HypervisorError,
@@ -38,13 +37,14 @@ from shared.errors import (
     PoolAtWork,
     Unavailable,
 )
-from shared.protocol import Desired
-from shared.retry import Backoff
-from shared.standby_orders import CapturedDisk, CaptureDisks, EndCapture, StandbyWork
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tracing import bind
-from shared.units import GIB
-from shared.vault import Stage
+from shared.messages.protocol import Desired
+from shared.messages.standby_orders import CapturedDisk, CaptureDisks, EndCapture, StandbyWork
+from shared.messages.vault import Stage
+from shared.parts.attachments import PoolFile
+from shared.runtime.retry import Backoff
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.runtime.tracing import bind
+from shared.text.units import GIB
 
 T = TypeVar("T")
 

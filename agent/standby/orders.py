@@ -1,16 +1,15 @@
-"""Answers the leader's orders of ``shared/standby_orders.py``, each within a second."""
+"""Answers the leader's orders of ``shared/messages/standby_orders.py``, each within a second."""
 
 from __future__ import annotations
 
 from typing import Any, cast
 
 from agent.standby.captures import Captures
+from agent.standby.jobs import Works
 from agent.standby.salvage import Salvages
 from agent.standby.series import SeriesKeeper
-from agent.standby.works import Works
-from shared.codec import pack, unpack
-from shared.protocol import Query
-from shared.standby_orders import (
+from shared.messages.protocol import Query
+from shared.messages.standby_orders import (
     CaptureDisks,
     ConfirmCopy,
     EndCapture,
@@ -20,7 +19,8 @@ from shared.standby_orders import (
     StandbyOrder,
     StandbyWork,
 )
-from shared.vault import Stage
+from shared.messages.vault import Stage
+from shared.runtime.codec import pack, unpack
 
 
 class StandbyOrders:

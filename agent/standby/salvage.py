@@ -9,12 +9,12 @@ from agent.files.fetcher import FileFetcher
 from agent.hypervisor.disk_plan import WantedDisk, chain_of
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Hypervisor
-from shared.attachments import DiskFiles
+from shared.derived.states import RUNNING_POWERS
 from shared.errors import DiskMissing
-from shared.standby_orders import SalvageDisk, StandbyWork
-from shared.states import RUNNING_POWERS
-from shared.units import GIB
-from shared.vault import Stage
+from shared.messages.standby_orders import SalvageDisk, StandbyWork
+from shared.messages.vault import Stage
+from shared.parts.attachments import DiskFiles
+from shared.text.units import GIB
 
 
 class Salvages:

@@ -19,6 +19,7 @@ from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.standbys import StandbyDisks
+from agent.standby.jobs import Work, Works, failure
 from agent.standby.series_files import (
     bottom_file,
     chain_of_copy,
@@ -28,24 +29,23 @@ from agent.standby.series_files import (
     next_merges,
     unneeded_files,
 )
-from agent.standby.works import Work, Works, failure
 from agent.storage.disk_copy import MERGE_FREE_BYTES
-from shared.attachments import DiskFiles, PoolFile
+from shared.derived.vm_properties import all_files
 from shared.errors import DiskMissing, HypervisorError, StaleRevision, StateConflict, Unavailable
-from shared.file_orders import FetchFiles, FileCopy
-from shared.protocol import Desired
-from shared.standby_orders import (
+from shared.messages.file_orders import FetchFiles, FileCopy
+from shared.messages.protocol import Desired
+from shared.messages.standby_orders import (
     CapturedDisk,
     ConfirmCopy,
     KeepCopies,
     ReceiveCopy,
     StandbyWork,
 )
-from shared.standbys import StandbyDisk, copy_file
-from shared.tasks import until_one_ends
-from shared.units import GIB
-from shared.vault import Stage
-from shared.vm_properties import all_files
+from shared.messages.vault import Stage
+from shared.parts.attachments import DiskFiles, PoolFile
+from shared.records.standbys import StandbyDisk, copy_file
+from shared.runtime.tasks import until_one_ends
+from shared.text.units import GIB
 
 log = logging.getLogger(__name__)
 

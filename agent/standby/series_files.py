@@ -13,7 +13,7 @@ from collections.abc import Collection
 from msgspec import Struct
 
 from agent.hypervisor.disk_plan import PoolVolumes, chain_of
-from shared.standbys import copy_file
+from shared.records.standbys import copy_file
 
 _BOTTOM = "-bottom"
 

@@ -46,8 +46,9 @@ from agent.storage.disk_obstacles import before_clone, check_jobs, merged_by_oth
 from agent.storage.image_cache import ImageCopies
 from agent.storage.live_merges import LiveMerges
 from agent.storage.unfinished_overlays import unfinished_overlay
-from shared.attachments import PoolFile
-from shared.disk_merges import held_files
+from shared.derived.disk_merges import held_files
+from shared.derived.problems import problem, problem_of
+from shared.derived.vm_properties import disk_of_file
 from shared.errors import (
     DiskElsewhere,
     FieldError,
@@ -56,11 +57,10 @@ from shared.errors import (
     PoolAtWork,
     PoolSilent,
 )
+from shared.messages.protocol import Desired, Intent
 from shared.model import Problem
-from shared.problems import problem, problem_of
-from shared.protocol import Desired, Intent
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vm_properties import disk_of_file
+from shared.parts.attachments import PoolFile
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 

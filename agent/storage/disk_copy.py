@@ -7,9 +7,9 @@ import asyncio
 from agent.hypervisor.disks import OnProgress
 from agent.hypervisor.image_pool import KEPT_FREE_BYTES, ROOM_PERIOD_S
 from agent.hypervisor.restores import DiskRestores, Export
-from shared.attachments import PoolFile
 from shared.errors import HypervisorError
-from shared.units import GIB
+from shared.parts.attachments import PoolFile
+from shared.text.units import GIB
 
 # A merge takes space for a while and frees it in the end, so it may take more than a copy.
 MERGE_FREE_BYTES = KEPT_FREE_BYTES // 2

@@ -26,12 +26,12 @@ from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.restores import DiskRestores, short_name
 from agent.relay.port import VaultExports
 from agent.storage.disk_copy import check_room, copy_disk
-from shared.attachments import PoolFile
+from shared.derived.problems import problem_of
+from shared.derived.vm_properties import change_of_file, disk_of_file, own_files, written_files
 from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.messages.protocol import Desired
 from shared.model import ObservedPower, Problem
-from shared.problems import problem_of
-from shared.protocol import Desired
-from shared.vm_properties import change_of_file, disk_of_file, own_files, written_files
+from shared.parts.attachments import PoolFile
 
 log = logging.getLogger(__name__)
 

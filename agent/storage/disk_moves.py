@@ -33,14 +33,14 @@ from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_obstacles import check_jobs, merged_by_others
 from agent.storage.move_copying import CopyFiles, MoveCopying
 from agent.storage.move_plan import copies_of, missed_moves, originals_of, plan_copies
-from shared.attachments import PoolFile
-from shared.codec import pack, unpack
-from shared.disk_move_queries import AskFileSizes, MoveQuestion, MoveState
-from shared.disk_moves import DiskMove
+from shared.derived.problems import problem, problem_of
+from shared.derived.states import RUNNING_POWERS
 from shared.errors import DiskElsewhere, HypervisorError, HypervisorUnavailable
-from shared.problems import problem, problem_of
-from shared.protocol import Desired, Query
-from shared.states import RUNNING_POWERS
+from shared.messages.disk_move_queries import AskFileSizes, MoveQuestion, MoveState
+from shared.messages.protocol import Desired, Query
+from shared.parts.attachments import PoolFile
+from shared.parts.disk_moves import DiskMove
+from shared.runtime.codec import pack, unpack
 
 log = logging.getLogger(__name__)
 

@@ -7,10 +7,10 @@ from collections.abc import Collection, Mapping
 from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes
+from shared.derived.vm_properties import written_files
 from shared.errors import HypervisorError
-from shared.protocol import Desired
-from shared.units import GIB
-from shared.vm_properties import written_files
+from shared.messages.protocol import Desired
+from shared.text.units import GIB
 
 # QEMU's word when AppArmor keeps it from writing to a lower file.
 _DENIED = "Permission denied"

@@ -19,19 +19,19 @@ from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_moves import DiskMoves
 from agent.storage.image_cache import ImageCopies
 from agent.storage.stopped_merges import StoppedMerges
-from shared.attachments import DiskFiles, DiskOrigin
+from shared.derived.states import RUNNING_POWERS
+from shared.derived.vm_properties import files_of, first_file, own_files, volume_name
 from shared.errors import (
     DiskMissing,
     HypervisorError,
     ImageMissing,
     PoolAtWork,
 )
-from shared.images import ImageOrder
+from shared.messages.protocol import Desired
 from shared.model import DiskSpec, ObservedPower
-from shared.protocol import Desired
-from shared.states import RUNNING_POWERS
-from shared.units import GIB
-from shared.vm_properties import files_of, first_file, own_files, volume_name
+from shared.parts.attachments import DiskFiles, DiskOrigin
+from shared.records.images import ImageOrder
+from shared.text.units import GIB
 
 log = logging.getLogger(__name__)
 

@@ -19,9 +19,9 @@ from agent.hypervisor.image_pool import PoolContent
 from agent.storage.image_fetch import Fetch, ImagePorts
 from agent.storage.image_state import DownloadState
 from shared.errors import HypervisorError, HypervisorUnavailable, ImageMissing
-from shared.ids import looks_like_id
-from shared.images import ImageOrder
-from shared.protocol import ImageProgress
+from shared.messages.protocol import ImageProgress
+from shared.records.images import ImageOrder
+from shared.runtime.ids import looks_like_id
 
 log = logging.getLogger(__name__)
 

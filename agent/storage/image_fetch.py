@@ -26,8 +26,7 @@ from agent.storage.image_state import (
     segment_size,
 )
 from shared.errors import Disconnected, HypervisorError, HypervisorUnavailable, ImageMissing
-from shared.executor import Offload
-from shared.images import (
+from shared.records.images import (
     ImageAnswer,
     ImageHead,
     ImageOrder,
@@ -35,9 +34,10 @@ from shared.images import (
     ImageRefused,
     ImageRequest,
 )
-from shared.retry import Backoff
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.units import MIB
+from shared.runtime.executor import Offload
+from shared.runtime.retry import Backoff
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.text.units import MIB
 
 log = logging.getLogger(__name__)
 

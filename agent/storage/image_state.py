@@ -14,10 +14,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from agent.state_dir import writing_state
-from shared import durable_files
-from shared.codec import pack, unpack
 from shared.errors import RecordUnreadable
-from shared.images import SEGMENT_BYTES
+from shared.records.images import SEGMENT_BYTES
+from shared.runtime import durable_files
+from shared.runtime.codec import pack, unpack
 
 log = logging.getLogger(__name__)
 

@@ -16,10 +16,10 @@ from agent.disk_precedence import Precedence
 from agent.hypervisor.disk_plan import AttachedDisk, Merge, merges, others_over
 from agent.hypervisor.disks import GuestDisks, read_pools
 from agent.storage.disk_obstacles import is_denied, is_leased, not_merged
+from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.messages.protocol import Desired
 from shared.model import Problem
-from shared.problems import problem_of
-from shared.protocol import Desired
 
 log = logging.getLogger(__name__)
 

@@ -17,15 +17,15 @@ from agent.hypervisor.restores import DiskRestores
 from agent.storage.disk_copy import check_room, copy_disk
 from agent.storage.disk_following import SWITCH_BYTES_MAX
 from agent.storage.move_plan import PlannedCopy
-from shared.attachments import PoolFile
-from shared.disk_move_queries import MoveState
-from shared.disk_moves import DiskMove
+from shared.derived.problems import problem, problem_of
 from shared.errors import HypervisorError, HypervisorUnavailable
-from shared.file_orders import FetchFiles
+from shared.messages.disk_move_queries import MoveState
+from shared.messages.file_orders import FetchFiles
+from shared.messages.protocol import Desired
 from shared.model import Problem
-from shared.problems import problem, problem_of
-from shared.protocol import Desired
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.parts.attachments import PoolFile
+from shared.parts.disk_moves import DiskMove
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import PoolVolumes
 from agent.hypervisor.image_pool import image_of_file
-from shared.attachments import PoolFile
-from shared.disk_moves import DiskMove
+from shared.derived.vm_properties import disk_of_file, files_of, files_with_snapshots
 from shared.errors import DiskMissing
-from shared.file_orders import FileCopy
-from shared.protocol import Desired
-from shared.units import GIB
-from shared.vm_properties import disk_of_file, files_of, files_with_snapshots
+from shared.messages.file_orders import FileCopy
+from shared.messages.protocol import Desired
+from shared.parts.attachments import PoolFile
+from shared.parts.disk_moves import DiskMove
+from shared.text.units import GIB
 
 
 class PlannedCopy(Struct, frozen=True, kw_only=True):

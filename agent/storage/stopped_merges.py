@@ -39,9 +39,9 @@ from agent.hypervisor.restores import DiskRestores
 from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_copy import watch_merge_space
 from shared.errors import HypervisorError, HypervisorUnavailable
-from shared.protocol import Desired, Intent
-from shared.tasks import until_one_ends
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.messages.protocol import Desired, Intent
+from shared.runtime.tasks import until_one_ends
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 
 from agent.hypervisor.disk_plan import PoolVolumes, new_files, wanted_disks
 from agent.hypervisor.disks import GuestDisks
-from shared.attachments import PoolFile
-from shared.protocol import Desired
+from shared.messages.protocol import Desired
+from shared.parts.attachments import PoolFile
 
 
 async def unfinished_overlay(

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from shared.messages.samples import Sample
 from shared.model import ObservedPower
-from shared.samples import Sample
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 

@@ -14,11 +14,11 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from shared.clock import Clock
-from shared.executor import Offload
-from shared.ovn import INTEGRATION_BRIDGE
-from shared.samples import Sample
-from shared.units import KIB
+from shared.messages.samples import Sample
+from shared.parts.ovn import INTEGRATION_BRIDGE
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
+from shared.text.units import KIB
 
 T = TypeVar("T")
 

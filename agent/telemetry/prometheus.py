@@ -15,8 +15,8 @@ from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from agent.telemetry.figures import AgentFigures, DomainFigures
+from shared.messages.samples import Sample
 from shared.model import ObservedPower
-from shared.samples import Sample
 
 # More than any node runs; the text stays below 2 MB.
 DOMAINS_MAX = 1000

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 from agent.telemetry.sample_buffer import SampleBuffer
 from shared.errors import HypervisorError
-from shared.samples import Sample
+from shared.messages.samples import Sample
 
 log = logging.getLogger(__name__)
 

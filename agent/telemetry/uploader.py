@@ -14,19 +14,19 @@ from collections.abc import Callable
 from typing import Protocol
 
 from agent.telemetry.sample_buffer import SampleBuffer
-from shared.channel import Channel
-from shared.clock import Clock
 from shared.errors import Disconnected, NovacronError
-from shared.protocol import (
+from shared.messages.protocol import (
     BatchSeen,
     TelemetryAnswer,
     TelemetryHello,
     TelemetryMessage,
     TelemetryRefused,
 )
-from shared.rendezvous import in_order
-from shared.retry import Backoff
-from shared.tasks import until_one_ends
+from shared.runtime.clock import Clock
+from shared.runtime.rendezvous import in_order
+from shared.runtime.retry import Backoff
+from shared.runtime.tasks import until_one_ends
+from shared.transport.channel import Channel
 
 log = logging.getLogger(__name__)
 

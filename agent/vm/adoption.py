@@ -16,9 +16,9 @@ from agent.definition import definition_of
 from agent.fence import Fence
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.storage.disk_changes import DiskChanges
+from shared.derived.states import RUNNING_POWERS
 from shared.errors import HypervisorError, HypervisorUnavailable
-from shared.protocol import Desired, Intent
-from shared.states import RUNNING_POWERS
+from shared.messages.protocol import Desired, Intent
 
 log = logging.getLogger(__name__)
 

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from agent.hypervisor.port import Hypervisor
 from agent.vm.adoption import Adoptions
 from agent.vm.vm_reports import VmReports
+from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, HypervisorUnavailable
-from shared.problems import problem_of
-from shared.protocol import Desired, Intent, VmReport
+from shared.messages.protocol import Desired, Intent, VmReport
 
 log = logging.getLogger(__name__)
 

@@ -13,11 +13,11 @@ from agent.hypervisor.port import DomainInfo, Hypervisor, MigrationEnd
 from agent.migration.migrations import Migrations
 from agent.migration_order import AS_DESTINATION
 from agent.storage.disk_changes import DiskChanges
-from shared.migration import EndState
+from shared.derived.states import RUNNING_POWERS
+from shared.journals.migration import EndState
+from shared.messages.protocol import OtherDomain, Sighting
 from shared.model import ObservedPower
-from shared.protocol import OtherDomain, Sighting
-from shared.states import RUNNING_POWERS
-from shared.tracing import bound
+from shared.runtime.tracing import bound
 
 
 async def describe_domains(

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Awaitable, Callable, Iterator
 
 from shared.errors import Disconnected
-from shared.protocol import Heartbeat
+from shared.messages.protocol import Heartbeat
 
 # A commit takes milliseconds, and a guest is off while its agent waits.
 ANSWER_LIMIT_S = 3.0

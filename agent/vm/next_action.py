@@ -10,10 +10,10 @@ import enum
 
 from agent.fence import VmFacts
 from agent.hypervisor.port import DomainInfo
-from shared.guest_requests import GuestRequest, RequestKind
+from shared.derived.states import RUNNING_POWERS
+from shared.messages.protocol import Desired, Intent
 from shared.model import ObservedPower
-from shared.protocol import Desired, Intent
-from shared.states import RUNNING_POWERS
+from shared.parts.guest_requests import GuestRequest, RequestKind
 
 
 class Action(enum.Enum):

@@ -13,10 +13,10 @@ import logging
 
 from agent.fence import Fence
 from agent.hypervisor.port import DomainInfo, Hypervisor
-from shared.migration import EndState
+from shared.derived.states import RUNNING_POWERS
+from shared.journals.migration import EndState
+from shared.messages.protocol import Desired
 from shared.model import ObservedPower
-from shared.protocol import Desired
-from shared.states import RUNNING_POWERS
 
 log = logging.getLogger(__name__)
 

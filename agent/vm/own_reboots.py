@@ -13,8 +13,8 @@ import logging
 
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.messages.protocol import Desired
 from shared.model import ObservedPower
-from shared.protocol import Desired
 
 log = logging.getLogger(__name__)
 

@@ -20,12 +20,12 @@ from agent.fence import Fence
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.vm.next_action import ShutdownState
 from agent.workqueue import WorkQueue
+from shared.derived.problems import problem
+from shared.derived.states import RUNNING_POWERS
 from shared.errors import HypervisorError, HypervisorUnavailable
-from shared.guest_requests import GuestRequest, RequestKind
+from shared.messages.protocol import Desired
 from shared.model import Problem
-from shared.problems import problem
-from shared.protocol import Desired
-from shared.states import RUNNING_POWERS
+from shared.parts.guest_requests import GuestRequest, RequestKind
 
 log = logging.getLogger(__name__)
 

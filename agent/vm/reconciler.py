@@ -38,7 +38,8 @@ from agent.vm.unused_networks import UnusedNetworks
 from agent.vm.vm_reports import VmReports
 from agent.vm.workers import WORKERS, VmWorkers
 from agent.workqueue import WorkQueue
-from shared.attachments import PoolFile
+from shared.derived.problems import problem_of
+from shared.derived.states import RUNNING_POWERS
 from shared.errors import (
     DiskElsewhere,
     FieldError,
@@ -47,12 +48,11 @@ from shared.errors import (
     HypervisorUnavailable,
     PoolSilent,
 )
-from shared.ids import looks_like_id
+from shared.messages.protocol import Desired, Intent, MigrationReport, Survey, VmReport
 from shared.model import ObservedPower
-from shared.problems import problem_of
-from shared.protocol import Desired, Intent, MigrationReport, Survey, VmReport
-from shared.states import RUNNING_POWERS
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.parts.attachments import PoolFile
+from shared.runtime.ids import looks_like_id
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 

@@ -11,8 +11,8 @@ from __future__ import annotations
 from agent.fence import Fence
 from agent.hypervisor.port import DomainInfo
 from agent.vm.leader_probe import LeaderProbe
-from shared.protocol import Desired, Intent, VmReport
-from shared.states import RUNNING_POWERS
+from shared.derived.states import RUNNING_POWERS
+from shared.messages.protocol import Desired, Intent, VmReport
 
 
 class Restarts:

@@ -12,10 +12,10 @@ from agent.guest.uefi_variables import put_uefi_variables
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.node_health import NodeHealth
 from agent.storage.disks import Disks
+from shared.derived.problems import problem_of
 from shared.errors import DiskElsewhere, HypervisorError, HypervisorUnavailable
+from shared.messages.protocol import Desired, Intent
 from shared.model import Problem
-from shared.problems import problem_of
-from shared.protocol import Desired, Intent
 
 log = logging.getLogger(__name__)
 

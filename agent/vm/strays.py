@@ -18,9 +18,9 @@ from agent.fence import Fence
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.vm.outside_migrations import OutsideMigrations
 from agent.vm.vm_reports import VmReports
+from shared.derived.states import RUNNING_POWERS
 from shared.errors import HypervisorError
-from shared.protocol import VmReport
-from shared.states import RUNNING_POWERS
+from shared.messages.protocol import VmReport
 
 log = logging.getLogger(__name__)
 

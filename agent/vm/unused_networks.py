@@ -10,9 +10,9 @@ import logging
 from collections.abc import Callable, Iterable
 
 from agent.hypervisor.port import Hypervisor
+from shared.derived.vm_properties import ports_of
 from shared.errors import HypervisorError
-from shared.protocol import Desired
-from shared.vm_properties import ports_of
+from shared.messages.protocol import Desired
 
 log = logging.getLogger(__name__)
 

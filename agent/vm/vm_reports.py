@@ -8,9 +8,9 @@ from agent.fence import Fence
 from agent.hypervisor.port import DomainInfo
 from agent.storage.disks import Disks
 from agent.vm.power_requests import PowerRequests
+from shared.derived.states import RUNNING_POWERS
+from shared.messages.protocol import Desired, VmReport
 from shared.model import ObservedPower, Problem
-from shared.protocol import Desired, VmReport
-from shared.states import RUNNING_POWERS
 
 _NOT_STARTED = {
     ObservedPower.STOPPED: ObservedPower.CRASHED,

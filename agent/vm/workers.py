@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from agent.definition import has_ovn_nics
 from agent.workqueue import WorkQueue
 from shared.errors import NovacronError, StaleRevision, StaleTerm
-from shared.protocol import Desired
-from shared.retry import Backoff
-from shared.tracing import bound
+from shared.messages.protocol import Desired
+from shared.runtime.retry import Backoff
+from shared.runtime.tracing import bound
 
 log = logging.getLogger(__name__)
 

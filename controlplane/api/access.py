@@ -17,16 +17,16 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from controlplane.api.answer import EXCHANGE, Exchange, Response, send_answer
 from controlplane.api.client_address import client_address, resolve_client
-from controlplane.api.pacing import Pacer
 from controlplane.api.problems import answer_to_error
+from controlplane.api.rate_limits import Pacer
 from controlplane.services.authentication import TENANT_HEADER
 from controlplane.services.context import Context
 from controlplane.services.refusals import Sender, is_refusal
 from controlplane.services.revisions import cluster_revision
 from controlplane.telemetry.exporter import Metrics
-from shared.codec import to_json
 from shared.errors import NovacronError, TooManyRequests
-from shared.tracing import TRACEPARENT, bound, trace, trace_in, traceparent
+from shared.runtime.codec import to_json
+from shared.runtime.tracing import TRACEPARENT, bound, trace, trace_in, traceparent
 
 access_log = logging.getLogger("access")
 log = logging.getLogger(__name__)

@@ -10,8 +10,8 @@ from typing import Any
 from msgspec import Struct
 from starlette.types import Receive, Send
 
-from shared.codec import to_json
-from shared.units import KIB
+from shared.runtime.codec import to_json
+from shared.text.units import KIB
 
 JSON = b"application/json"
 TEXT = "text/plain; charset=utf-8"

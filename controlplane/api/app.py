@@ -19,8 +19,8 @@ from controlplane.api.console_pages import ConsolePages
 from controlplane.api.console_socket import CONSOLE_PATH, ConsoleSocket
 from controlplane.api.endpoint import Endpoint
 from controlplane.api.openapi import build_document
-from controlplane.api.pacing import Pacer
 from controlplane.api.problems import WrongMethod
+from controlplane.api.rate_limits import Pacer
 from controlplane.api.route import BASE, Route
 from controlplane.api.routes import ROUTES
 from controlplane.api.stream import EventStreams
@@ -28,7 +28,7 @@ from controlplane.console.files import own_files
 from controlplane.services.authentication import authenticator_of
 from controlplane.services.context import Context
 from controlplane.telemetry.exporter import Metrics
-from shared.codec import to_json
+from shared.runtime.codec import to_json
 
 DOCUMENT_PATHS = ("/openapi.json", f"{BASE}/openapi.json")
 _ID_PREFIX_BYTES = 5

@@ -20,7 +20,6 @@ from msgspec import Struct
 from starlette.types import Receive
 
 from controlplane.api.schema import Schema, input_schema
-from shared.documents import parse_json
 from shared.errors import (
     Disconnected,
     FieldError,
@@ -29,8 +28,9 @@ from shared.errors import (
     TextUnreadable,
     ValidationFailed,
 )
-from shared.text_files import decode_text
-from shared.units import MIB
+from shared.text.documents import parse_json
+from shared.text.text_files import decode_text
+from shared.text.units import MIB
 
 # The largest valid VM is below 30 kB; the limit leaves room for later routes.
 BODY_BYTES_MAX = MIB

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from controlplane.api.answer import BYTES, Response, json_answer
-from controlplane.api.pacing import Pace
+from controlplane.api.rate_limits import Pace
 from controlplane.api.route import Call, Route, get, patch, post
 from controlplane.features.selftest.services import selftests
 from controlplane.services.checks import findings

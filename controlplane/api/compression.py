@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from controlplane.api.answer import Response
 from controlplane.api.route import Route
-from shared.executor import Offload
-from shared.units import KIB
+from shared.runtime.executor import Offload
+from shared.text.units import KIB
 
 # Below it, the headers weigh more than what is saved.
 BYTES_MIN = KIB

@@ -1,6 +1,6 @@
 """Serves the WebSocket of a console: checks the ticket and forwards bytes in both directions.
 
-The close code (``shared.consoles.ConsoleClose``) and its reason tell the client why a console
+The close code (``shared.messages.consoles.ConsoleClose``) and its reason tell the client why a console
 ended. A slow client delays only its own console: the next output is read after it took the last.
 """
 
@@ -21,10 +21,10 @@ from controlplane.api.route import BASE
 from controlplane.services.context import ConsoleLine, Context
 from controlplane.services.public_urls import page_origins
 from controlplane.services.vm.consoles import after_its_end, reach, redeem, why_over
-from shared.consoles import CONSOLE_PROTOCOL, TICKET_PREFIX, ConsoleClose, ConsolePass
 from shared.errors import Disconnected, NovacronError, Unauthenticated
-from shared.tasks import until_one_ends
-from shared.tracing import bind
+from shared.messages.consoles import CONSOLE_PROTOCOL, TICKET_PREFIX, ConsoleClose, ConsolePass
+from shared.runtime.tasks import until_one_ends
+from shared.runtime.tracing import bind
 
 log = logging.getLogger(__name__)
 

@@ -31,9 +31,9 @@ from controlplane.api.auth import cell_of, is_own_page, shown_by
 from controlplane.api.body import Reader, body_pieces, read_body
 from controlplane.api.client_address import FROM_UNTRUSTED_PROXY, client_address
 from controlplane.api.compression import compressed, is_list
-from controlplane.api.pacing import Pace, Pacer
 from controlplane.api.preconditions import check_patch_type, preferred_wait_s, request_key
 from controlplane.api.problems import WrongMethod
+from controlplane.api.rate_limits import Pace, Pacer
 from controlplane.api.route import BASE, Call, Route
 from controlplane.api.stream import EVENT_STREAM, SEND_TIMEOUT_S, EventStreams
 from controlplane.commands.preconditions import Expected, RequestKey
@@ -60,7 +60,7 @@ from controlplane.services.schemas.requests import (
 from controlplane.services.schemas.views import OperationView, VmView
 from controlplane.services.scope import authorize
 from controlplane.telemetry.exporter import Metrics
-from shared.codec import to_json
+from shared.derived.states import OPERATION_ENDS
 from shared.errors import (
     MalformedRequest,
     NotFound,
@@ -70,8 +70,8 @@ from shared.errors import (
     Unavailable,
     ValidationFailed,
 )
-from shared.states import OPERATION_ENDS
-from shared.tracing import bind, fields_about
+from shared.runtime.codec import to_json
+from shared.runtime.tracing import bind, fields_about
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ from http import HTTPStatus
 
 from controlplane.api.answer import Response, json_answer
 from controlplane.api.auth import cell_of, cookie_header, ended_cookies
-from controlplane.api.pacing import Pace
+from controlplane.api.rate_limits import Pace
 from controlplane.api.route import Call, Route, delete, get, post, put
 from controlplane.features.sign_on.services import logins as ways_in
 from controlplane.features.sign_on.services import second_factor

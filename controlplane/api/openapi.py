@@ -8,8 +8,8 @@ from typing import Any
 from msgspec import Struct
 
 from controlplane.api.answer import BYTES
-from controlplane.api.pacing import Pace
 from controlplane.api.preconditions import IDEMPOTENCY_KEY, KEY_LENGTH_MAX, KEY_PATTERN, PATCH_TYPES
+from controlplane.api.rate_limits import Pace
 from controlplane.api.route import BASE, Route
 from controlplane.api.routes import ROUTES
 from controlplane.api.schema import Schema, components, input_components

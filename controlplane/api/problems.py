@@ -12,7 +12,7 @@ from http import HTTPStatus
 from msgspec.structs import replace
 
 from controlplane.api.answer import Response
-from shared.codec import to_json
+from shared.derived.problems import problem, problem_of
 from shared.errors import (
     MethodNotAllowed,
     NovacronError,
@@ -23,7 +23,7 @@ from shared.errors import (
     Unauthenticated,
 )
 from shared.model import Problem
-from shared.problems import problem, problem_of
+from shared.runtime.codec import to_json
 
 log = logging.getLogger(__name__)
 

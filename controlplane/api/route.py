@@ -15,7 +15,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
 
-from controlplane.api.pacing import Pace
+from controlplane.api.rate_limits import Pace
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.public_urls import AskedName
 from controlplane.services.schemas.requests import (

@@ -22,7 +22,7 @@ from websockets.http11 import Request
 from controlplane.api.answer import ONE_WRITE
 from controlplane.api.endpoint import ABORT
 from shared.errors import ConfigInvalid, FieldError
-from shared.units import KIB
+from shared.text.units import KIB
 
 # Connections at once; further ones get 503. A cell's CLI, consoles and monitoring need tens.
 CONNECTIONS_MAX = 4096

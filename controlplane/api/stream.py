@@ -44,9 +44,9 @@ from controlplane.services.revisions import ClusterRevision, epoch_of, event_id
 from controlplane.services.schemas.requests import EventQuery
 from controlplane.services.schemas.views import EventView, event_view
 from controlplane.services.scope import FollowedObjects
-from shared.codec import to_json
 from shared.errors import Overloaded, Unauthenticated, Unavailable
-from shared.units import KIB
+from shared.runtime.codec import to_json
+from shared.text.units import KIB
 
 log = logging.getLogger(__name__)
 

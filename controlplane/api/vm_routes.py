@@ -31,7 +31,7 @@ from controlplane.services.vm import (
     nics,
     vms,
 )
-from shared.states import VmAction
+from shared.derived.states import VmAction
 
 _VM = "/vms/{vm}"
 _ACTIONS = f"{_VM}/actions"

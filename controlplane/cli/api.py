@@ -13,7 +13,7 @@ from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.invocation import Invocation, pass_invocation
 from controlplane.cli.core.output import Format
 from shared.errors import TextUnreadable
-from shared.text_files import STANDARD_INPUT, read_given, reason_of
+from shared.text.text_files import STANDARD_INPUT, read_given, reason_of
 
 METHODS = ("GET", "POST", "PUT", "PATCH", "DELETE")
 

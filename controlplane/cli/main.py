@@ -27,8 +27,8 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format, printable
 from controlplane.cli.core.terminal import Terminal
-from shared import timeouts
 from shared.errors import FieldErrors, NovacronError
+from shared.runtime import timeouts
 from shared.version import VERSION
 
 # name: (module, its click command, one line of help)

@@ -11,9 +11,9 @@ from itertools import groupby
 from pathlib import Path
 
 from controlplane.cluster_backup.format import LEDGER_KEY, BackupReader, Entry, Frame, Key, Summary
-from shared.codec import unpack
 from shared.errors import RecordUnreadable
-from shared.history_entries import HistoryEntry
+from shared.records.history_entries import HistoryEntry
+from shared.runtime.codec import unpack
 
 PIECE_BYTES = 1024 * 1024
 # Entries of history held in memory at a time: one SQLite transaction each.

@@ -16,8 +16,8 @@ from datetime import date, datetime
 
 from msgspec import Struct
 
-from shared.codec import pack, unpack
 from shared.errors import RecordUnreadable
+from shared.runtime.codec import pack, unpack
 
 MAGIC = b"NOVACRON BACKUP 1\n"
 _KIND = b"NOVACRON BACKUP "

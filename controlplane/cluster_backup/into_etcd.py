@@ -35,8 +35,6 @@ from controlplane.store.port import (
     Write,
 )
 from controlplane.store.repair import make_room
-from shared.codec import pack, unpack
-from shared.coordination import Applied, LeaderKey
 from shared.errors import (
     FieldError,
     LeadershipLost,
@@ -47,6 +45,8 @@ from shared.errors import (
     StoreUnavailable,
 )
 from shared.model import SCHEMA_LEVEL, Cluster
+from shared.records.coordination import Applied, LeaderKey
+from shared.runtime.codec import pack, unpack
 
 log = logging.getLogger(__name__)
 

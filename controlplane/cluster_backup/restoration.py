@@ -22,23 +22,9 @@ from controlplane.commands.sagas import is_past_return
 from controlplane.commands.vm.lazy_disks import with_own_files
 from controlplane.store import keys
 from controlplane.store.port import Put
-from shared.admission import Admission, JoinToken
-from shared.backup_work import RestoreJournal
-from shared.backups import BackupSeries
-from shared.codec import pack, unpack
-from shared.coordination import Applied
-from shared.errors import RecordUnreadable
-from shared.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
-from shared.identity import LoginLink, Session
-from shared.import_work import Hold
-from shared.imports import Import, is_import_id
-from shared.model import Cluster, Node, NodeState, Operation, Problem, Record, Vm
-from shared.node_power import ended_boot
-from shared.problems import problem
-from shared.rebalancing import REBALANCE
-from shared.restores import ENTRIES_PER_S, NodeRecovery, Restored, Unproven
-from shared.states import OPERATION_TRANSITIONS, OperationEvent, advance
-from shared.vm_properties import (
+from shared.derived.problems import problem
+from shared.derived.states import OPERATION_TRANSITIONS, OperationEvent, advance
+from shared.derived.vm_properties import (
     ON_ITS_NODE,
     is_watched,
     may_have_run,
@@ -47,7 +33,21 @@ from shared.vm_properties import (
     stopped_move_of,
     switches_pool,
 )
-from shared.volumes import Volume
+from shared.errors import RecordUnreadable
+from shared.journals.backups import RestoreJournal
+from shared.journals.imports import Hold
+from shared.journals.rebalancing import REBALANCE
+from shared.model import Cluster, Node, NodeState, Operation, Problem, Record, Vm
+from shared.parts.node_power import ended_boot
+from shared.parts.restores import ENTRIES_PER_S, NodeRecovery, Restored, Unproven
+from shared.records.admission import Admission, JoinToken
+from shared.records.backups import BackupSeries
+from shared.records.coordination import Applied
+from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
+from shared.records.identity import LoginLink, Session
+from shared.records.imports import Import, is_import_id
+from shared.records.volumes import Volume
+from shared.runtime.codec import pack, unpack
 
 # An epoch is the time of its restore, in seconds since 1970. In no second does a VM get more
 # generations or requests than this (each is a commit): so all numbers of an epoch stay below the

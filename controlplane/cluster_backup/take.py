@@ -14,10 +14,10 @@ from controlplane.cluster_backup.format import BackupWriter, Header
 from controlplane.store import keys
 from controlplane.store.history import History
 from controlplane.store.port import Listing, Store
-from shared.codec import unpack
-from shared.coordination import Applied
 from shared.errors import Unavailable
 from shared.model import Cluster
+from shared.records.coordination import Applied
+from shared.runtime.codec import unpack
 
 
 async def take(

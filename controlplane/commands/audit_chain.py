@@ -12,9 +12,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shared.audit import ChainEnd
-from shared.codec import pack
-from shared.history_entries import AuditRecord
+from shared.parts.audit import ChainEnd
+from shared.records.history_entries import AuditRecord
+from shared.runtime.codec import pack
 
 # The schema level from which on records have details and links: an older release would drop them.
 AUDIT_LEVEL = 4

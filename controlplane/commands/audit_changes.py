@@ -11,14 +11,14 @@ from typing import Any
 import msgspec
 from msgspec import NODEFAULT, Struct
 
-from shared.audit import FieldChange
-from shared.chat_urls import without_chat_path
-from shared.cloud_init import SealedSeed
-from shared.codec import to_json
-from shared.idempotency import IdempotencyRecord
-from shared.ledger_head import LedgerHead
 from shared.model import Operation, Record
-from shared.webhooks import Backlog, DeadLetters, Positions
+from shared.parts.audit import FieldChange
+from shared.records.cloud_init import SealedSeed
+from shared.records.idempotency import IdempotencyRecord
+from shared.records.ledger_head import LedgerHead
+from shared.records.webhooks import Backlog, DeadLetters, Positions
+from shared.runtime.codec import to_json
+from shared.text.chat_urls import without_chat_path
 
 # Names of fields whose values are secrets, or digests and ciphertexts of some.
 # ``test_audit_changes`` holds this list against the fields of all records.

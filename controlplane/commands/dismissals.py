@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from controlplane.commands.transaction import Transaction
 from shared.model import Vm
-from shared.recommendations import Dismissals
-from shared.volumes import Volume
+from shared.records.recommendations import Dismissals
+from shared.records.volumes import Volume
 
 
 def delete_with_dismissals(transaction: Transaction, record: Vm | Volume) -> None:

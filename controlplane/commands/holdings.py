@@ -8,10 +8,10 @@ from typing import Protocol, TypeVar
 
 from msgspec import Struct
 
-from shared.ledger import Closing, Holding, Note, seconds_of
+from shared.derived.vm_properties import devices_by_name, is_deleted
 from shared.model import AttemptState, Cluster, Node, NodeState, Record, Vm
-from shared.vm_properties import devices_by_name, is_deleted
-from shared.volumes import Volume
+from shared.records.ledger import Closing, Holding, Note, seconds_of
+from shared.records.volumes import Volume
 
 R = TypeVar("R", bound=Record)
 # A holding, and whether its VM may run.

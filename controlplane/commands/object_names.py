@@ -10,8 +10,8 @@ import functools
 from typing import Protocol, TypeVar
 
 from controlplane.record_kinds import RESOURCES
-from shared.ids import looks_like_id
 from shared.model import ApiKey, Node, Record, Vm
+from shared.runtime.ids import looks_like_id
 
 R = TypeVar("R", bound=Record)
 

@@ -15,17 +15,16 @@ from msgspec.structs import replace
 
 from controlplane.commands.dismissals import delete_with_dismissals
 from controlplane.commands.rebalance_journal import note_child_end
-from controlplane.commands.rest import while_idle
 from controlplane.commands.selftest_journal import note_failed_check
+from controlplane.commands.stop_proof import while_idle
 from controlplane.commands.transaction import Author, Transaction
-from shared.adoption import AdoptionStage
-from shared.attachments import DiskState
-from shared.backup_work import RestoreJournal
-from shared.clones import CloneJournal
-from shared.cloud_init import SealedSeed
+from shared.derived.problems import problem
+from shared.derived.states import OPERATION_TRANSITIONS, OperationEvent, VmAction, advance
+from shared.derived.vm_properties import attempt_generation, is_deleted, reverts_disks
 from shared.errors import DiskElsewhere, StateConflict
-from shared.guest_requests import RequestKind
-from shared.migration import Leftover
+from shared.journals.backups import RestoreJournal
+from shared.journals.clones import CloneJournal
+from shared.journals.migration import Leftover
 from shared.model import (
     AttemptState,
     DiskSpec,
@@ -40,11 +39,12 @@ from shared.model import (
     StepState,
     Vm,
 )
-from shared.problems import problem
-from shared.states import OPERATION_TRANSITIONS, OperationEvent, VmAction, advance
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vm_properties import attempt_generation, is_deleted, reverts_disks
-from shared.volumes import Volume
+from shared.parts.adoption import AdoptionStage
+from shared.parts.attachments import DiskState
+from shared.parts.guest_requests import RequestKind
+from shared.records.cloud_init import SealedSeed
+from shared.records.volumes import Volume
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # A create may wait for room; everything else either happens soon or has gone wrong.
 CREATE_DEADLINE = timedelta(days=1)

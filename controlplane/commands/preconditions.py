@@ -15,7 +15,7 @@ from msgspec import Struct
 from controlplane.commands.resources.quotas import check_quotas
 from controlplane.commands.transaction import Command, Transaction
 from shared.errors import IdempotencyKeyReused, Overloaded, PreconditionFailed
-from shared.idempotency import IdempotencyRecord
+from shared.records.idempotency import IdempotencyRecord
 
 Result = TypeVar("Result")
 

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
+from shared.journals.rebalancing import MoveState, PlannedMove, RebalanceJournal
 from shared.model import Operation, Problem
-from shared.rebalancing import MoveState, PlannedMove, RebalanceJournal
 
 FAILURES_MAX = 3
 OPEN = frozenset({MoveState.WAITING, MoveState.MOVING})

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from controlplane.commands.transaction import Transaction
+from shared.derived.vm_properties import unknown_node
 from shared.errors import StateConflict
+from shared.messages.protocol import VmReport
 from shared.model import Cluster, Node, Vm
-from shared.protocol import VmReport
-from shared.vm_properties import unknown_node
 
 # Type of a VM's condition; False: the restore left something unknown.
 RECOVERED = "Recovered"

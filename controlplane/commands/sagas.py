@@ -15,11 +15,8 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import end_operation
 from controlplane.commands.transaction import Author, Transaction
-from shared.errors import StateConflict
-from shared.model import Operation, OperationState, OperationStep, Problem, StepState
-from shared.problems import problem
-from shared.saga_journals import Journal
-from shared.states import (
+from shared.derived.problems import problem
+from shared.derived.states import (
     OPERATION_ENDS,
     OPERATION_TRANSITIONS,
     STEP_TRANSITIONS,
@@ -27,6 +24,9 @@ from shared.states import (
     StepEvent,
     advance,
 )
+from shared.errors import StateConflict
+from shared.journals.kinds import Journal
+from shared.model import Operation, OperationState, OperationStep, Problem, StepState
 
 # Writes a step's changes and returns the operation, with its journal updated.
 Effect = Callable[[Transaction, Operation], Operation]

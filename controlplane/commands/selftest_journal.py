@@ -12,8 +12,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
+from shared.journals.selftests import CheckState, SelftestCase, SelftestCheck, SelftestJournal
 from shared.model import Operation, Problem
-from shared.selftests import CheckState, SelftestCase, SelftestCheck, SelftestJournal
 
 # Long enough for an error of QEMU, and keeps the largest journal below etcd's limit for a record.
 DETAIL_CHARS_MAX = 600

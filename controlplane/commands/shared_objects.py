@@ -10,10 +10,10 @@ from collections.abc import Iterable, Iterator
 from typing import Protocol, TypeVar
 
 from controlplane.state import name_of
-from shared.identity import Share
+from shared.derived.sharing import is_pool, may_use, pool_id
 from shared.model import DEFAULT_TENANT, Node, Record
-from shared.networks import Network
-from shared.sharing import is_pool, may_use, pool_id
+from shared.records.identity import Share
+from shared.records.networks import Network
 
 R = TypeVar("R", bound=Record)
 

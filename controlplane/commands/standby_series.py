@@ -11,11 +11,11 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
+from shared.derived.standby_rules import copies_elsewhere
 from shared.errors import DiskMissing
 from shared.model import Node, Vm
-from shared.standby_rules import copies_elsewhere
-from shared.standby_words import stamp
-from shared.standbys import Standby, StandbyDisk, StandbySeries, gib_by_pool
+from shared.records.standbys import Standby, StandbyDisk, StandbySeries, gib_by_pool
+from shared.text.standby_text import stamp
 
 
 def retire(transaction: Transaction, series: Iterable[StandbySeries]) -> None:

@@ -20,20 +20,20 @@ from controlplane.commands.holdings import NoteOrder, note_of
 from controlplane.commands.object_names import name_in
 from controlplane.record_kinds import RESOURCES
 from controlplane.state import ClusterState, name_of
-from shared.audit import ChainEnd
-from shared.codec import pack
+from shared.derived.quotas import COUNTED, Amounts, added, growth
+from shared.derived.vm_properties import held_addresses, images_of, nodes_of, ovn_nics, ports_of
 from shared.errors import NotFound
-from shared.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
-from shared.identity import Share, Tenant
-from shared.images import Image
-from shared.ledger import LedgerEntry
-from shared.ledger_head import LEDGER, LedgerHead
-from shared.migration import MigrationClaim
+from shared.journals.migration import MigrationClaim
 from shared.model import DEFAULT_TENANT, Cluster, Node, Operation, Record, Term, Vm
-from shared.quotas import COUNTED, Amounts, added, growth
-from shared.standbys import StandbySeries
-from shared.tracing import derived_trace
-from shared.vm_properties import held_addresses, images_of, nodes_of, ovn_nics, ports_of
+from shared.parts.audit import ChainEnd
+from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
+from shared.records.identity import Share, Tenant
+from shared.records.images import Image
+from shared.records.ledger import LedgerEntry
+from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.standbys import StandbySeries
+from shared.runtime.codec import pack
+from shared.runtime.tracing import derived_trace
 
 R = TypeVar("R", bound=Record)
 Result_co = TypeVar("Result_co", covariant=True)

@@ -14,7 +14,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
-from shared.coordination import Replica
 from shared.errors import (
     FieldError,
     Forbidden,
@@ -24,12 +23,13 @@ from shared.errors import (
     UpgradeBlocked,
     UpgradeUnfinished,
 )
-from shared.hardware import HardwareSpec
-from shared.identity import Tenant, default_tenant
-from shared.mac_addresses import is_assigned_mac
 from shared.model import DEFAULT_TENANT, SCHEMA_LEVEL, Cluster, Node, NodeState, VmSpec
-from shared.node_power import NodeLoss
-from shared.spec_parts import HOT_PLUG_PORTS, Firmware, GuestSpec
+from shared.parts.hardware import HardwareSpec
+from shared.parts.node_power import NodeLoss
+from shared.parts.spec_parts import HOT_PLUG_PORTS, Firmware, GuestSpec
+from shared.records.coordination import Replica
+from shared.records.identity import Tenant, default_tenant
+from shared.text.mac_addresses import is_assigned_mac
 from shared.version import VERSION, release_of
 
 # Every later release reads the records of a released version at this level or above.

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from controlplane.power.port import PowerSwitch
 from controlplane.store.port import Store
-from shared.coordination import Replica
+from shared.records.coordination import Replica
 
 
 class Fencing(Struct, frozen=True, kw_only=True):

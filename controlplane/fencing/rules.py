@@ -14,9 +14,9 @@ from typing import Generic, TypeVar
 
 from msgspec import Struct
 
-from shared.fencing import Hold, Reached
-from shared.machine_addresses import in_url, without_port
-from shared.node_power import NodeLossSettings
+from shared.journals.fencing import Hold, Reached
+from shared.parts.node_power import NodeLossSettings
+from shared.text.machine_addresses import in_url, without_port
 
 # Right after an election other nodes may still connect to the new leader, so that one missing node
 # looks like many, or many like one.

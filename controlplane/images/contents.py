@@ -16,8 +16,8 @@ from controlplane.images.files import ImageFiles
 from controlplane.images.intake import Intake
 from controlplane.images.settings import ImageSettings
 from shared.errors import Disconnected, DiskFull, Overloaded, StateConflict, Unavailable
-from shared.executor import Offload
-from shared.images import Image
+from shared.records.images import Image
+from shared.runtime.executor import Offload
 
 T = TypeVar("T")
 

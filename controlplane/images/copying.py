@@ -16,9 +16,9 @@ from controlplane.images.files import ImageFiles
 from controlplane.images.intake import check_room
 from controlplane.images.settings import ImageSettings
 from shared.errors import DiskFull, NovacronError, Unavailable
-from shared.executor import Offload
-from shared.images import SEGMENT_BYTES, Image
-from shared.units import MIB
+from shared.records.images import SEGMENT_BYTES, Image
+from shared.runtime.executor import Offload
+from shared.text.units import MIB
 
 log = logging.getLogger(__name__)
 

@@ -14,8 +14,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Protocol
 
-from shared.durable_files import replace, sync_directory
 from shared.errors import NotFound
+from shared.runtime.durable_files import replace, sync_directory
 
 _CONTENT, _DIGESTS, _DRAFT = ".img", ".digests", ".draft"
 _FILE_MODE = 0o600

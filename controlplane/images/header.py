@@ -15,8 +15,8 @@ from msgspec import Struct
 
 from controlplane.images.raw_disk import SECTOR_BYTES, Read, check_end, inspect_raw
 from shared.errors import ImageUnfit
-from shared.images import ImageFormat
-from shared.units import GIB, KIB, MIB
+from shared.records.images import ImageFormat
+from shared.text.units import GIB, KIB, MIB
 
 HEAD_BYTES = 64 * KIB
 

@@ -15,16 +15,16 @@ from controlplane.images.files import ImageFiles
 from controlplane.images.header import HEAD_BYTES, inspect, refuse_foreign
 from controlplane.images.settings import ImageSettings
 from shared.errors import ChecksumMismatch, Disconnected, DiskFull, PayloadTooLarge
-from shared.executor import Offload
-from shared.images import SEGMENT_BYTES, ImageFormat
-from shared.units import GIB, MIB
+from shared.records.images import SEGMENT_BYTES, ImageFormat
+from shared.runtime.executor import Offload
+from shared.text.units import GIB, MIB
 
 # Data hashed and written at once: large enough to be worth passing to a thread.
 STEP_BYTES = 4 * MIB
 
 
 class Content(Struct, frozen=True, kw_only=True):
-    """Properties of a content for its record: see ``shared.images.Image``."""
+    """Properties of a content for its record: see ``shared.records.images.Image``."""
 
     format: ImageFormat
     size_bytes: int

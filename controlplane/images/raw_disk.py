@@ -11,8 +11,8 @@ import struct
 from collections.abc import Callable, Iterator
 
 from shared.errors import ImageUnfit
-from shared.images import ImageFormat
-from shared.units import GIB, KIB, MIB
+from shared.records.images import ImageFormat
+from shared.text.units import GIB, KIB, MIB
 
 # Returns ``length`` bytes from an offset on; fewer only at the end of the file.
 Read = Callable[[int, int], bytes]

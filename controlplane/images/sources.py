@@ -8,7 +8,7 @@ from controlplane.images.download import Source
 from controlplane.images.settings import ImageSettings
 from controlplane.images.source_url import HIDDEN, SourceUrl, parse_source
 from shared.errors import SourceRefused
-from shared.images import Image
+from shared.records.images import Image
 
 # Far more than are imported at a time; beyond this the oldest are forgotten.
 REMEMBERED_MAX = 1_000

@@ -8,7 +8,7 @@ from typing import Protocol, TypeVar
 
 from msgspec import Struct
 
-from shared.ledger import Day, Room
+from shared.records.ledger import Day, Room
 
 T = TypeVar("T")
 

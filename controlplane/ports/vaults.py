@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from shared.backups import Vault
 from shared.errors import Unavailable
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vault import VaultAnswer, VaultRequest
+from shared.messages.vault import VaultAnswer, VaultRequest
+from shared.records.backups import Vault
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # A vault answers at once: what takes long is work whose state is asked for again.
 CALL_LIMIT_S = 10.0 * TIMEOUT_FACTOR

@@ -14,7 +14,7 @@ from ipaddress import IPv6Address, ip_address
 from msgspec import Struct
 
 from shared.errors import FieldError
-from shared.node_power import PowerDevice
+from shared.parts.node_power import PowerDevice
 
 # The certificate of a controller's CA as text; the agent gets it in a file.
 CA = "ca"

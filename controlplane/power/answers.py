@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from datetime import datetime
 
 from controlplane.power.agents import identity, name_of
-from shared.node_power import DeviceAnswer, NodePower, PowerDevice
+from shared.parts.node_power import DeviceAnswer, NodePower, PowerDevice
 
 
 def answer_of(power: NodePower, device: PowerDevice) -> bool | None:

@@ -19,7 +19,7 @@ from controlplane.power.agents import by_group, identity, name_of
 from controlplane.power.answers import answer_of
 from controlplane.power.port import NoteSwitched, PowerFailed, note_nothing
 from shared.model import Node, NodeState
-from shared.node_power import PowerDevice
+from shared.parts.node_power import PowerDevice
 
 log = logging.getLogger(__name__)
 

@@ -34,7 +34,7 @@ from controlplane.power.device_groups import Action, Answer, DeviceGroups
 from controlplane.power.passwords import password_of
 from shared.errors import NovacronError
 from shared.model import Node
-from shared.node_power import PowerDevice
+from shared.parts.node_power import PowerDevice
 
 # A killed process ends at once, unless it waits for a disk.
 KILLED_WITHIN_S = 5.0

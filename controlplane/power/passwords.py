@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.encryption import Encryptor, Sealed, available
-from shared.node_power import PowerDevice
+from shared.parts.node_power import PowerDevice
 
 
 def with_password(

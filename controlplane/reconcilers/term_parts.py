@@ -12,10 +12,10 @@ from controlplane.ports.vaults import VaultCalls
 from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
-from shared.busy_moments import CpuUse, NoCpuUse
-from shared.clock import Clock
-from shared.executor import Offload
-from shared.ids import IdSource
+from shared.derived.busy_moments import CpuUse, NoCpuUse
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
+from shared.runtime.ids import IdSource
 
 
 class TermParts(Struct, frozen=True):

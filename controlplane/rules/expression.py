@@ -15,7 +15,7 @@ from typing import Any
 
 from controlplane.rules.facts import LOOPS, NODE_FACTS, TEXTS, VM_FACTS, Fact, Use, key_of
 from shared.errors import FieldError, ValidationFailed
-from shared.placement_rules import RULES_MAX
+from shared.records.placement_rules import RULES_MAX
 
 # Answers that are kept for each expression: some 2 MB.
 ANSWERS_MAX = 10_000

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec import Struct
 
-from shared.inventory import Inventory
 from shared.model import Node, Vm
+from shared.parts.inventory import Inventory
 
 # Expressions compare texts and lists whole: these lengths bound the time that one takes.
 TEXT_MAX = 256

@@ -16,9 +16,9 @@ from controlplane.rules.facts import RuledVm, key_of
 from controlplane.rules.rule import CompiledRule, Facts
 from controlplane.scheduler.request import PlacementRequest, RuleMask
 from controlplane.state import ClusterState
-from shared.identity import Tenant
 from shared.model import Node, Vm
-from shared.placement_rules import PlacementRule
+from shared.records.identity import Tenant
+from shared.records.placement_rules import PlacementRule
 
 # Masks for this many kinds of VMs are kept for each rule.
 MASKS_MAX = 1000

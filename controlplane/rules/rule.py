@@ -10,7 +10,7 @@ from controlplane.rules.expression import Expression, compiled
 from controlplane.rules.facts import RuledVm, TooLong, Use, read_facts
 from shared.errors import ValidationFailed
 from shared.model import Node
-from shared.placement_rules import PlacementRule
+from shared.records.placement_rules import PlacementRule
 
 
 class Facts(Struct, frozen=True):

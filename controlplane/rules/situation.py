@@ -10,9 +10,9 @@ from controlplane.rules.masks import PlacementRules
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.scheduler.planner import Planner
 from controlplane.state import ClusterState
-from shared.busy_moments import BusyMoments, CpuUse
-from shared.rebalancing import RebalanceOrder
-from shared.vm_properties import is_deleted
+from shared.derived.busy_moments import BusyMoments, CpuUse
+from shared.derived.vm_properties import is_deleted
+from shared.journals.rebalancing import RebalanceOrder
 
 
 def situation_of(

@@ -11,12 +11,12 @@ from controlplane.scheduler.request import memberships_of
 from controlplane.scheduler.standby_starts import CopyStart, StartChecker
 from controlplane.scheduler.standbys import StandbyPlace, StandbyWish, copies_request, place_standby
 from controlplane.state import ClusterState
-from shared.identity import Share, Tenant
+from shared.derived.sharing import may_use
+from shared.derived.standby_rules import KeptCopy, copies_elsewhere, disks_to_copy, present_series
 from shared.model import Node, Power, Vm
-from shared.node_power import NodeLoss
-from shared.sharing import may_use
-from shared.standby_rules import KeptCopy, copies_elsewhere, disks_to_copy, present_series
-from shared.standbys import Standby, gib_by_pool
+from shared.parts.node_power import NodeLoss
+from shared.records.identity import Share, Tenant
+from shared.records.standbys import Standby, gib_by_pool
 
 
 def start_of(vm: Vm, kept: KeptCopy) -> CopyStart:

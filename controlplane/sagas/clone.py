@@ -38,18 +38,18 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.file_work import copy_files, order_files
-from controlplane.sagas.vault_work import look_again
-from shared.attachments import PoolFile
+from controlplane.sagas.file_jobs import copy_files, order_files
+from controlplane.sagas.vault_jobs import look_again
+from shared.derived.problems import problem
+from shared.derived.unpinned_vms import UEFI_READ_WITHIN, tie_by_uefi
+from shared.derived.vm_properties import PLACED, condition, disks_change, written_files
 from shared.errors import FieldError, NotFound, StateConflict, Unavailable
-from shared.file_orders import EndFileFetch, FetchFiles, FileCopy, WithdrawFiles
-from shared.free_vms import UEFI_READ_WITHIN, tie_by_uefi
+from shared.messages.file_orders import EndFileFetch, FetchFiles, FileCopy, WithdrawFiles
+from shared.messages.vault import Stage
 from shared.model import AttemptState, Node, NodeState, Power, Problem, Vm
-from shared.problems import problem
-from shared.spec_parts import Firmware
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vault import Stage
-from shared.vm_properties import PLACED, condition, disks_change, written_files
+from shared.parts.attachments import PoolFile
+from shared.parts.spec_parts import Firmware
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # Parameters.
 

@@ -12,20 +12,20 @@ from msgspec.structs import replace
 
 from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.free_vms import reason_to_stay, rebind
+from controlplane.commands.vm.unpinned_vms import reason_to_stay, rebind
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.context import Done, Outcome, StepContext, StepFailed, Waits
 from controlplane.sagas.preflight import arrival_blockers
 from controlplane.scheduler.moves import avoiding, cold_request
 from controlplane.scheduler.place import Candidate, plan
+from shared.derived.problems import problem
+from shared.derived.standby_rules import copy_nodes
+from shared.derived.unpinned_vms import is_at_rest
+from shared.derived.vm_properties import may_have_run
 from shared.errors import FieldError, NodeUnreachable, Overloaded
-from shared.free_vms import is_at_rest
-from shared.migration import MigrationJournal
+from shared.journals.migration import MigrationJournal
 from shared.model import Node, Operation, Vm
-from shared.problems import problem
-from shared.standby_rules import copy_nodes
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vm_properties import may_have_run
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # A node that is away counts as silent within seconds, and is not chosen again.
 ASK_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR

@@ -15,9 +15,9 @@ from controlplane.scheduler.companions import without_followers
 from controlplane.scheduler.place import Candidate
 from controlplane.scheduler.reasons import ReasonCode
 from controlplane.scheduler.snapshot import Snapshot
-from shared.migration import MigrationJournal
+from shared.derived.problems import named, problem
+from shared.journals.migration import MigrationJournal
 from shared.model import Vm
-from shared.problems import named, problem
 
 
 def beside_others(context: StepContext, snapshot: Snapshot, vm: Vm) -> Snapshot:

@@ -24,13 +24,13 @@ from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.snapshot import Snapshot
 from controlplane.state import ClusterState
-from shared.busy_moments import CpuUse, NoCpuUse
-from shared.clock import Clock
+from shared.derived.busy_moments import CpuUse, NoCpuUse
 from shared.errors import NodeUnreachable, NovacronError
-from shared.executor import Offload
+from shared.messages.protocol import MigrationProgress, MigrationReport, Query
 from shared.model import Node, NodeState, Operation, Problem, Vm
-from shared.ovn import OvnState
-from shared.protocol import MigrationProgress, MigrationReport, Query
+from shared.parts.ovn import OvnState
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
 
 Result = TypeVar("Result")
 

@@ -48,14 +48,10 @@ from controlplane.sagas.release import ASK_LIMIT, release_at_rest, release_refus
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Ruled, unruled
-from shared.errors import FieldError
-from shared.free_vms import tie_by_data
-from shared.history_entries import FinishedOperation
-from shared.migration import DrainJournal, DrainTry, MigrationClaim, VmLeft
-from shared.model import AttemptState, Node, NodeState, Power, Problem, Vm
-from shared.problems import problem
-from shared.states import vm_phase
-from shared.vm_properties import (
+from shared.derived.problems import problem
+from shared.derived.states import vm_phase
+from shared.derived.unpinned_vms import tie_by_data
+from shared.derived.vm_properties import (
     LOCATED,
     PLACED,
     backup_tie,
@@ -66,6 +62,10 @@ from shared.vm_properties import (
     stopped_move_of,
     unknown_node,
 )
+from shared.errors import FieldError
+from shared.journals.migration import DrainJournal, DrainTry, MigrationClaim, VmLeft
+from shared.model import AttemptState, Node, NodeState, Power, Problem, Vm
+from shared.records.history_entries import FinishedOperation
 
 # Parameters.
 

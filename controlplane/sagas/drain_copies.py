@@ -12,8 +12,8 @@ from controlplane.rules.standbys import only_copies_on
 from controlplane.sagas.context import StepContext
 from controlplane.sagas.drain_action import DrainAction, DrainActionKind
 from controlplane.state import ClusterState
+from shared.derived.standby_rules import present_series
 from shared.model import Node, Vm
-from shared.standby_rules import present_series
 
 # By then the leader has searched for another node, so a recorded problem is not an old one.
 SEARCH_LIMIT = timedelta(seconds=20)

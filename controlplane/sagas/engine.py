@@ -34,10 +34,10 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.state import Changes
+from shared.derived.states import OPERATION_ENDS
 from shared.errors import LeadershipLost, NovacronError, StateConflict
 from shared.model import Operation, OperationStep, StepState
-from shared.states import OPERATION_ENDS
-from shared.tracing import bind, fields_of
+from shared.runtime.tracing import bind, fields_of
 
 log = logging.getLogger(__name__)
 

@@ -43,10 +43,10 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.sagas.fence_facts import find_hold, lets_a_vm_run
-from shared.fencing import FenceJournal, Hold
+from shared.derived.problems import problem
+from shared.journals.fencing import FenceJournal, Hold
 from shared.model import Node, NodeState
-from shared.node_power import OffProof
-from shared.problems import problem
+from shared.parts.node_power import OffProof
 
 log = logging.getLogger(__name__)
 

@@ -27,16 +27,16 @@ from controlplane.sagas.context import StepContext
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.state import ClusterState
 from controlplane.store import keys
-from shared.addresses import host_and_port
-from shared.clock import Clock
-from shared.codec import pack, unpack
-from shared.coordination import Replica
 from shared.errors import NodeUnreachable, Overloaded
-from shared.fencing import Hold, Reached, RelayProbe, RelayProbed
-from shared.migration import MigrationStage
+from shared.journals.fencing import Hold, Reached, RelayProbe, RelayProbed
+from shared.journals.migration import MigrationStage
+from shared.messages.protocol import Query, QueryKind
 from shared.model import AttemptState, Node, NodeState, Power, Vm
-from shared.node_power import NodeLossSettings
-from shared.protocol import Query, QueryKind
+from shared.parts.node_power import NodeLossSettings
+from shared.records.coordination import Replica
+from shared.runtime.clock import Clock
+from shared.runtime.codec import pack, unpack
+from shared.text.addresses import host_and_port
 from shared.version import release_of
 
 # A node that was switched off counts as silent for so long, so that nodes which fail one after the

@@ -47,17 +47,17 @@ from controlplane.sagas.migration_choice import (
 )
 from controlplane.sagas.migration_losses import node_lost, reason_to_wait, trace_of
 from controlplane.sagas.migration_outcome import MigrationOutcome, Trace, verdict
+from controlplane.sagas.migration_queue import stand_aside
 from controlplane.sagas.migration_refusals import blocked, failure
-from controlplane.sagas.migration_turns import stand_aside
 from controlplane.scheduler.moves import copied_disks
+from shared.derived.problems import problem
+from shared.derived.vm_properties import LOCATED, condition, moves_by_file, ovn_nics
 from shared.errors import NodeUnreachable
-from shared.migration import EndState, MigrationClaim, MigrationStage
+from shared.journals.migration import EndState, MigrationClaim, MigrationStage
+from shared.messages.protocol import MigrationReport
 from shared.model import AttemptState, ObservedPower, Power, Vm
-from shared.ovn import OvnState
-from shared.problems import problem
-from shared.protocol import MigrationReport
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vm_properties import LOCATED, condition, moves_by_file, ovn_nics
+from shared.parts.ovn import OvnState
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # Parameters.
 

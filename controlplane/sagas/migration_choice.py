@@ -20,17 +20,17 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
+from controlplane.sagas.migration_queue import await_turn, first_free, stand_aside
 from controlplane.sagas.migration_refusals import blocked, unschedulable
-from controlplane.sagas.migration_turns import await_turn, first_free, stand_aside
 from controlplane.sagas.preflight import blockers_of
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.place import Candidate, explain, plan
 from controlplane.scheduler.snapshot import Snapshot
+from shared.derived.problems import problem
+from shared.derived.standby_rules import copy_nodes
 from shared.errors import FieldError, NovacronError
-from shared.migration import MigrationClaim, MigrationJournal
+from shared.journals.migration import MigrationClaim, MigrationJournal
 from shared.model import Node, Operation, Problem, Vm
-from shared.problems import problem
-from shared.standby_rules import copy_nodes
 
 
 async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | Waits | Writes:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from controlplane.sagas.migration_outcome import Trace
-from shared.migration import EndState, MigrationClaim
+from shared.derived.problems import problem
+from shared.derived.vm_properties import arrives_paused
+from shared.journals.migration import EndState, MigrationClaim
 from shared.model import Node, Problem, Vm
-from shared.problems import problem
-from shared.vm_properties import arrives_paused
 
 
 def trace_of(vm: Vm, claim: MigrationClaim, source: EndState, *, lost: bool) -> Trace:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import enum
 
-from shared.migration import EndState
+from shared.journals.migration import EndState
 
 
 class MigrationOutcome(enum.Enum):

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 from controlplane.scheduler.place import Candidate
 from controlplane.scheduler.reasons import ReasonCode
+from shared.derived.problems import problem
 from shared.errors import FieldError
+from shared.messages.protocol import MigrationReport
 from shared.model import Problem, Vm
-from shared.problems import problem
-from shared.protocol import MigrationReport
 
 
 def with_group_hint(vm: Vm) -> str:

@@ -32,15 +32,15 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.vault_work import look_again
-from shared.attachments import PoolFile
-from shared.codec import pack, unpack
-from shared.disk_move_queries import AskMoveState, MoveState
+from controlplane.sagas.vault_jobs import look_again
+from shared.derived.problems import problem
 from shared.errors import NovacronError, Unavailable
+from shared.messages.disk_move_queries import AskMoveState, MoveState
+from shared.messages.protocol import FilesToDelete, Query, QueryKind
 from shared.model import NodeState, Vm
-from shared.problems import problem
-from shared.protocol import FilesToDelete, Query, QueryKind
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.parts.attachments import PoolFile
+from shared.runtime.codec import pack, unpack
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 

@@ -10,19 +10,19 @@ from collections.abc import Awaitable, Callable
 from msgspec.structs import replace
 
 from controlplane.scheduler.moves import copied_disks, runs_under
-from shared.codec import pack, unpack
+from shared.derived.unpinned_vms import disks_with_files, unshared_disks
+from shared.derived.vm_properties import may_have_run
 from shared.errors import FieldError
-from shared.file_orders import FileWork, InspectFiles, RestingFiles
-from shared.free_vms import disks_with_files, unshared_disks
-from shared.model import Node, Vm
-from shared.protocol import (
+from shared.messages.file_orders import FileWork, InspectFiles, RestingFiles
+from shared.messages.protocol import (
     DestinationCheck,
     DestinationQuestion,
     Query,
     QueryKind,
     SourceCheck,
 )
-from shared.vm_properties import may_have_run
+from shared.model import Node, Vm
+from shared.runtime.codec import pack, unpack
 
 Ask = Callable[[str, Query], Awaitable[bytes]]
 

@@ -16,11 +16,11 @@ from controlplane.commands.node.drains import (
 )
 from controlplane.sagas.context import Outcome, StepContext, Waits, Writes
 from controlplane.sagas.preflight import arrival_blockers
+from shared.derived.vm_properties import may_have_run
 from shared.errors import FieldError, NodeUnreachable, Overloaded
-from shared.migration import DrainJournal
+from shared.journals.migration import DrainJournal
 from shared.model import Vm
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vm_properties import may_have_run
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # A node that is away counts as silent within seconds and is not chosen again, and a restarted
 # libvirtd is back as soon. A node that has not answered for this long is given up.

@@ -32,14 +32,16 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.file_work import copy_files, order_files
+from controlplane.sagas.file_jobs import copy_files, order_files
 from controlplane.sagas.migration_losses import node_lost
-from controlplane.sagas.migration_turns import await_turn, first_free, stand_aside
+from controlplane.sagas.migration_queue import await_turn, first_free, stand_aside
 from controlplane.sagas.preflight import resting_files, stopped_blockers
-from controlplane.sagas.vault_work import look_again
-from shared.attachments import PoolFile
+from controlplane.sagas.vault_jobs import look_again
+from shared.derived.problems import problem
+from shared.derived.vm_properties import may_run_elsewhere, stopped_move_of
 from shared.errors import FieldError, NovacronError
-from shared.file_orders import (
+from shared.journals.migration import MigrationJournal, MovedFile
+from shared.messages.file_orders import (
     EndFileFetch,
     FetchFiles,
     FileCopy,
@@ -47,12 +49,10 @@ from shared.file_orders import (
     FileWork,
     WithdrawFiles,
 )
-from shared.migration import MigrationJournal, MovedFile
+from shared.messages.vault import Stage
 from shared.model import Node, Operation, Vm
-from shared.problems import problem
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vault import Stage
-from shared.vm_properties import may_run_elsewhere, stopped_move_of
+from shared.parts.attachments import PoolFile
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # An agent or a libvirtd that restarts is back within this.
 AWAY_LIMIT = timedelta(seconds=120) * TIMEOUT_FACTOR

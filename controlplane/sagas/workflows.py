@@ -17,7 +17,7 @@ from controlplane.sagas.drain import DRAINING
 from controlplane.sagas.fence import FENCING
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.move_disk import MOVING_DISK
-from controlplane.sagas.power_test import POWER_TESTING
+from controlplane.sagas.power_trial import POWER_TESTING
 from controlplane.sagas.stopped_moves import STOPPED_MIGRATION, is_stopped_move
 
 SAGAS: dict[str, Saga] = {

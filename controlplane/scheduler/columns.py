@@ -15,7 +15,7 @@ import numpy.typing as npt
 from controlplane.scheduler.relief import has_same_facts
 from controlplane.scheduler.request import GroupKey, PlacementRequest
 from controlplane.scheduler.snapshot import GroupCount, NodeView, PoolView
-from shared.taints import Toleration, not_tolerated
+from shared.parts.taints import Toleration, not_tolerated
 
 Floats = npt.NDArray[np.float64]
 Mask = npt.NDArray[np.bool_]

@@ -18,7 +18,7 @@ from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Load, PlacementRequest, Ruled, load_of_request, unruled
 from controlplane.scheduler.snapshot import NodeView, Snapshot, loads_of
 from shared.model import Node, Vm
-from shared.spec_parts import GroupRule
+from shared.parts.spec_parts import GroupRule
 
 # Nodes that are tried for the first VM, which takes a tenth of a second. Where so many have no room
 # for all, more of them hardly help.

@@ -16,9 +16,9 @@ from controlplane.scheduler.companions import companions, find_places
 from controlplane.scheduler.moves import needs_standby, restart_request, standby_request
 from controlplane.scheduler.planner import Placement, Planner
 from controlplane.scheduler.request import Load, PlacementRequest, Ruled, unruled
+from shared.derived.vm_properties import may_run_elsewhere
 from shared.model import AttemptState, Node, Power, Vm
-from shared.node_power import NodeLoss
-from shared.vm_properties import may_run_elsewhere
+from shared.parts.node_power import NodeLoss
 
 
 class Restart(Struct, frozen=True):

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from controlplane.scheduler.checks import at_once, devices, facilities, groups, moves, nodes, room
+from controlplane.scheduler.checks import capacity as room
+from controlplane.scheduler.checks import devices, facilities, groups, moves, nodes, vectorized
 from controlplane.scheduler.columns import Refuses
 from controlplane.scheduler.reasons import Check, ReasonCode
 from controlplane.scheduler.request import PlacementRequest, domain_labels
@@ -56,13 +57,13 @@ _FILTERS: tuple[Filter, ...] = (
     Filter(
         room.bound_elsewhere,
         lambda request: request.bound_to is not None,
-        room=(ReasonCode.BOUND_ELSEWHERE, at_once.bound_elsewhere),
+        room=(ReasonCode.BOUND_ELSEWHERE, vectorized.bound_elsewhere),
         settled=True,
     ),
     Filter(
         room.runs_here,
         _leaves_a_node,
-        room=(ReasonCode.RUNS_HERE, at_once.runs_here),
+        room=(ReasonCode.RUNS_HERE, vectorized.runs_here),
         settled=True,
     ),
     Filter(nodes.reserved, _always),
@@ -71,26 +72,28 @@ _FILTERS: tuple[Filter, ...] = (
     Filter(nodes.cordoned, _always),
     Filter(nodes.tainted, _always),
     Filter(nodes.inventory, _always),
-    Filter(room.memory, _always, once=True, room=(ReasonCode.INSUFFICIENT_MEMORY, at_once.memory)),
-    Filter(room.cpu, _always, once=True, room=(ReasonCode.INSUFFICIENT_CPU, at_once.cpu)),
+    Filter(
+        room.memory, _always, once=True, room=(ReasonCode.INSUFFICIENT_MEMORY, vectorized.memory)
+    ),
+    Filter(room.cpu, _always, once=True, room=(ReasonCode.INSUFFICIENT_CPU, vectorized.cpu)),
     Filter(
         room.vcpu_count,
         _always,
         once=True,
-        room=(ReasonCode.TOO_MANY_VCPUS, at_once.vcpu_count),
+        room=(ReasonCode.TOO_MANY_VCPUS, vectorized.vcpu_count),
         settled=True,
     ),
     Filter(
         devices.devices,
         lambda request: bool(request.devices),
         once=True,
-        room=(ReasonCode.INSUFFICIENT_DEVICES, at_once.devices),
+        room=(ReasonCode.INSUFFICIENT_DEVICES, vectorized.devices),
     ),
     Filter(
         devices.hugepages,
         lambda request: bool(request.hugepages_mib),
         once=True,
-        room=(ReasonCode.INSUFFICIENT_HUGEPAGES, at_once.hugepages),
+        room=(ReasonCode.INSUFFICIENT_HUGEPAGES, vectorized.hugepages),
     ),
     Filter(
         nodes.node_labels,
@@ -104,12 +107,12 @@ _FILTERS: tuple[Filter, ...] = (
     Filter(facilities.overlay_networks, lambda request: bool(request.ovn_mtu)),
     Filter(facilities.artefacts, lambda request: bool(request.artefacts)),
     Filter(facilities.pools, _has_disks),
-    Filter(room.disk_space, _has_disks, room=(ReasonCode.INSUFFICIENT_DISK, at_once.disk_space)),
+    Filter(room.disk_space, _has_disks, room=(ReasonCode.INSUFFICIENT_DISK, vectorized.disk_space)),
     Filter(moves.can_migrate, _moves),
     Filter(
         room.left_behind,
         lambda request: bool(request.left_behind),
-        room=(ReasonCode.LEFT_BEHIND, at_once.left_behind),
+        room=(ReasonCode.LEFT_BEHIND, vectorized.left_behind),
         settled=True,
     ),
     Filter(moves.virtualization, _moves),
@@ -121,13 +124,13 @@ _FILTERS: tuple[Filter, ...] = (
         groups.affinity,
         lambda request: bool(request.affinity),
         once=True,
-        room=(ReasonCode.AFFINITY, at_once.affinity),
+        room=(ReasonCode.AFFINITY, vectorized.affinity),
     ),
     Filter(
         groups.anti_affinity,
         lambda request: bool(request.affinity or request.anti_affinity),
         once=True,
-        room=(ReasonCode.ANTI_AFFINITY, at_once.anti_affinity),
+        room=(ReasonCode.ANTI_AFFINITY, vectorized.anti_affinity),
     ),
 )
 # Which domain may have one more VM depends on the nodes that could take it.
@@ -137,7 +140,7 @@ FILTERS = (
         groups.max_skew_among((entry.check, entry.concerns) for entry in _FILTERS),
         _has_max_skew,
         once=True,
-        room=(ReasonCode.MAX_SKEW, at_once.max_skew),
+        room=(ReasonCode.MAX_SKEW, vectorized.max_skew),
     ),
 )
 _ASKED_AGAIN = tuple(entry for entry in FILTERS if not entry.once)

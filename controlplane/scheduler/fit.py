@@ -26,8 +26,8 @@ from controlplane.scheduler.request import (
     unruled,
 )
 from controlplane.scheduler.snapshot import NodeView
+from shared.derived.vm_properties import devices_by_name
 from shared.model import Node, Vm
-from shared.vm_properties import devices_by_name
 
 # VMs that are placed one after the other for one count: a tenth of a second.
 PLACED_MAX = 1000

@@ -31,7 +31,7 @@ from controlplane.scheduler.request import (
 )
 from controlplane.scheduler.snapshot import Snapshot
 from shared.model import Node, Vm
-from shared.spec_parts import MEMORY_MIB_MIN, VCPUS_MAX
+from shared.parts.spec_parts import MEMORY_MIB_MIN, VCPUS_MAX
 
 # The reasons for which the quick look at CPUs and memory is enough.
 _PLAIN = frozenset(

@@ -19,9 +19,14 @@ from controlplane.scheduler.request import (
     unruled,
 )
 from controlplane.scheduler.snapshot import Snapshot
+from shared.derived.vm_properties import (
+    data_elsewhere,
+    follows_backup,
+    may_have_disks,
+    switches_pool,
+)
 from shared.model import AttemptState, Node, Vm
-from shared.node_power import NodeLoss
-from shared.vm_properties import data_elsewhere, follows_backup, may_have_disks, switches_pool
+from shared.parts.node_power import NodeLoss
 
 
 def move_request(vm: Vm, source: Node) -> PlacementRequest:

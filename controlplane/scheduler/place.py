@@ -20,7 +20,7 @@ from controlplane.scheduler.reasons import Check, PlacementContext, Reason, Reas
 from controlplane.scheduler.request import PlacementRequest
 from controlplane.scheduler.scores import SCORE_DIGITS, scores_for, total
 from controlplane.scheduler.snapshot import NodeView, Snapshot
-from shared.placement_policies import PlacementPolicy
+from shared.parts.placement_policies import PlacementPolicy
 
 
 class ScoreTerm(Struct, frozen=True):

@@ -29,12 +29,12 @@ from controlplane.scheduler.request import (
 )
 from controlplane.scheduler.scores import Score, scores_for, total
 from controlplane.scheduler.snapshot import NodeView, Snapshot
-from shared.cpu_models import CpuSettings
-from shared.identity import Share
+from shared.derived.vm_sizes import CommonSizes
 from shared.model import Node, Vm
-from shared.placement_policies import PlacementPolicy
-from shared.spec_parts import GroupRule
-from shared.vm_sizes import CommonSizes
+from shared.parts.cpu_models import CpuSettings
+from shared.parts.placement_policies import PlacementPolicy
+from shared.parts.spec_parts import GroupRule
+from shared.records.identity import Share
 
 Codes = npt.NDArray[np.int64]
 

@@ -13,8 +13,8 @@ from controlplane.scheduler.busy_nodes import BusyNodes
 from controlplane.scheduler.request import PlacementRequest, memory_needed_mib
 from controlplane.scheduler.snapshot import Snapshot
 from controlplane.scheduler.vm_mix import VmMix
-from shared.placement_policies import PlacementPolicy
-from shared.vm_sizes import CommonSizes, VmSize
+from shared.derived.vm_sizes import CommonSizes, VmSize
+from shared.parts.placement_policies import PlacementPolicy
 
 # The policies that depend on the usual sizes of VMs.
 _KEEP_ROOM = frozenset({PlacementPolicy.PACK, PlacementPolicy.FIT})

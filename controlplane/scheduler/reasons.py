@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from controlplane.scheduler.request import GroupKey, PlacementRequest
 from controlplane.scheduler.snapshot import NodeView, Snapshot
-from shared.spec_parts import GroupRule
+from shared.parts.spec_parts import GroupRule
 
 
 class ReasonCode(enum.StrEnum):

@@ -13,16 +13,21 @@ from msgspec.structs import asdict, replace
 
 from controlplane.scheduler.busy_nodes import BusyNodes
 from controlplane.scheduler.vm_mix import VmMix
-from shared.attachments import Port
-from shared.cluster_settings import LimitGroup
-from shared.inventory import CpuFacts
+from shared.derived.vm_properties import (
+    devices_by_name,
+    keeps_reservation,
+    may_have_disks,
+    ports_of,
+)
 from shared.model import Cluster, Vm, VmSpec
-from shared.names import Labels
-from shared.node_rules import NodeRule
-from shared.placement_policies import POLICY_NAMES, PlacementPolicy, SpareNodes
-from shared.spec_parts import Firmware, GroupRule, PlacementSpec
-from shared.taints import Toleration
-from shared.vm_properties import devices_by_name, keeps_reservation, may_have_disks, ports_of
+from shared.parts.attachments import Port
+from shared.parts.cluster_settings import LimitGroup
+from shared.parts.inventory import CpuFacts
+from shared.parts.node_rules import NodeRule
+from shared.parts.placement_policies import POLICY_NAMES, PlacementPolicy, SpareNodes
+from shared.parts.spec_parts import Firmware, GroupRule, PlacementSpec
+from shared.parts.taints import Toleration
+from shared.text.names import Labels
 
 # A tenant and its group. With a node label as well: those VMs of the group that keep all others out
 # of their domain, the nodes with the same value of this label.

@@ -16,7 +16,7 @@ import numpy as np
 from controlplane.scheduler.columns import ONE, ZERO, Columns, Floats, Measure, Nodes
 from controlplane.scheduler.request import PlacementRequest
 from controlplane.scheduler.vm_mix import VmMix
-from shared.placement_policies import PlacementPolicy
+from shared.parts.placement_policies import PlacementPolicy
 
 # Sums of floats differ in their last digits by the order of their terms. Such a difference must not
 # decide, so scores are compared to nine digits.

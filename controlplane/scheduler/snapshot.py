@@ -49,18 +49,23 @@ from controlplane.scheduler.request import (
     memory_needed_mib,
 )
 from controlplane.scheduler.vm_mix import VmMix
-from shared.attachments import UsedSubnet
-from shared.cpu_models import CpuSettings
-from shared.identity import Share
-from shared.inventory import CpuFacts, MigrationFacts, PoolFacts
+from shared.derived.vm_properties import (
+    devices_by_name,
+    fallback_size,
+    is_watched,
+    keeps_reservation,
+)
 from shared.model import AttemptState, Cluster, Node, NodeState, Vm
-from shared.names import Labels
-from shared.node_faults import NodeFault
-from shared.ovn import OvnFacts
-from shared.placement_policies import PlacementPolicy
-from shared.spec_parts import DEVICE
-from shared.taints import Taint
-from shared.vm_properties import devices_by_name, fallback_size, is_watched, keeps_reservation
+from shared.parts.attachments import UsedSubnet
+from shared.parts.cpu_models import CpuSettings
+from shared.parts.inventory import CpuFacts, MigrationFacts, PoolFacts
+from shared.parts.node_faults import NodeFault
+from shared.parts.ovn import OvnFacts
+from shared.parts.placement_policies import PlacementPolicy
+from shared.parts.spec_parts import DEVICE
+from shared.parts.taints import Taint
+from shared.records.identity import Share
+from shared.text.names import Labels
 
 Key = TypeVar("Key", str, GroupKey)
 Countable = TypeVar("Countable", str, int)

@@ -21,8 +21,8 @@ from controlplane.scheduler.evacuation import restarting
 from controlplane.scheduler.headroom import Loss, Losses
 from controlplane.scheduler.planner import Placement, Planner, shape_of
 from controlplane.scheduler.request import PlacementRequest, Ruled, request_of
+from shared.derived.vm_properties import PLACED, may_have_disks
 from shared.model import Condition, Node, Vm
-from shared.vm_properties import PLACED, may_have_disks
 
 # Each takes 0.01 s for 200 nodes, or 0.7 s where they are so full that all VMs are placed again.
 CHECKS_MAX = 50

@@ -18,8 +18,8 @@ from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.reasons import Reason, ReasonCode, listed
 from controlplane.scheduler.request import GroupKey, Ruled, load_of_request, memberships_of
 from controlplane.scheduler.snapshot import Snapshot
+from shared.derived.vm_properties import nodes_of
 from shared.model import Node, Power, Vm
-from shared.vm_properties import nodes_of
 
 
 class CopyStart(Struct, frozen=True):

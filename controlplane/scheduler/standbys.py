@@ -10,7 +10,7 @@ from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import PlacementRequest, request_of
 from controlplane.scheduler.snapshot import NodeView
 from shared.model import Vm
-from shared.names import Labels
+from shared.text.names import Labels
 
 RACK = "rack"
 

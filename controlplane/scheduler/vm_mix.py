@@ -11,7 +11,7 @@ from collections.abc import Callable
 import numpy as np
 import numpy.typing as npt
 
-from shared.vm_sizes import CommonSizes, VmSize
+from shared.derived.vm_sizes import CommonSizes, VmSize
 
 Floats = npt.NDArray[np.float64]
 

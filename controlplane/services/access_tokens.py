@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey,
 from msgspec import Struct
 
 from shared.errors import Unauthenticated
-from shared.identity import SigningKey
+from shared.records.identity import SigningKey
 
 LIFETIME = timedelta(minutes=10)
 # As PyJWT names Ed25519; the name of RFC 9864 is unknown to it.

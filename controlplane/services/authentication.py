@@ -28,9 +28,9 @@ from controlplane.services.key_uses import KeyUses
 from controlplane.services.roles import IN_CLUSTER, IN_TENANT, WITHOUT_ROLE, role_within
 from controlplane.state import ClusterState
 from controlplane.tokens import Token, matches, parse_token
-from shared.clock import Clock
 from shared.errors import FieldError, NotFound, Unauthenticated, Unavailable, ValidationFailed
-from shared.identity import (
+from shared.model import DEFAULT_TENANT, ApiKey
+from shared.records.identity import (
     WHOLE_CLUSTER,
     Account,
     Role,
@@ -41,7 +41,7 @@ from shared.identity import (
     Trust,
     User,
 )
-from shared.model import DEFAULT_TENANT, ApiKey
+from shared.runtime.clock import Clock
 
 TENANT_HEADER = "X-Novacron-Tenant"
 SESSION_ID_PREFIX = "session-"

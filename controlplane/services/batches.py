@@ -33,11 +33,11 @@ from controlplane.services.schemas.requests import MigrateOrder, ShutdownOrder
 from controlplane.services.schemas.views import OperationView, PlannedVm, VmView
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.vm import migrations, vms
+from shared.derived.problems import problem, problem_of
+from shared.derived.states import VmAction
 from shared.errors import FieldError, NotFound, NovacronError, Unavailable, ValidationFailed
 from shared.model import Problem
-from shared.problems import problem, problem_of
-from shared.states import VmAction
-from shared.tracing import bind
+from shared.runtime.tracing import bind
 
 log = logging.getLogger(__name__)
 

@@ -8,8 +8,8 @@ so the time that a look-up by digest takes reveals nothing.
 from __future__ import annotations
 
 from controlplane.tokens import digest, new_secret
-from shared.consoles import ConsolePass
 from shared.errors import Overloaded, Unauthenticated
+from shared.messages.consoles import ConsolePass
 
 TICKET_LIFETIME_S = 30.0
 # Far more than users request within a ticket's lifetime.

@@ -26,11 +26,11 @@ from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
 from controlplane.services.console_tickets import ConsoleTickets
-from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.passwords import Passwords
 from controlplane.services.refusals import Refusals
-from controlplane.services.report_turns import ReportTurns
+from controlplane.services.report_limiter import ReportTurns
+from controlplane.services.snapshot_cache import Snapshots
 from controlplane.services.untrusted_proxies import UntrustedProxies
 from controlplane.state import ClusterState
 from controlplane.store.history import History
@@ -40,15 +40,15 @@ from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.points import Points
 from controlplane.telemetry.progress import Progress, ProgressFrame
 from controlplane.telemetry.windows import Rates, Series
-from shared.busy_moments import CpuUse, NoCpuUse
-from shared.clock import Clock
-from shared.consoles import ConsoleKind, ConsolePass
-from shared.coordination import Replica
-from shared.executor import Offload
+from shared.derived.busy_moments import CpuUse, NoCpuUse
+from shared.messages.consoles import ConsoleKind, ConsolePass
+from shared.messages.protocol import Query
+from shared.messages.vm_day_rows import GatherRows, no_rows
 from shared.model import DEFAULT_TENANT, Record, Vm
-from shared.protocol import Query
-from shared.tracing import trace
-from shared.vm_day_rows import GatherRows, no_rows
+from shared.records.coordination import Replica
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
+from shared.runtime.tracing import trace
 
 Result = TypeVar("Result")
 

@@ -13,9 +13,9 @@ from controlplane.commands.preconditions import Conditional, Expected
 from controlplane.commands.transaction import Command, Transaction
 from controlplane.services.context import Context, Result
 from controlplane.state import ClusterState
-from shared.clock import Clock
 from shared.errors import NovacronError, UpgradeBlocked, UpgradeUnfinished
 from shared.model import SCHEMA_LEVEL
+from shared.runtime.clock import Clock
 
 
 class DryRun:

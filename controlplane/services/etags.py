@@ -25,8 +25,8 @@ from controlplane.services.schemas.summary_views import SummaryView
 from controlplane.services.schemas.views import OperationView, VmView
 from controlplane.services.scope import find_node, find_vm
 from controlplane.state import ClusterState
-from shared.codec import to_json
 from shared.errors import FieldError, PreconditionFailed, ValidationFailed
+from shared.runtime.codec import to_json
 
 IF_MATCH = "If-Match"
 # No client holds more versions of one object than this at a time.

@@ -30,7 +30,7 @@ from controlplane.services.scope import authorize, needs, object_ids, owners_see
 from controlplane.store.history_filter import EntryFilter, owner_of
 from controlplane.telemetry.progress import ProgressFrame
 from shared.errors import FieldError, HistoryGone, ValidationFailed
-from shared.history_entries import Event
+from shared.records.history_entries import Event
 
 # Events sent to a follower at once; a slow follower holds no more than this in memory.
 FOLLOW_STEP = 100

@@ -14,19 +14,19 @@ from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.snapshot import loads_of
 from controlplane.services.schemas.requests import ObjectKind
 from controlplane.state import ClusterState, Versioned
-from controlplane.vaults.coverage import covers
-from shared import standby_rules
-from shared.alerts import Alert, Silence, is_matched
-from shared.backups import BackupPlan
-from shared.identity import ServiceAccount, Share, Tenant, User
-from shared.inventory import Inventory
-from shared.migration import DrainJournal
+from shared.derived import standby_rules
+from shared.derived.backup_coverage import covers
+from shared.derived.quotas import COUNTED, amounts_of
+from shared.derived.vm_properties import images_of, is_deleted, is_watched, nodes_of, ports_of
+from shared.journals.migration import DrainJournal
 from shared.model import Node, NodeState, Operation, Record, Vm
-from shared.networks import Network
-from shared.quotas import COUNTED, amounts_of
-from shared.sign_on import IdentityProvider
-from shared.standbys import Standby
-from shared.vm_properties import images_of, is_deleted, is_watched, nodes_of, ports_of
+from shared.parts.inventory import Inventory
+from shared.records.alerts import Alert, Silence, is_matched
+from shared.records.backups import BackupPlan
+from shared.records.identity import ServiceAccount, Share, Tenant, User
+from shared.records.networks import Network
+from shared.records.sign_on import IdentityProvider
+from shared.records.standbys import Standby
 
 R = TypeVar("R", bound=Record)
 # Records by id as they were at a revision; None for those that did not exist.

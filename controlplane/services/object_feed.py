@@ -30,15 +30,15 @@ from controlplane.services.revisions import (
 from controlplane.services.schemas.requests import ObjectKind
 from controlplane.services.schemas.rows import ObjectFrameView
 from controlplane.services.scope import owners_seen
-from controlplane.services.vm.kept_views import row_of
+from controlplane.services.vm.view_cache import row_of
 from controlplane.state import Versioned
 from controlplane.store.history_filter import owner_of
 from controlplane.store.history_query import PAGE_MAX
-from shared.codec import to_json
-from shared.history_entries import FinishedOperation, HistoryEntry
-from shared.identity import ServiceAccount, Share, User
+from shared.derived.vm_properties import is_deleted
 from shared.model import Operation, Record, Vm
-from shared.vm_properties import is_deleted
+from shared.records.history_entries import FinishedOperation, HistoryEntry
+from shared.records.identity import ServiceAccount, Share, User
+from shared.runtime.codec import to_json
 
 # Encoded rows kept while the cluster does not change: some 7 MB.
 FRAMES_KEPT_MAX = 10_000

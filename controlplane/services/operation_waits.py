@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.state import ClusterState
-from shared.migration import DrainJournal
+from shared.derived.states import OPERATION_ENDS
+from shared.derived.vm_properties import nodes_of
+from shared.journals.migration import DrainJournal
 from shared.model import Node, NodeState, Operation, Vm
-from shared.states import OPERATION_ENDS
-from shared.vm_properties import nodes_of
 
 
 def node_to_wait_for(state: ClusterState, operation: Operation) -> str:

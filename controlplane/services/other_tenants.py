@@ -6,9 +6,9 @@ from itertools import islice
 
 from controlplane.services.authentication import still_allows, tenant_name
 from controlplane.services.context import Context, Permission, Principal
-from shared.identity import Tenant
+from shared.derived.vm_properties import is_deleted
 from shared.model import DEFAULT_TENANT, Record, Vm
-from shared.vm_properties import is_deleted
+from shared.records.identity import Tenant
 
 # Many tenants can have a VM named web-1.
 NAMED_MAX = 5

@@ -25,7 +25,6 @@ from controlplane.services.revisions import (
     present,
 )
 from controlplane.state import ClusterState, RecordsAt
-from shared.codec import pack, unpack
 from shared.errors import (
     CursorExpired,
     FieldError,
@@ -34,6 +33,7 @@ from shared.errors import (
     ValidationFailed,
 )
 from shared.model import Record
+from shared.runtime.codec import pack, unpack
 
 LIMIT_DEFAULT = 50
 # A page of 500 VMs is 1.2 MB of JSON and takes about 10 ms to make.

@@ -15,10 +15,10 @@ from typing import TypeVar
 from argon2 import PasswordHasher
 from argon2.exceptions import InvalidHashError, VerificationError
 
-from shared.clock import Clock
 from shared.errors import FieldError, TooManyAttempts, ValidationFailed
-from shared.executor import Offload
-from shared.identity import User
+from shared.records.identity import User
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
 
 # Argon2id as OWASP recommends it, in KiB.
 MEMORY_KIB = 19 * 1024

@@ -14,7 +14,7 @@ from msgspec import Struct
 from controlplane.commands.cluster.refusals import RefusedAttempts
 from controlplane.record_kinds import LISTED
 from controlplane.state import ClusterState
-from shared.identity import Tenant
+from shared.records.identity import Tenant
 
 # Kinds of attempts in a minute. Under attack from all sides that is 30 MB a day in three replicas.
 KINDS_MAX = 20

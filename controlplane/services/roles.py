@@ -5,7 +5,7 @@ from __future__ import annotations
 from controlplane.record_kinds import REGISTERED
 from controlplane.services.context import Permission, Principal
 from shared.errors import Forbidden
-from shared.identity import RANKS, WHOLE_CLUSTER, Role
+from shared.records.identity import RANKS, WHOLE_CLUSTER, Role
 
 
 def _can(access: str, *objects: str) -> frozenset[Permission]:

@@ -14,10 +14,10 @@ from controlplane.services.context import EVERY_TENANT, Context, Permission, Pri
 from controlplane.services.other_tenants import other_tenants_hint
 from controlplane.state import ClusterState, Versioned
 from controlplane.store.history_filter import Owners
+from shared.derived.vm_properties import is_deleted
 from shared.errors import Forbidden, NotFound
-from shared.images import Image
 from shared.model import Node, Record, Vm
-from shared.vm_properties import is_deleted
+from shared.records.images import Image
 
 R = TypeVar("R", bound=Record)
 UseCase = TypeVar("UseCase", bound=Callable[..., Any])

@@ -34,7 +34,7 @@ from controlplane.sessions.revocation import check_admitted
 from controlplane.sessions.session import AgentChannel, AgentSession, Said
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
-from shared.admission import Admission
+from shared.derived.vm_properties import images_of, nodes_of
 from shared.errors import (
     Conflict,
     Disconnected,
@@ -46,10 +46,7 @@ from shared.errors import (
     StoreFull,
     Unavailable,
 )
-from shared.ids import IdSource
-from shared.images import Image
-from shared.model import Node, NodeState, Record, Term, Vm
-from shared.protocol import (
+from shared.messages.protocol import (
     TOGETHER_MAX,
     Answer,
     Desired,
@@ -70,11 +67,14 @@ from shared.protocol import (
     VmReport,
     Welcome,
 )
-from shared.tasks import until_one_ends
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tls import Identity
-from shared.tracing import fields_of, trace
-from shared.vm_properties import images_of, nodes_of
+from shared.model import Node, NodeState, Record, Term, Vm
+from shared.records.admission import Admission
+from shared.records.images import Image
+from shared.runtime.ids import IdSource
+from shared.runtime.tasks import until_one_ends
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.runtime.tracing import fields_of, trace
+from shared.transport.tls import Identity
 
 log = logging.getLogger(__name__)
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from controlplane.commands.vm.migrations import RecordCleanup
-from shared.migration import EndState, MigrationStage
-from shared.protocol import MigrationRole, VmReport
+from shared.journals.migration import EndState, MigrationStage
+from shared.messages.protocol import MigrationRole, VmReport
 
 # The stages in which a node removes its domain and files of a generation.
 _CLEANS = frozenset(

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from controlplane.encryption import Encryptor, Sealed
 from controlplane.state import ClusterState
-from shared.cloud_init import Seed, owner_of
-from shared.codec import unpack
 from shared.errors import NovacronError
-from shared.migration import MigrationStage
+from shared.journals.migration import MigrationStage
+from shared.messages.protocol import Desired, MigrationRole
 from shared.model import Vm
-from shared.protocol import Desired, MigrationRole
+from shared.records.cloud_init import Seed, owner_of
+from shared.runtime.codec import unpack
 
 log = logging.getLogger(__name__)
 

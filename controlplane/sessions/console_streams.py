@@ -13,9 +13,8 @@ from typing import Any
 from controlplane.sessions.revocation import check_admitted
 from controlplane.state import ClusterState
 from controlplane.tokens import digest, new_secret
-from shared.channel import Channel
-from shared.codec import pack
-from shared.consoles import (
+from shared.errors import Disconnected, Forbidden, NodeUnreachable
+from shared.messages.consoles import (
     ConsoleData,
     ConsoleHello,
     ConsoleKind,
@@ -23,11 +22,12 @@ from shared.consoles import (
     ConsoleOver,
     FromGuest,
 )
-from shared.errors import Disconnected, Forbidden, NodeUnreachable
+from shared.messages.protocol import Query, QueryKind
 from shared.model import Vm
-from shared.protocol import Query, QueryKind
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tls import Identity
+from shared.runtime.codec import pack
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.transport.channel import Channel
+from shared.transport.tls import Identity
 
 # Time for the agent to get the request and connect to this replica.
 MEETING_TIMEOUT_S = 10.0 * TIMEOUT_FACTOR

@@ -11,14 +11,8 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from controlplane.state import Versioned
-from shared.adoption import AdoptionStage
-from shared.disk_merges import has_mergeable_files
-from shared.migration import Leftover, MigrationClaim, MigrationStage
-from shared.model import AttemptState, Node, Operation, Power, Term, Vm
-from shared.protocol import Desired, Intent, MigrationOrder, MigrationRole
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.units import KIB
-from shared.vm_properties import (
+from shared.derived.disk_merges import has_mergeable_files
+from shared.derived.vm_properties import (
     attempt_generation,
     cleanups_of,
     disks_change,
@@ -27,6 +21,12 @@ from shared.vm_properties import (
     ports_of,
     reverts_disks,
 )
+from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
+from shared.messages.protocol import Desired, Intent, MigrationOrder, MigrationRole
+from shared.model import AttemptState, Node, Operation, Power, Term, Vm
+from shared.parts.adoption import AdoptionStage
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.text.units import KIB
 
 _INTENTS: dict[Power, Intent] = {
     Power.RUNNING: Intent.RUN,

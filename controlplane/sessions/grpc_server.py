@@ -22,10 +22,7 @@ from controlplane.sessions.image_streams import ImageStreams
 from controlplane.sessions.peer_messages import PeerRefused, PeerRequest
 from controlplane.sessions.peers import PeerAnswers
 from controlplane.sessions.telemetry import TelemetryServer
-from shared.admission import Issued, Renewal, RenewalAnswer, RenewalRefused
-from shared.channel import Channel
-from shared.codec import pack, unpack
-from shared.consoles import ConsoleData, FromGuest
+from shared.derived.problems import problem_of
 from shared.errors import (
     Disconnected,
     NovacronError,
@@ -33,18 +30,21 @@ from shared.errors import (
     Unauthenticated,
     Unavailable,
 )
-from shared.grpc_channel import CHANNEL_OPTIONS, GrpcChannel
-from shared.images import ImageRefused, ImageRequest
-from shared.problems import problem_of
-from shared.protocol import (
+from shared.messages.consoles import ConsoleData, FromGuest
+from shared.messages.protocol import (
     AgentMessage,
     LeaderMessage,
     NotLeader,
     TelemetryAnswer,
     TelemetryMessage,
 )
-from shared.tls import Identity, ProcessRole, TlsMaterial, identity_among
-from shared.tracing import TRACE_METADATA, bound
+from shared.records.admission import Issued, Renewal, RenewalAnswer, RenewalRefused
+from shared.records.images import ImageRefused, ImageRequest
+from shared.runtime.codec import pack, unpack
+from shared.runtime.tracing import TRACE_METADATA, bound
+from shared.transport.channel import Channel
+from shared.transport.grpc_channel import CHANNEL_OPTIONS, GrpcChannel
+from shared.transport.tls import Identity, ProcessRole, TlsMaterial, identity_among
 
 log = logging.getLogger(__name__)
 

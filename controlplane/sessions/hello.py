@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from controlplane.sessions.session import AgentChannel
+from shared.derived.problems import problem_of
 from shared.errors import Disconnected, Forbidden, NovacronError
-from shared.problems import problem_of
-from shared.protocol import PROTOCOL_LEVEL, AgentMessage, Hello, Rejected
-from shared.tls import Identity
+from shared.messages.protocol import PROTOCOL_LEVEL, AgentMessage, Hello, Rejected
+from shared.transport.tls import Identity
 
 
 def checked_hello(message: AgentMessage, identity: Identity) -> Hello:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from shared.images import Image, ImageOrder, image_order
+from shared.derived.vm_properties import cd_images, may_have_run, moves_by_file
 from shared.model import Vm
-from shared.vm_properties import cd_images, may_have_run, moves_by_file
+from shared.records.images import Image, ImageOrder, image_order
 
 
 def image_orders(

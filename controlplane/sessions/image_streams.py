@@ -12,8 +12,10 @@ from collections.abc import AsyncGenerator
 from controlplane.images.contents import ImageContents
 from controlplane.sessions.revocation import check_admitted
 from controlplane.state import ClusterState
+from shared.derived.problems import problem_of
+from shared.derived.vm_properties import images_of
 from shared.errors import NotFound, NovacronError, Overloaded, Unavailable
-from shared.images import (
+from shared.records.images import (
     PIECE_BYTES,
     SEGMENT_BYTES,
     ImageAnswer,
@@ -22,8 +24,6 @@ from shared.images import (
     ImageRefused,
     ImageRequest,
 )
-from shared.problems import problem_of
-from shared.vm_properties import images_of
 
 # More streams would only share the same link and disk; others wait up to TURN_S.
 STREAMS_MAX = 8

@@ -24,6 +24,7 @@ from controlplane.sessions.peer_messages import (
     PeerRequest,
 )
 from controlplane.state import ClusterState
+from shared.derived.problems import error_of
 from shared.errors import (
     Disconnected,
     LeadershipLost,
@@ -33,9 +34,8 @@ from shared.errors import (
     OutcomeUnknown,
     Unavailable,
 )
-from shared.problems import error_of
-from shared.protocol import Query
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.messages.protocol import Query
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 Result = TypeVar("Result")
 Answer = TypeVar("Answer")

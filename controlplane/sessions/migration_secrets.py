@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from shared.migration import MigrationStage
+from shared.journals.migration import MigrationStage
+from shared.messages.protocol import MigrationOrder, MigrationReport, MigrationRole
 from shared.model import Vm
-from shared.protocol import MigrationOrder, MigrationReport, MigrationRole
 
 # The stages in which a node needs data that the other node has prepared.
 _NEEDS_OTHER_END = frozenset(

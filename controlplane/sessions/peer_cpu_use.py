@@ -26,11 +26,11 @@ from controlplane.telemetry.quarter_hours import (
     keys_of,
     last_day_quarters,
 )
-from shared.busy_moments import BusyMoments
-from shared.clock import Clock
-from shared.coordination import Replica
+from shared.derived.busy_moments import BusyMoments
 from shared.errors import NovacronError
-from shared.executor import Offload
+from shared.records.coordination import Replica
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
 from shared.version import release_of
 
 # An answer is read from a disk.

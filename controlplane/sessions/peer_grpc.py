@@ -11,12 +11,12 @@ from typing import Any, cast
 import grpc
 
 from controlplane.sessions.peer_messages import PEER_METHOD, PeerAnswer, PeerRequest
-from shared.codec import pack, unpack
 from shared.errors import Disconnected, OutcomeUnknown
-from shared.grpc_channel import CHANNEL_OPTIONS
-from shared.machine_addresses import dialled
-from shared.tls import TlsMaterial
-from shared.tracing import TRACE_METADATA, trace
+from shared.runtime.codec import pack, unpack
+from shared.runtime.tracing import TRACE_METADATA, trace
+from shared.text.machine_addresses import dialled
+from shared.transport.grpc_channel import CHANNEL_OPTIONS
+from shared.transport.tls import TlsMaterial
 
 # A running replica accepts at once; a stopped one refuses, and a dead machine does not answer.
 CONNECT_TIMEOUT_S = 1.0

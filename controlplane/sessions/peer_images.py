@@ -12,8 +12,8 @@ from controlplane.sessions.peer_messages import (
     ReadImage,
     ReadImageDigests,
 )
+from shared.derived.problems import error_of
 from shared.errors import Unavailable
-from shared.problems import error_of
 
 # Reading 2 MiB takes milliseconds, on a busy disk longer.
 READ_LIMIT_S = 15.0

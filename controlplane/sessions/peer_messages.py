@@ -18,13 +18,13 @@ from controlplane.ports.faults import FaultReport
 from controlplane.telemetry.progress import ProgressFrame
 from controlplane.telemetry.quarter_hours import QuarterTotal
 from controlplane.telemetry.windows import Rates, Series
-from shared.codec import unpack
-from shared.consoles import ConsolePass
 from shared.errors import RecordUnreadable
-from shared.history_entries import HistoryEntry
+from shared.messages.consoles import ConsolePass
+from shared.messages.protocol import Query
 from shared.model import Problem
-from shared.protocol import Query
-from shared.units import MIB
+from shared.records.history_entries import HistoryEntry
+from shared.runtime.codec import unpack
+from shared.text.units import MIB
 
 PEER_METHOD = "/novacron.Replicas/Call"
 

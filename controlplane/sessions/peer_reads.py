@@ -30,9 +30,9 @@ from controlplane.sessions.peer_messages import (
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.points import MINUTE_S, Points, combined, decode, joined, of_series
 from controlplane.telemetry.windows import WINDOW_S, Rates, Series, Windows
+from shared.derived.problems import error_of
 from shared.errors import NovacronError, Unavailable
-from shared.history_entries import HistoryEntry
-from shared.problems import error_of
+from shared.records.history_entries import HistoryEntry
 
 log = logging.getLogger(__name__)
 

@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping
 
 from controlplane.sessions.leader_link import PeerCall
 from controlplane.sessions.peer_messages import PeerRefused, RedeemTicket, TicketRedeemed
-from shared.consoles import ConsolePass
+from shared.derived.problems import error_of
 from shared.errors import Disconnected, OutcomeUnknown, Unauthenticated, Unavailable
-from shared.problems import error_of
+from shared.messages.consoles import ConsolePass
 
 # The peer only looks into its memory.
 REDEEM_LIMIT_S = 3.0

@@ -9,9 +9,9 @@ from controlplane.sessions.leader_link import PeerCall
 from controlplane.sessions.peer_messages import OBJECTS_MAX, ReadVmDays, VmDaysRead
 from controlplane.telemetry.cpu_week import CpuWeek
 from controlplane.telemetry.metrics_history import MetricsHistory
-from shared.coordination import Replica
 from shared.errors import NovacronError
-from shared.vm_day_rows import GatheredRows
+from shared.messages.vm_day_rows import GatheredRows
+from shared.records.coordination import Replica
 
 # An answer comes from memory, and has at most 1.8 MB.
 ANSWER_LIMIT_S = 3.0

@@ -56,11 +56,11 @@ from controlplane.telemetry.node_loads import NodeLoads
 from controlplane.telemetry.points import encode
 from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.windows import Windows
-from shared.codec import pack
-from shared.consoles import ConsolePass
+from shared.derived.problems import problem_of
 from shared.errors import Forbidden, NoLeader, NovacronError
-from shared.problems import problem_of
-from shared.tls import Identity, ProcessRole
+from shared.messages.consoles import ConsolePass
+from shared.runtime.codec import pack
+from shared.transport.tls import Identity, ProcessRole
 
 log = logging.getLogger(__name__)
 

@@ -8,9 +8,8 @@ from __future__ import annotations
 import asyncio
 from itertools import islice
 
-from shared.channel import Channel
 from shared.errors import NodeUnreachable
-from shared.protocol import (
+from shared.messages.protocol import (
     TOGETHER_MAX,
     AgentMessage,
     Answer,
@@ -22,6 +21,7 @@ from shared.protocol import (
     MigrationReport,
     VmReport,
 )
+from shared.transport.channel import Channel
 
 AgentChannel = Channel[LeaderMessage, AgentMessage]
 # Reports on several VMs, the node's inventory, or a heartbeat that asks for a commit.

@@ -11,11 +11,9 @@ import math
 from controlplane.sessions.revocation import check_admitted
 from controlplane.state import ClusterState
 from controlplane.telemetry.windows import Windows
-from shared.channel import Channel
-from shared.clock import Clock
+from shared.derived.problems import problem_of
 from shared.errors import Forbidden, NovacronError
-from shared.problems import problem_of
-from shared.protocol import (
+from shared.messages.protocol import (
     Batch,
     BatchSeen,
     TelemetryAnswer,
@@ -23,8 +21,10 @@ from shared.protocol import (
     TelemetryMessage,
     TelemetryRefused,
 )
-from shared.samples import Sample
-from shared.tls import Identity
+from shared.messages.samples import Sample
+from shared.runtime.clock import Clock
+from shared.transport.channel import Channel
+from shared.transport.tls import Identity
 
 # Batches that one answer acknowledges. Each answer costs a third of what taking a batch does, and
 # agents keep what is not acknowledged for five minutes.

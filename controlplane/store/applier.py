@@ -34,9 +34,6 @@ from controlplane.store.port import (
     Store,
     Write,
 )
-from shared.clock import Clock
-from shared.codec import pack, unpack
-from shared.coordination import Applied
 from shared.errors import (
     ChangeTooLarge,
     LeadershipLost,
@@ -46,10 +43,13 @@ from shared.errors import (
     RecordUnreadable,
     StoreUnavailable,
 )
-from shared.history_entries import HistoryEntry
-from shared.ids import IdSource
 from shared.model import Record, Term
-from shared.tracing import log_fields
+from shared.records.coordination import Applied
+from shared.records.history_entries import HistoryEntry
+from shared.runtime.clock import Clock
+from shared.runtime.codec import pack, unpack
+from shared.runtime.ids import IdSource
+from shared.runtime.tracing import log_fields
 
 log = logging.getLogger(__name__)
 

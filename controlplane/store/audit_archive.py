@@ -22,12 +22,12 @@ from typing import Protocol
 from msgspec import Struct
 
 from controlplane.commands.audit_chain import ChainFault, end_at
-from shared.audit import ChainEnd
-from shared.codec import pack, unpack
-from shared.durable_files import replace
 from shared.errors import RecordUnreadable, Unavailable
-from shared.executor import Offload
-from shared.history_entries import AuditRecord
+from shared.parts.audit import ChainEnd
+from shared.records.history_entries import AuditRecord
+from shared.runtime.codec import pack, unpack
+from shared.runtime.durable_files import replace
+from shared.runtime.executor import Offload
 
 log = logging.getLogger(__name__)
 

@@ -51,7 +51,7 @@ from shared.errors import (
     StoreUnavailable,
     WatchLost,
 )
-from shared.machine_addresses import dialled
+from shared.text.machine_addresses import dialled
 
 # A page of 2,000 records is about 3 MB, gRPC's default limit 4 MB; a record may be 1.5 MiB.
 RECEIVE_BYTES_MAX = 256 * 2**20

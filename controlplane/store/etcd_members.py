@@ -24,7 +24,7 @@ from msgspec import Struct
 from controlplane.store import keys
 from controlplane.store.etcd_rpc import Header, MemberRpc, RangeOp
 from shared.errors import NovacronError, OutcomeUnknown, StoreUnavailable
-from shared.retry import Backoff
+from shared.runtime.retry import Backoff
 
 log = logging.getLogger(__name__)
 

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from controlplane.state import ClusterState
 from controlplane.store import keys
 from controlplane.store.port import Store
-from shared.clock import Clock
 from shared.errors import NovacronError
+from shared.runtime.clock import Clock
 
 PERIOD_S = 1.5
 LIMIT_S = 5.0

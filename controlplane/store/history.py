@@ -34,14 +34,14 @@ from controlplane.store.history_filter import (
 )
 from controlplane.store.history_names import HistoryNames
 from controlplane.store.history_query import PAGE_MAX, RowQuery
-from shared.codec import pack, unpack, unpack_joined
+from shared.derived.event_kinds import ALL_BELOW
 from shared.errors import Overloaded, RecordUnreadable, Unavailable
-from shared.event_kinds import ALL_BELOW
-from shared.executor import Offload
-from shared.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
-from shared.ledger import LedgerEntry
 from shared.model import DEFAULT_TENANT, Operation
-from shared.units import MIB
+from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
+from shared.records.ledger import LedgerEntry
+from shared.runtime.codec import pack, unpack, unpack_joined
+from shared.runtime.executor import Offload
+from shared.text.units import MIB
 
 T = TypeVar("T")
 

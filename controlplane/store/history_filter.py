@@ -6,9 +6,9 @@ import enum
 
 from msgspec import Struct
 
-from shared.event_kinds import kind_matches
-from shared.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
+from shared.derived.event_kinds import kind_matches
 from shared.model import DEFAULT_TENANT, Operation
+from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
 
 # What belongs to the whole cell has the empty owner. Up to schema level 3 it was stored as the
 # default tenant's, and only its kind tells the two apart.

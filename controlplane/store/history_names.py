@@ -10,7 +10,7 @@ import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 
 from controlplane.store.history_filter import name_of
-from shared.history_entries import HistoryEntry
+from shared.records.history_entries import HistoryEntry
 
 _TABLES = """
 CREATE TABLE IF NOT EXISTS history_name (

@@ -9,7 +9,7 @@ from typing import Protocol
 from controlplane.state import ClusterState
 from controlplane.store.history import History
 from shared.errors import Unavailable
-from shared.history_entries import HistoryEntry
+from shared.records.history_entries import HistoryEntry
 
 ENTRIES_AT_ONCE = 1000
 

@@ -20,11 +20,11 @@ from controlplane.state import Changes, ClusterState
 from controlplane.store import keys
 from controlplane.store.port import KeyValue, Store, WatchBatch
 from controlplane.store.reading import Missing, Reading
-from shared.codec import unpack
-from shared.coordination import Replica
 from shared.errors import Compacted, NovacronError, RecordUnreadable
-from shared.history_entries import HistoryEntry
 from shared.model import Record
+from shared.records.coordination import Replica
+from shared.records.history_entries import HistoryEntry
+from shared.runtime.codec import unpack
 
 log = logging.getLogger(__name__)
 

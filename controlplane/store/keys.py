@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from controlplane.record_kinds import RESOURCES
-from shared.admission import Admission, JoinToken
-from shared.alerts import Alert
-from shared.backups import BackupSeries
-from shared.cloud_init import SealedSeed
 from shared.errors import RecordUnreadable
-from shared.idempotency import IdempotencyRecord
-from shared.identity import LoginLink, Preferences, Session, Share, SigningKey
-from shared.ledger_head import LedgerHead
 from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
-from shared.recommendations import Dismissals
-from shared.sign_on import Guesses, LogOut
-from shared.standbys import StandbySeries
-from shared.webhooks import Backlog, DeadLetters, Positions
+from shared.records.admission import Admission, JoinToken
+from shared.records.alerts import Alert
+from shared.records.backups import BackupSeries
+from shared.records.cloud_init import SealedSeed
+from shared.records.idempotency import IdempotencyRecord
+from shared.records.identity import LoginLink, Preferences, Session, Share, SigningKey
+from shared.records.ledger_head import LedgerHead
+from shared.records.recommendations import Dismissals
+from shared.records.sign_on import Guesses, LogOut
+from shared.records.standbys import StandbySeries
+from shared.records.webhooks import Backlog, DeadLetters, Positions
 
 ROOT = "/novacron/"
 STATE = f"{ROOT}state/"

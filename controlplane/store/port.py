@@ -12,7 +12,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from shared.units import GIB
+from shared.text.units import GIB
 
 # etcd's default for --quota-backend-bytes.
 ETCD_QUOTA_BYTES = 2 * GIB

@@ -24,9 +24,9 @@ from msgspec import Struct
 from controlplane.state import ClusterState
 from controlplane.store import keys
 from controlplane.store.port import KeyValue, Listing, Store
-from shared.codec import unpack
 from shared.errors import RecordUnreadable
 from shared.model import Cluster
+from shared.runtime.codec import unpack
 
 log = logging.getLogger(__name__)
 

@@ -29,11 +29,11 @@ from controlplane.telemetry.quarter_hours import (
     keys_of,
 )
 from controlplane.telemetry.windows import Windows
-from shared.clock import Clock
-from shared.codec import pack, unpack
 from shared.errors import RecordUnreadable
-from shared.executor import Offload
 from shared.model import AttemptState
+from shared.runtime.clock import Clock
+from shared.runtime.codec import pack, unpack
+from shared.runtime.executor import Offload
 
 log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from controlplane.commands.identity.key_ends import near_ends
+from controlplane.commands.identity.key_expiry import near_ends
 from controlplane.features.costs.budgets import BudgetUse
 from controlplane.state import ClusterState
 from controlplane.telemetry.figure_table import FigureTable
@@ -24,13 +24,13 @@ from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.standby_coverage import StandbyWatch
 from controlplane.telemetry.stuck_vms import VmHealth, VmWatch, is_silent
 from controlplane.telemetry.windows import Windows
-from shared.clock import Clock
-from shared.coordination import Replica
-from shared.imports import Import
 from shared.model import Cluster, Node, NodeState
-from shared.node_power import NodeLossSettings
-from shared.ovn import OvnState
-from shared.units import GIB
+from shared.parts.node_power import NodeLossSettings
+from shared.parts.ovn import OvnState
+from shared.records.coordination import Replica
+from shared.records.imports import Import
+from shared.runtime.clock import Clock
+from shared.text.units import GIB
 
 PERIOD_S = 15.0
 # Looks in the five minutes over which etcd's slow answers are counted.

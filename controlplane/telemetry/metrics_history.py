@@ -35,10 +35,10 @@ from controlplane.telemetry.points import (
 )
 from controlplane.telemetry.vm_days import day_rows
 from controlplane.telemetry.windows import COLUMNS, WindowCopy, Windows
-from shared.clock import Clock
 from shared.errors import Unavailable
-from shared.executor import Offload
-from shared.units import GIB
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
+from shared.text.units import GIB
 
 log = logging.getLogger(__name__)
 

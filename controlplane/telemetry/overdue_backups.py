@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 
 from controlplane.state import ClusterState
-from controlplane.vaults.coverage import covers, is_overdue
-from shared.backups import BackupPlan, BackupSeries, series_id
+from shared.derived.backup_coverage import covers, is_overdue
+from shared.records.backups import BackupPlan, BackupSeries, series_id
 
 # Plans count in hours.
 PERIOD = timedelta(minutes=1)

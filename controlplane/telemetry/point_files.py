@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Protocol
 
-from shared.ids import looks_like_id
+from shared.runtime.ids import looks_like_id
 
 Piece = tuple[int, bytes]
 

@@ -12,7 +12,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from shared.clock import Clock
+from shared.runtime.clock import Clock
 
 # Far more than run at once in the largest cell; beyond it the longest unchanged are dropped.
 OPERATIONS_MAX = 10_000

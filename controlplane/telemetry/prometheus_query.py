@@ -18,7 +18,7 @@ from msgspec import Meta, Struct
 from controlplane.http_client import PORTS, HttpUrl, connect, exchange, tls_trusting
 from controlplane.telemetry.points import FIGURES, MINUTE_S, PEAKS, Points
 from shared.errors import Disconnected, SourceFailed, Unavailable
-from shared.units import MIB
+from shared.text.units import MIB
 
 # A graph waits this long; Prometheus gives up a second earlier.
 TIME_LIMIT_S = 6.0

@@ -16,7 +16,7 @@ import numpy.typing as npt
 from msgspec import Struct
 
 from controlplane.telemetry.points import Floats
-from shared.busy_moments import MOMENTS
+from shared.derived.busy_moments import MOMENTS
 
 Keys = npt.NDArray[np.uint64]
 

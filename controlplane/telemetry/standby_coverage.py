@@ -10,10 +10,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 
 from controlplane.state import ClusterState
-from shared.backups import Backup, BackupSeries, BackupTarget, series_id
-from shared.identity import Tenant
-from shared.model import Node, Vm
-from shared.standby_rules import (
+from shared.derived.standby_rules import (
     KeptCopy,
     copies_elsewhere,
     is_overdue,
@@ -22,7 +19,10 @@ from shared.standby_rules import (
     why_outdated,
     why_without_copies,
 )
-from shared.standbys import Standby, StandbySeries
+from shared.model import Node, Vm
+from shared.records.backups import Backup, BackupSeries, BackupTarget, series_id
+from shared.records.identity import Tenant
+from shared.records.standbys import Standby, StandbySeries
 
 # The shortest of all standbys is overdue after 20 s, the usual one after 20 minutes.
 PERIOD = timedelta(seconds=30)

@@ -15,11 +15,11 @@ from msgspec import Struct
 
 from controlplane.state import ClusterState, Versioned
 from controlplane.telemetry.progress import ProgressBoard
-from shared.migration import MigrationStage
+from shared.derived.vm_properties import PLACED, condition, is_watched, may_have_run
+from shared.journals.migration import MigrationStage
 from shared.model import AttemptState, Node, NodeState, Power, Vm
-from shared.node_power import NodeLoss
-from shared.virtualization import EMULATION, KVM
-from shared.vm_properties import PLACED, condition, is_watched, may_have_run
+from shared.parts.node_power import NodeLoss
+from shared.parts.virtualization import EMULATION, KVM
 
 # A start takes seconds, and a minute with an image to fetch or a disk's lock that has to end.
 STARTS_WITHIN = timedelta(minutes=5)

@@ -17,7 +17,7 @@ from array import array
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from shared.samples import Sample
+from shared.messages.samples import Sample
 
 WINDOW_S = 600.0
 PERIOD_S = 5.0

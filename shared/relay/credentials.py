@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 TOKEN_BYTES = 32
-# As in ``shared.tls``, whose imports would double the start-up time.
+# As in ``shared.transport.tls``, whose imports would double the start-up time.
 SCHEME = "novacron://"
 # The other node is near; its agent starts a process within some ten milliseconds.
 GREETING_LIMIT_S = 10.0 * TIMEOUT_FACTOR

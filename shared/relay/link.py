@@ -12,8 +12,8 @@ import socket
 import ssl
 import time
 
-from shared import client_tls
 from shared.relay.credentials import GREETING_LIMIT_S, TOKEN_BYTES, TlsFiles, identity_in
+from shared.transport import client_tls
 
 MAGIC = b"nvr1"
 ACCEPTED = b"\x01"

@@ -15,8 +15,8 @@ import threading
 import time
 from pathlib import Path
 
-from shared.clock import SystemClock
-from shared.vault import EndWork, MakeTarget, SaveDisks, Stage, WorkState
+from shared.messages.vault import EndWork, MakeTarget, SaveDisks, Stage, WorkState
+from shared.runtime.clock import SystemClock
 from tests.bench.changed_disk import EXPORT, SIZE_BYTES, ChangedDisk
 from vault.engines import Engines
 from vault.service import VaultService

@@ -33,10 +33,10 @@ from controlplane.store.applier import GROUP_WRITES_MAX, Applier
 from controlplane.store.etcd_pool import EtcdStore, connect
 from controlplane.store.history import History
 from controlplane.store.informer import Informer
-from shared.clock import SystemClock
-from shared.executor import ThreadOffload
-from shared.ids import IdSource, new_cell
 from shared.model import Term
+from shared.runtime.clock import SystemClock
+from shared.runtime.executor import ThreadOffload
+from shared.runtime.ids import IdSource, new_cell
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure
 from tests.contract.etcd_process import EtcdCluster

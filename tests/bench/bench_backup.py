@@ -20,8 +20,8 @@ from pathlib import Path
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
 from shared.model import DiskSpec
-from shared.spec_parts import DiskSource
-from shared.units import MIB
+from shared.parts.spec_parts import DiskSource
+from shared.text.units import MIB
 from tests.bench.backup_engines import OwnEngine, Restic
 from tests.bench.changed_disk import RUN_BYTES, SCATTERED_BYTES, ChangedDisk
 from tests.bench.result import BenchResult, at_most, figure

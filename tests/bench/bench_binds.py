@@ -22,9 +22,9 @@ from controlplane.scheduler.request import SchedulerSettings
 from controlplane.store.applier import GROUP_WRITES_MAX
 from controlplane.telemetry.exporter import unscraped_metrics
 from controlplane.telemetry.windows import Windows
-from shared.clock import SystemClock
-from shared.executor import ThreadOffload
 from shared.model import Node
+from shared.runtime.clock import SystemClock
+from shared.runtime.executor import ThreadOffload
 from tests.bench.bench_applier import Writer, writing
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure

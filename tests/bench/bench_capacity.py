@@ -19,8 +19,8 @@ from controlplane.scheduler.headroom import Losses
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib, request_of
 from controlplane.scheduler.snapshot import build_snapshot
-from shared.attachments import Port
 from shared.model import Node, Vm
+from shared.parts.attachments import Port
 from tests.bench.result import BenchResult, at_most, figure, none
 from tests.unit.cluster_text import make_node, make_vm
 from tests.unit.lost_node import ended, gone

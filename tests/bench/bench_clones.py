@@ -10,8 +10,8 @@ from pathlib import Path
 
 from controlplane.cli.vm.state import node_of
 from shared.model import DiskSpec
-from shared.spec_parts import DiskSource
-from shared.units import GIB, MIB
+from shared.parts.spec_parts import DiskSource
+from shared.text.units import GIB, MIB
 from tests.bench.result import BenchResult, figure
 from tests.bench.steady_writer import kept_share, start_writing, written
 from tests.lab.backup_cell import succeeded

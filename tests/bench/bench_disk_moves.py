@@ -13,8 +13,8 @@ import time
 from pathlib import Path
 
 from shared.model import DiskSpec
-from shared.spec_parts import DiskSource
-from shared.units import GIB, MIB
+from shared.parts.spec_parts import DiskSource
+from shared.text.units import GIB, MIB
 from tests.bench.result import BenchResult, at_most, figure
 from tests.bench.steady_writer import kept_share, start_writing, written
 from tests.lab.backup_cell import BackupCell, backup_cell, succeeded

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from shared.model import BootSpec, VmSpec
-from shared.units import MIB
+from shared.text.units import MIB
 from tests.bench.bench_create import VmBody
 from tests.bench.result import BenchResult, at_most, figure
 from tests.lab.cluster import Lab, LabPlan

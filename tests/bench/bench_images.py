@@ -21,8 +21,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from shared.model import BootSpec, DiskSpec, VmSpec
-from shared.spec_parts import DiskSource, GroupRule, PlacementSpec
-from shared.units import MIB
+from shared.parts.spec_parts import DiskSource, GroupRule, PlacementSpec
+from shared.text.units import MIB
 from tests.bench.bootstrap import lower_bound, upper_bound
 from tests.bench.result import BenchResult, figure
 from tests.bench.secure_copy import SecureCopy

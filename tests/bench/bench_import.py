@@ -11,8 +11,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from shared.clock import SystemClock
-from shared.units import GIB, MIB
+from shared.runtime.clock import SystemClock
+from shared.text.units import GIB, MIB
 from tests.bench.result import BenchResult, at_most, figure
 from tests.lab.backup_cell import succeeded
 from tests.lab.boot_disk import make_boot_disk

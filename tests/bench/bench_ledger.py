@@ -26,12 +26,21 @@ from controlplane.features.ledger.files import LedgerFolder, OwnFiles
 from controlplane.features.ledger.ledger import Ledger
 from controlplane.features.ledger.replay import Step, unknown_after
 from controlplane.services.context import Context, Permission, Principal, Scope
-from shared.codec import pack
-from shared.executor import ThreadOffload
-from shared.ids import IdSource
-from shared.ledger import DAY_S, Holding, NodeRoom, Note, PoolRoom, Seen, days_from, start_of
-from shared.ledger_head import LEDGER, LedgerHead
-from shared.price_lists import PriceList
+from shared.records.ledger import (
+    DAY_S,
+    Holding,
+    NodeRoom,
+    Note,
+    PoolRoom,
+    Seen,
+    days_from,
+    start_of,
+)
+from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.price_lists import PriceList
+from shared.runtime.codec import pack
+from shared.runtime.executor import ThreadOffload
+from shared.runtime.ids import IdSource
 from tests.bench.result import BenchResult, at_most, figure, none
 from tests.unit.api_world import CELL, SteppedClock, World
 

@@ -30,11 +30,11 @@ from controlplane.services.passwords import Passwords
 from controlplane.services.schemas.requests import VmQuery
 from controlplane.services.vm.vms import list_vms
 from controlplane.tokens import random_bytes
-from shared.clock import SystemClock
-from shared.codec import to_json
-from shared.executor import ThreadOffload
-from shared.identity import Role, Session, User
 from shared.model import DEFAULT_TENANT
+from shared.records.identity import Role, Session, User
+from shared.runtime.clock import SystemClock
+from shared.runtime.codec import to_json
+from shared.runtime.executor import ThreadOffload
 from tests.bench.bootstrap import lower_bound
 from tests.bench.previous_api import previous_app
 from tests.bench.result import BenchResult, at_most, figure

@@ -24,9 +24,9 @@ from controlplane.telemetry.metrics_history import MINUTES, PASS_S, QUARTERS, Me
 from controlplane.telemetry.point_files import PointFolder
 from controlplane.telemetry.points import FIGURES, MINUTE_S, PEAKS, Points, encode
 from controlplane.telemetry.windows import PERIOD_S, WINDOW_S, Windows
-from shared.codec import pack, unpack
-from shared.executor import ThreadOffload, inline
-from shared.samples import Sample
+from shared.messages.samples import Sample
+from shared.runtime.codec import pack, unpack
+from shared.runtime.executor import ThreadOffload, inline
 from tests.bench.result import BenchResult, at_most, figure
 from tests.bench.served_apps import access_log, load_client, send, serving, write_certificate
 from tests.running_vms import running_vm

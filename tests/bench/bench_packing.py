@@ -21,8 +21,8 @@ from msgspec import Struct
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib, request_of
 from controlplane.scheduler.snapshot import build_snapshot
-from shared.placement_policies import PlacementPolicy
-from shared.vm_sizes import SIZES_MAX, SizeCounts
+from shared.derived.vm_sizes import SIZES_MAX, SizeCounts
+from shared.parts.placement_policies import PlacementPolicy
 from tests.bench.result import BenchResult, at_most, figure
 from tests.unit.cluster_text import make_node, make_vm
 

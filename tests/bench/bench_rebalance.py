@@ -21,9 +21,9 @@ from msgspec.structs import replace
 from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import BalancePlan, Situation
 from controlplane.scheduler.balance.recheck import why_dropped
+from shared.journals.rebalancing import MOVES_MAX, MovePurpose, PlannedMove
 from shared.model import Vm
-from shared.node_power import NodeLoss
-from shared.rebalancing import MOVES_MAX, MovePurpose, PlannedMove
+from shared.parts.node_power import NodeLoss
 from tests.bench import rebalance_empty_node, rebalance_replay
 from tests.bench.result import BenchResult, at_most, figure, none
 from tests.unit.balance_cases import cannot_lose, carried_out, situation_of, with_records

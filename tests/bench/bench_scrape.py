@@ -21,7 +21,7 @@ from controlplane.services.cluster.scrape import KEPT_S, scrape
 from controlplane.services.context import ROLES, Principal, Scope
 from controlplane.store.space import StoreHealth
 from controlplane.telemetry.health import HealthFigures, HealthSources
-from shared.samples import Sample
+from shared.messages.samples import Sample
 from tests.bench.result import BenchResult, at_most, figure
 from tests.bench.served_apps import large_cell
 from tests.unit.api_world import World

@@ -19,8 +19,8 @@ from controlplane.cli.answers.standby import StandbyCopyView, VmCopiesView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
 from shared.model import DiskSpec
-from shared.spec_parts import DiskSource
-from shared.units import GIB, MIB
+from shared.parts.spec_parts import DiskSource
+from shared.text.units import GIB, MIB
 from tests.bench.result import BenchResult, at_most, figure
 from tests.bench.steady_writer import kept_share, start_writing, stop_writing, written
 from tests.lab.api import LabApi

@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from shared.units import GIB, KIB, MIB
+from shared.text.units import GIB, KIB, MIB
 from tests.lab.commands import run
 from tests.lab.link import wait_until
 

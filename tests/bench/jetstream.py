@@ -18,8 +18,8 @@ from msgspec.structs import replace
 
 from controlplane.store.history import History
 from controlplane.store.history_reader import ENTRIES_AT_ONCE
-from shared.executor import ThreadOffload
-from shared.history_entries import Event
+from shared.records.history_entries import Event
+from shared.runtime.executor import ThreadOffload
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure
 from tests.outbound.sink_servers import Nats

@@ -27,10 +27,10 @@ from controlplane.features.ovn.ovsdb import Connection, Row, select
 from controlplane.features.ovn.programs import NORTH_SCHEMA, Programs
 from controlplane.features.ovn.projection import wiring_of
 from controlplane.state import ClusterState
-from shared.attachments import Port
-from shared.ids import domain_uuid, mac_address
-from shared.networks import Network
-from shared.ovn import OvnNetwork, OvnPort
+from shared.parts.attachments import Port
+from shared.parts.ovn import OvnNetwork, OvnPort
+from shared.records.networks import Network
+from shared.runtime.ids import domain_uuid, mac_address
 from tests.bench.bootstrap import upper_bound
 from tests.bench.result import BenchResult, at_most, figure
 from tests.unit.cluster_text import EPOCH, make_node, make_vm

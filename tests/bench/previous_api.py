@@ -10,8 +10,8 @@ from typing import Any
 from prometheus_client import CollectorRegistry
 from starlette.applications import Starlette
 
-from shared.codec import pack, unpack
 from shared.model import ApiKey, Cluster, Node, Record, Vm
+from shared.runtime.codec import pack, unpack
 from tests.previous_release import VERSION
 from tests.sim.previous import load
 from tests.unit.api_world import World

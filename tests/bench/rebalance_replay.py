@@ -38,10 +38,10 @@ from controlplane.telemetry.quarter_hours import (
     encode_rows,
     keys_of,
 )
-from shared.busy_moments import BusyMoments
+from shared.derived.busy_moments import BusyMoments
+from shared.journals.rebalancing import RebalanceOrder
 from shared.model import Vm
-from shared.rebalancing import RebalanceOrder
-from shared.spec_parts import HaSpec
+from shared.parts.spec_parts import HaSpec
 from tests.bench.result import BenchResult, at_most, figure
 from tests.source_tree import ROOT
 from tests.unit.cluster_text import EPOCH, make_node, make_vm

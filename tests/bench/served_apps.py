@@ -20,7 +20,7 @@ from starlette.applications import Starlette
 
 from controlplane.api.server import ApiServer, ApiServerSettings
 from controlplane.pki import issue, key_pem, make_authority, new_key
-from shared.tls import Identity, ProcessRole
+from shared.transport.tls import Identity, ProcessRole
 from tests.running_vms import running_vm
 from tests.unit.api_world import BORN, CELL, World
 

@@ -17,10 +17,10 @@ from agent.config import TelemetryConfig
 from agent.session.grpc import Dialler
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.uploader import SampleUploader, TelemetryChannel
-from shared.clock import SystemClock
-from shared.protocol import TelemetryHello
-from shared.samples import Sample
-from shared.tls import ProcessRole
+from shared.messages.protocol import TelemetryHello
+from shared.messages.samples import Sample
+from shared.runtime.clock import SystemClock
+from shared.transport.tls import ProcessRole
 from tests.bench.telemetry_cell import Certificates, node_id, node_name, vm_ids
 
 PERIODS = TelemetryConfig()

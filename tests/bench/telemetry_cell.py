@@ -11,7 +11,7 @@ from pathlib import Path
 from controlplane.pki import issue, key_pem, load_authority, make_authority, new_key
 from controlplane.state import ClusterState
 from shared.model import Node, NodeState
-from shared.tls import Identity, ProcessRole, TlsMaterial
+from shared.transport.tls import Identity, ProcessRole, TlsMaterial
 from tests.running_vms import running_vm
 
 CELL = "abc123"

@@ -26,9 +26,9 @@ from controlplane.telemetry.health import HealthFigures, HealthSources
 from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.stalls import watch_stalls
 from controlplane.telemetry.windows import COLUMNS, PERIOD_S, WINDOW_S, Windows
-from shared.clock import SystemClock
-from shared.samples import Sample
-from shared.tls import ProcessRole
+from shared.messages.samples import Sample
+from shared.runtime.clock import SystemClock
+from shared.transport.tls import ProcessRole
 from tests.bench.telemetry_cell import CELL, Certificates, cell_state
 
 PLACES = int(WINDOW_S / PERIOD_S)

@@ -22,11 +22,8 @@ from controlplane.features.alerts.commands.alerts import FireAlerts
 from controlplane.features.alerts.evaluator import Fault
 from controlplane.features.backups.simulated import SimulatedVaults
 from controlplane.sagas.migrate import MIGRATION
-from controlplane.vaults.coverage import covers
-from shared.backups import BackupPlan, series_id
-from shared.cloud_init import SshKey
-from shared.flavors import Flavor
-from shared.inventory import BridgeFacts, MigrationFacts, PoolFacts
+from shared.derived.backup_coverage import covers
+from shared.messages.samples import Sample
 from shared.model import (
     DEFAULT_TENANT,
     BootSpec,
@@ -38,10 +35,13 @@ from shared.model import (
     Vm,
     VmSpec,
 )
-from shared.networks import Network
-from shared.samples import Sample
-from shared.spec_patch import BootPatch, SpecParts
-from shared.templates import Template
+from shared.parts.inventory import BridgeFacts, MigrationFacts, PoolFacts
+from shared.records.backups import BackupPlan, series_id
+from shared.records.cloud_init import SshKey
+from shared.records.flavors import Flavor
+from shared.records.networks import Network
+from shared.records.spec_patch import BootPatch, SpecParts
+from shared.records.templates import Template
 from tests.console.sample_imports import add_imports
 from tests.running_vms import running_vm
 from tests.unit.api_world import CELL, SYSTEM, World

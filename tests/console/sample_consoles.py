@@ -6,7 +6,7 @@ import asyncio
 
 from agent.hypervisor.consoles import ConsoleEnd
 from agent.simulated.screen import SimulatedScreen, picture
-from shared.consoles import ConsoleKind
+from shared.messages.consoles import ConsoleKind
 from shared.model import Vm
 
 

@@ -11,11 +11,11 @@ from controlplane.features.backups.simulated import SimulatedVault, SimulatedVau
 from controlplane.features.backups.simulated_sources import AUTHORIZED_LINE, SimulatedSource
 from controlplane.features.imports.schemas import NewImport
 from controlplane.features.imports.services.plans import plan_vm, wishes_for
-from shared.backups import Backup, BackupMode, BackupSeries, series_id
-from shared.imports import Import, ImportSource
+from shared.messages.source_vms import FoundVm
 from shared.model import DEFAULT_TENANT
-from shared.source_vms import FoundVm
-from shared.units import GIB
+from shared.records.backups import Backup, BackupMode, BackupSeries, series_id
+from shared.records.imports import Import, ImportSource
+from shared.text.units import GIB
 from standalone.simulated_source import SOURCE_URL, add_source
 from tests.unit.api_world import World
 from tests.unit.archived import TARGET, VAULT

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 
 from controlplane.telemetry.points import FIGURES, Points
 from controlplane.telemetry.vm_days import QUARTER_MIN, QUARTERS_A_DAY, day_rows
-from shared.identity import Tenant
-from shared.ledger import ONE_DAY, Day, Holding, NodeRoom, PoolRoom, Room, seconds_of
+from shared.messages.vm_day_rows import GatheredRows
 from shared.model import DEFAULT_TENANT, Node
-from shared.price_lists import PriceList, month_of
-from shared.vm_day_rows import GatheredRows
-from shared.volumes import Volume
+from shared.records.identity import Tenant
+from shared.records.ledger import ONE_DAY, Day, Holding, NodeRoom, PoolRoom, Room, seconds_of
+from shared.records.price_lists import PriceList, month_of
+from shared.records.volumes import Volume
 from tests.console.sample_cell import fill
 from tests.console.served_world import ServedWorld
 from tests.unit.api_world import World

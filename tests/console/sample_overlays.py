@@ -12,13 +12,13 @@ from controlplane.commands.resources.networks import CreateNetwork
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.vms import CreateVm
-from shared.identity import Tenant
-from shared.inventory import BridgeFacts
+from shared.derived.vm_properties import CONNECTED
 from shared.model import BootSpec, NicSpec, Node, Power, Vm, VmSpec
-from shared.networks import Network
-from shared.ovn import OvnFacts
-from shared.quota_limits import Quota
-from shared.vm_properties import CONNECTED
+from shared.parts.inventory import BridgeFacts
+from shared.parts.ovn import OvnFacts
+from shared.parts.quota_limits import Quota
+from shared.records.identity import Tenant
+from shared.records.networks import Network
 from tests.unit.api_world import World
 
 ADA = Author("ada")

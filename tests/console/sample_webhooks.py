@@ -9,10 +9,10 @@ from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
 from controlplane.features.webhooks.commands.sinks import CreateSink
 from controlplane.features.webhooks.commands.webhooks import CreateWebhook
 from controlplane.features.webhooks.secrets import WebhookSecret, with_secret
-from shared.event_sinks import EventSink, SinkType
-from shared.history_entries import Event
 from shared.model import DEFAULT_TENANT
-from shared.webhooks import POSITIONS, Form, Missed, Position, Positions, Trouble, Webhook
+from shared.records.event_sinks import EventSink, SinkType
+from shared.records.history_entries import Event
+from shared.records.webhooks import POSITIONS, Form, Missed, Position, Positions, Trouble, Webhook
 from tests.console.sample_cell import ADA
 from tests.console.sample_ledger import fill_with_past
 from tests.unit.api_world import World

@@ -24,10 +24,10 @@ from msgspec.structs import replace
 from controlplane.api.server import ApiServer, ApiServerSettings
 from controlplane.commands.transaction import Command
 from controlplane.tokens import Token, digest, parse_token
-from shared.codec import pack
-from shared.identity import WHOLE_CLUSTER, Role, Session
-from shared.protocol import DestinationCheck, Query, QueryKind, SourceCheck
-from shared.units import GIB
+from shared.messages.protocol import DestinationCheck, Query, QueryKind, SourceCheck
+from shared.records.identity import WHOLE_CLUSTER, Role, Session
+from shared.runtime.codec import pack
+from shared.text.units import GIB
 from shared.version import VERSION
 from standalone.ports import free_ports
 from tests.bench.served_apps import write_certificate

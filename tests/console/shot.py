@@ -15,7 +15,7 @@ from typing import Any
 
 from playwright.sync_api import Error, Page
 
-from shared.identity import Role
+from shared.records.identity import Role
 from tests.console.browser import Faults, chromium, log_in, settle
 from tests.console.sample_webhooks import fill_with_receivers
 from tests.console.served_world import ServedWorld, served_world

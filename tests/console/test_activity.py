@@ -14,8 +14,8 @@ from controlplane.commands.sagas import UpdateJournal
 from controlplane.commands.vm.migration_queue import note_awaited
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.commands.vm.vms import CreateVm
-from shared.identity import Role
 from shared.model import DEFAULT_TENANT, Power, VmSpec
+from shared.records.identity import Role
 from tests.console.conftest import Open
 from tests.console.sample_cell import ADA
 from tests.console.served_world import ServedWorld

@@ -10,9 +10,9 @@ from playwright.sync_api import expect
 
 from controlplane.features.backups.sagas.verify import PICTURES
 from controlplane.features.backups.simulated import SimulatedVaults
-from shared.backups import BackupPlan, BackupSeries, Verification
-from shared.identity import Role
 from shared.model import Vm
+from shared.records.backups import BackupPlan, BackupSeries, Verification
+from shared.records.identity import Role
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 from tests.unit.archived import TARGET, VAULT

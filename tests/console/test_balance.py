@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Page, expect
 
-from shared.identity import Role
+from shared.records.identity import Role
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld

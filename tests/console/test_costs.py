@@ -11,9 +11,9 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
-from shared.identity import Role
-from shared.ledger import ONE_DAY, Gap
-from shared.price_lists import PriceList, month_of
+from shared.records.identity import Role
+from shared.records.ledger import ONE_DAY, Gap
+from shared.records.price_lists import PriceList, month_of
 from tests.console.conftest import Open
 from tests.console.sample_ledger import SHOP, age
 from tests.console.served_world import ServedWorld

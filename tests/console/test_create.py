@@ -17,11 +17,11 @@ from controlplane.cli.vm.create import create
 from controlplane.cli.vm.options import body_of
 from controlplane.commands.resources.templates import CreateTemplate
 from controlplane.services.schemas.requests import VmOrder
-from shared.identity import Role
-from shared.images import ImageFormat
 from shared.model import VmSpec
-from shared.spec_patch import BootPatch, SpecParts
-from shared.templates import Template
+from shared.records.identity import Role
+from shared.records.images import ImageFormat
+from shared.records.spec_patch import BootPatch, SpecParts
+from shared.records.templates import Template
 from tests.console.accessibility import barriers
 from tests.console.browser import settle
 from tests.console.conftest import Open

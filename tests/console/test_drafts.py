@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from playwright.sync_api import Locator, Page, expect
 
-from shared.identity import Role
+from shared.records.identity import Role
 from tests.console.browser import log_in
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from playwright.sync_api import Page
 
-from shared.units import KIB
+from shared.text.units import KIB
 from tests.console.browser import settle
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld

@@ -8,7 +8,7 @@ from datetime import date
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from shared.identity import Role
+from shared.records.identity import Role
 from tests.console.accessibility import barriers
 from tests.console.browser import settle
 from tests.console.conftest import Open

@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Locator, Page, expect
 
-from shared.identity import Role, Tenant
-from shared.imports import Runs
+from shared.messages.source_vms import FoundDisk, FoundVm
 from shared.model import DEFAULT_TENANT
-from shared.source_vms import FoundDisk, FoundVm
+from shared.records.identity import Role, Tenant
+from shared.records.imports import Runs
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.sample_imports import change_import, machine_of, vault_of

@@ -6,7 +6,7 @@ from typing import Any
 
 from playwright.sync_api import expect
 
-from shared.identity import Role
+from shared.records.identity import Role
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 

@@ -8,8 +8,8 @@ from controlplane.commands.node.drains import RequestDrain
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.power.agents import AGENTS
 from controlplane.sagas.drain import DRAINING
-from shared.identity import Role
 from shared.model import Node
+from shared.records.identity import Role
 from tests.console.conftest import Open
 from tests.console.sample_cell import ADA
 from tests.console.served_world import ServedWorld

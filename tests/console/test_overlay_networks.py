@@ -15,9 +15,9 @@ from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.resources.networks import CreateNetwork
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
 from controlplane.features.ovn.commands import NoteConnection, NoteOvnNode, NoteOvnService
-from shared.identity import Role, Tenant
-from shared.networks import Network
-from shared.ovn import OvnState
+from shared.parts.ovn import OvnState
+from shared.records.identity import Role, Tenant
+from shared.records.networks import Network
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.sample_overlays import (

@@ -6,9 +6,9 @@ from playwright.sync_api import expect
 
 from controlplane.commands.node.nodes import SetCordon
 from controlplane.features.alerts.commands.alerts import ResolveAlerts
-from shared.alerts import Alert, Silence
-from shared.identity import Role
 from shared.model import DEFAULT_TENANT
+from shared.records.alerts import Alert, Silence
+from shared.records.identity import Role
 from tests.console.conftest import Open
 from tests.console.sample_cell import ADA
 from tests.console.served_world import ServedWorld

@@ -12,7 +12,7 @@ import re
 import pytest
 from playwright.sync_api import Page, Route, expect
 
-from shared.identity import Role
+from shared.records.identity import Role
 from tests.console.accessibility import barriers
 from tests.console.browser import settle
 from tests.console.conftest import Open

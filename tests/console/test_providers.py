@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from shared.identity import Role
+from shared.records.identity import Role
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.sample_providers import ask

@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Locator, Page, expect
 
-from shared.identity import Role
 from shared.model import DEFAULT_TENANT
-from shared.next_size import NextSize, Postponed
+from shared.parts.next_size import NextSize, Postponed
+from shared.records.identity import Role
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.sample_ledger import SHOP

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 from playwright.sync_api import Route, expect
 
-from shared.identity import Role, Tenant
 from shared.model import DEFAULT_TENANT
+from shared.records.identity import Role, Tenant
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 from tests.unit.api_world import BORN

@@ -6,7 +6,7 @@ from functools import partial
 
 from playwright.sync_api import expect
 
-from shared.standby_starts import StandbyJournal
+from shared.journals.standby_starts import StandbyJournal
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 from tests.unit.kept_copies import salvage, silence, vm_named

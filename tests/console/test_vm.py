@@ -9,11 +9,11 @@ from playwright.sync_api import Page, expect
 
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.vm_patch import ChangeVm, SpecPatch, VmPatch
-from shared.hardware import DiskBus
-from shared.identity import Role
 from shared.model import DiskSpec, Vm
-from shared.spec_parts import GroupRule
-from shared.spec_patch import HardwarePatch
+from shared.parts.hardware import DiskBus
+from shared.parts.spec_parts import GroupRule
+from shared.records.identity import Role
+from shared.records.spec_patch import HardwarePatch
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from controlplane.scheduler.reasons import ReasonCode
-from shared.consoles import ConsoleClose
+from shared.messages.consoles import ConsoleClose
 from tests.source_tree import text
 
 APP = "controlplane/console/static/app"

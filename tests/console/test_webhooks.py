@@ -17,11 +17,11 @@ from controlplane.features.alerts.webhook import secret_text
 from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
 from controlplane.features.webhooks.port import Hosts, NotTaken, NoWebhooks
 from controlplane.features.webhooks.secrets import secret_of
-from shared.event_sinks import EventSink
-from shared.identity import Role, Tenant
 from shared.model import DEFAULT_TENANT
-from shared.units import GIB
-from shared.webhooks import Form, Missed, Trouble, Webhook
+from shared.records.event_sinks import EventSink
+from shared.records.identity import Role, Tenant
+from shared.records.webhooks import Form, Missed, Trouble, Webhook
+from shared.text.units import GIB
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.sample_cell import ADA, fill

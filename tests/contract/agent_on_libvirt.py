@@ -14,11 +14,11 @@ import pytest
 
 from agent.libvirt.driver import LibvirtDriver
 from agent.relay.port import VaultExports
-from shared.clock import SystemClock
-from shared.ids import domain_uuid
+from shared.derived.vm_properties import volume_name
+from shared.messages.protocol import VmReport
 from shared.model import BootSpec, DiskSpec, VmSpec
-from shared.protocol import VmReport
-from shared.vm_properties import volume_name
+from shared.runtime.clock import SystemClock
+from shared.runtime.ids import domain_uuid
 from tests.contract.hypervisor_worlds import libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess
 from tests.lab.guest_image import QUICK_BOOT

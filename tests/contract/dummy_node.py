@@ -18,7 +18,7 @@ from controlplane.features.ovn import ovsdb
 from controlplane.features.ovn.ovsdb import Connection
 from controlplane.features.ovn.programs import Programs
 from controlplane.features.ovn.simulated_nodes import BROADCAST, Lease
-from shared.ovn import INTEGRATION_BRIDGE
+from shared.parts.ovn import INTEGRATION_BRIDGE
 from shared.relay.credentials import TlsFiles
 
 _SCHEMA = "/usr/share/openvswitch/vswitch.ovsschema"

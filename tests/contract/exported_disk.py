@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from agent.hypervisor.restores import Export
-from shared.units import GIB
+from shared.text.units import GIB
 
 # How often the guest has booted from the disk until it was backed up.
 BOOTS = 41

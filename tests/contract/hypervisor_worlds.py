@@ -18,8 +18,8 @@ from agent.libvirt.driver import LibvirtDriver
 from agent.libvirt.settings import LibvirtSettings
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
-from shared.clock import SystemClock
-from shared.virtualization import KvmCause, KvmFinding
+from shared.parts.virtualization import KvmCause, KvmFinding
+from shared.runtime.clock import SystemClock
 from tests.contract.libvirt_process import BRIDGE, LibvirtProcess
 from tests.lab.guest_image import ensure_guest_artefacts
 

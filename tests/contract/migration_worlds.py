@@ -18,7 +18,7 @@ from agent.hypervisor.port import DomainDefinition, MigrationParameters
 from agent.simulated.driver import simulated_facts
 from agent.simulated.fabric import MigrationTimes, SimulatedFabric, SimulatedRelay
 from agent.simulated.node import SimulatedNodeState
-from shared.vm_properties import moves_by_file
+from shared.derived.vm_properties import moves_by_file
 from tests.contract.byte_relay import ByteRelay
 from tests.contract.hypervisor_worlds import (
     FOREIGN_XML,

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from agent.config import OvnConfig
 from agent.libvirt.settings import LibvirtSettings
 from agent.ovn_host import daemon_pid
-from shared.ovn import INTEGRATION_BRIDGE
+from shared.parts.ovn import INTEGRATION_BRIDGE
 from tests.contract.hypervisor_worlds import libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess
 

@@ -22,10 +22,10 @@ from controlplane.features.ovn.settings import OvnSettings
 from controlplane.features.ovn.simulated import COPY_PORT, OvnTimes, SimulatedOvn
 from controlplane.features.ovn.simulated_nodes import Lease, Packet, Place
 from controlplane.features.ovn.wiring import SwitchPort
-from shared.clock import SystemClock
-from shared.machine_addresses import in_url
 from shared.relay.credentials import TlsFiles
-from shared.tls import Identity, ProcessRole
+from shared.runtime.clock import SystemClock
+from shared.text.machine_addresses import in_url
+from shared.transport.tls import Identity, ProcessRole
 from tests.contract.dummy_node import DummyNode
 from tests.integration.replica_process import free_ports
 

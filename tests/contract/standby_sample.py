@@ -19,10 +19,10 @@ from agent.fence import Fence
 from agent.files.fetcher import FileFetcher
 from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
 from agent.standby.series import SeriesKeeper
-from shared.executor import inline
-from shared.standby_orders import KeepCopies, ReceiveCopy, StandbyWork
-from shared.standbys import StandbyDisk
-from shared.vault import Stage
+from shared.messages.standby_orders import KeepCopies, ReceiveCopy, StandbyWork
+from shared.messages.vault import Stage
+from shared.records.standbys import StandbyDisk
+from shared.runtime.executor import inline
 from tests.contract.hypervisor_worlds import LibvirtWorld, libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.contract.open_disks import LibvirtAccess

@@ -10,17 +10,17 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.port import Caution, DomainDefinition, Hypervisor
-from agent.libvirt.domain_xml import METADATA_NAMESPACE
 from agent.libvirt.driver import LibvirtDriver
-from shared.attachments import PoolFile
+from agent.libvirt.xml.domain import METADATA_NAMESPACE
 from shared.errors import (
     DomainNotFound,
     GenerationMismatch,
     HypervisorError,
     HypervisorUnavailable,
 )
-from shared.foreign_domains import ForeignDomain
+from shared.messages.foreign_domains import ForeignDomain
 from shared.model import ObservedPower
+from shared.parts.attachments import PoolFile
 from tests.contract.disk_files import qemu_img
 from tests.contract.hypervisor_worlds import (
     FOREIGN_UUID,

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from agent.libvirt.driver import LibvirtDriver
 from agent.vm.workers import WORKERS
-from shared.attachments import Port
-from shared.clock import SystemClock
 from shared.errors import SwitchUnavailable
+from shared.messages.protocol import Intent, VmReport
 from shared.model import NicSpec, ObservedPower
-from shared.protocol import Intent, VmReport
+from shared.parts.attachments import Port
+from shared.runtime.clock import SystemClock
 from tests.contract.agent_on_libvirt import SPEC, VM, WAIT_LIMIT_S, LibvirtNode
 from tests.contract.libvirt_process import BRIDGE, libvirt_process
 from tests.contract.open_vswitch import SWITCH, OpenVswitchProcesses

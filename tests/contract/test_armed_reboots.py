@@ -9,7 +9,7 @@ import pytest
 from agent.hypervisor.port import Hypervisor
 from shared.errors import GenerationMismatch, HypervisorError
 from shared.model import ObservedPower
-from shared.spec_parts import Watchdog
+from shared.parts.spec_parts import Watchdog
 from tests.contract.hypervisor_worlds import (
     LibvirtWorld,
     SimulatedWorld,

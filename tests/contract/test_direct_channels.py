@@ -15,8 +15,8 @@ import pytest
 from agent.session.grpc import Dialler
 from controlplane.sessions.peer_grpc import PeerDialler
 from controlplane.store.etcd_grpc import GrpcMember
-from shared.grpc_channel import CHANNEL_OPTIONS
-from shared.tls import TlsMaterial
+from shared.transport.grpc_channel import CHANNEL_OPTIONS
+from shared.transport.tls import TlsMaterial
 from tests.contract.certificates import certificates
 
 LIMIT_S = 10.0

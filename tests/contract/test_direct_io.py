@@ -12,14 +12,14 @@ from msgspec.structs import replace
 from agent.hypervisor.backups import BackupSource
 from agent.hypervisor.disk_plan import wanted_disks
 from agent.hypervisor.port import DomainDefinition
-from agent.libvirt.direct_io import file_system_of, takes_direct_io
-from agent.libvirt.domain_xml import DomainLayout, build_domain_xml
 from agent.libvirt.driver import LibvirtDriver
-from shared.attachments import PoolFile
+from agent.libvirt.storage.direct_io import file_system_of, takes_direct_io
+from agent.libvirt.xml.domain import DomainLayout, build_domain_xml
 from shared.errors import HypervisorError
-from shared.hardware import HardwareSpec
 from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower
-from shared.spec_parts import Cdrom
+from shared.parts.attachments import PoolFile
+from shared.parts.hardware import HardwareSpec
+from shared.parts.spec_parts import Cdrom
 from tests.contract.disk_files import qemu_img
 from tests.contract.hypervisor_worlds import LibvirtWorld, libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import PAIR_ADDRESSES, LibvirtProcess, libvirt_pair

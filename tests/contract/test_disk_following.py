@@ -14,14 +14,14 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.restores import short_name
-from agent.libvirt import disk_copies
+from agent.libvirt.disks import disk_copies
 from agent.storage import disk_following
 from agent.vm import reconciler
-from shared.attachments import DiskFiles, DiskState, PoolFile
 from shared.errors import HypervisorUnavailable
+from shared.messages.protocol import Intent
+from shared.messages.vault import VaultPlace
 from shared.model import BootSpec, ObservedPower
-from shared.protocol import Intent
-from shared.vault import VaultPlace
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from tests.contract.agent_on_libvirt import ROOT, SPEC, VM, LibvirtNode, agent_on
 from tests.contract.disk_files import shows_the_same
 from tests.contract.exported_disk import BOOTS, Exported, fill

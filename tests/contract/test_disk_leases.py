@@ -10,14 +10,14 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import Merge, WantedDisk
-from agent.libvirt import leases
+from agent.libvirt.disks import leases
 from agent.libvirt.driver import LibvirtDriver
 from agent.storage.disk_obstacles import is_leased as is_refused_by_lease
-from shared.attachments import PoolFile
+from shared.derived.vm_properties import volume_name
 from shared.errors import DiskLocked
 from shared.model import BootSpec, DiskSpec, ObservedPower
-from shared.units import GIB
-from shared.vm_properties import volume_name
+from shared.parts.attachments import PoolFile
+from shared.text.units import GIB
 from tests.contract.disk_files import shows_the_same
 from tests.contract.exported_disk import Exported
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings

@@ -15,11 +15,11 @@ from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
 from agent.simulated.restores import SimulatedExports
-from shared.attachments import PoolFile
-from shared.clock import SystemClock
 from shared.errors import HypervisorError, Unauthenticated
-from shared.units import GIB
-from shared.vault import VaultPlace
+from shared.messages.vault import VaultPlace
+from shared.parts.attachments import PoolFile
+from shared.runtime.clock import SystemClock
+from shared.text.units import GIB
 from tests.contract.disk_files import shows_the_same
 from tests.contract.exported_disk import Exported
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings

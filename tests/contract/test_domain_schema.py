@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 from lxml import etree
 
 from agent.hypervisor.port import DomainDefinition
-from agent.libvirt.domain_xml import DomainLayout, build_domain_xml
-from shared.attachments import Port
-from shared.cpu_models import LEVELS, PASSTHROUGH, QEMU64
-from shared.hardware import DiskBus, HardwareSpec, NicModel
-from shared.ids import domain_uuid, mac_address
+from agent.libvirt.xml.domain import DomainLayout, build_domain_xml
 from shared.model import BootSpec, DiskSpec, NicSpec, VmSpec
-from shared.spec_parts import Firmware, GuestSpec, HugePages, IoLimits, Watchdog
+from shared.parts.attachments import Port
+from shared.parts.cpu_models import LEVELS, PASSTHROUGH, QEMU64
+from shared.parts.hardware import DiskBus, HardwareSpec, NicModel
+from shared.parts.spec_parts import Firmware, GuestSpec, HugePages, IoLimits, Watchdog
+from shared.runtime.ids import domain_uuid, mac_address
 
 pytestmark = pytest.mark.libvirt
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from lxml import etree
 
-from agent.libvirt.foreign_xml import NodeResources, describe_xml
+from agent.libvirt.xml.foreign import NodeResources, describe_xml
 
 pytestmark = pytest.mark.libvirt
 

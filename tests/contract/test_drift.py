@@ -12,11 +12,11 @@ import pytest
 from lxml import etree
 from msgspec.structs import replace
 
-from shared.attachments import DiskFiles, DiskState, PoolFile
-from shared.guest_requests import GuestRequest, RequestKind
+from shared.derived.vm_properties import volume_name
+from shared.messages.protocol import Intent, VmReport
 from shared.model import DiskSpec, ObservedPower, VmSpec
-from shared.protocol import Intent, VmReport
-from shared.vm_properties import volume_name
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.guest_requests import GuestRequest, RequestKind
 from tests.contract.agent_on_libvirt import ROOT, SPEC, VM, LibvirtNode, agent_on
 from tests.contract.disk_files import qemu_img
 from tests.contract.libvirt_process import BRIDGE, LibvirtProcess, libvirt_process

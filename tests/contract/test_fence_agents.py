@@ -17,7 +17,7 @@ from controlplane.power.agents import device_faults
 from controlplane.power.fence_agents import SEARCH_PATH, FenceAgents
 from controlplane.power.port import PowerFailed
 from shared.model import Node
-from shared.node_power import PowerDevice
+from shared.parts.node_power import PowerDevice
 from tests.contract import limited_sockets, power_devices
 from tests.contract.certificates import certificates
 from tests.contract.power_devices import PASSWORD, SYSTEM, USER, ipmi_controller, redfish_controller

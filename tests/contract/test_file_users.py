@@ -16,9 +16,9 @@ from typing import TypeVar
 import pytest
 
 from agent.hypervisor.port import Caution
-from agent.libvirt import file_places
-from agent.libvirt.domain_texts import DOMAIN_LIMIT_S
-from shared.attachments import PoolFile
+from agent.libvirt.storage import file_paths
+from agent.libvirt.storage.domain_scan import DOMAIN_LIMIT_S
+from shared.parts.attachments import PoolFile
 from tests.contract.disk_files import qemu_img
 from tests.contract.hypervisor_worlds import LibvirtWorld, libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
@@ -209,7 +209,7 @@ def unprivileged(monkeypatch: pytest.MonkeyPatch) -> None:
         return run
 
     for name in ("place_of", "_backing_path"):
-        monkeypatch.setattr(file_places, name, as_nobody(getattr(file_places, name)))
+        monkeypatch.setattr(file_paths, name, as_nobody(getattr(file_paths, name)))
 
 
 @pytest.mark.usefixtures("unprivileged")

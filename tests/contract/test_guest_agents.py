@@ -18,10 +18,10 @@ from agent.hypervisor.guest_agents import GuestAgents, frozen
 from agent.hypervisor.port import DomainDefinition, Hypervisor
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.guest_agents import SimulatedGuestAgents
-from shared.attachments import PoolFile
+from shared.derived.vm_properties import volume_name
 from shared.errors import DomainNotFound, GenerationMismatch, GuestSilent, HypervisorError
 from shared.model import DiskSpec, NicSpec, ObservedPower
-from shared.vm_properties import volume_name
+from shared.parts.attachments import PoolFile
 from tests.contract.agent_guest import AGENT_CMDLINE, ensure_agent_guest
 from tests.contract.hypervisor_worlds import SimulatedWorld, libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process

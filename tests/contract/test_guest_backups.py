@@ -17,14 +17,14 @@ from msgspec.structs import replace
 from agent.hypervisor.backups import BackupSource, OpenDisks
 from agent.hypervisor.disk_plan import CopyMode, Merge, WantedDisk
 from agent.hypervisor.port import MigrationEnd
-from agent.libvirt import backups
+from agent.libvirt.disks import backups
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver
-from shared.attachments import PoolFile
 from shared.errors import GenerationMismatch, HypervisorError, HypervisorUnavailable
-from shared.migration import EndState
+from shared.journals.migration import EndState
 from shared.model import DiskSpec, ObservedPower
-from shared.units import GIB
+from shared.parts.attachments import PoolFile
+from shared.text.units import GIB
 from tests.contract.disk_files import qemu_img
 from tests.contract.hypervisor_worlds import (
     LibvirtWorld,

@@ -19,13 +19,13 @@ from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
 from agent.storage.unfinished_overlays import unfinished_overlay
-from shared.attachments import DiskFiles, DiskState, PoolFile
-from shared.clock import SystemClock
+from shared.derived.vm_properties import volume_name
 from shared.errors import GenerationMismatch, HypervisorError, HypervisorUnavailable
 from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower
-from shared.spec_parts import Cdrom, IoLimits, Watchdog
-from shared.units import GIB
-from shared.vm_properties import volume_name
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.spec_parts import Cdrom, IoLimits, Watchdog
+from shared.runtime.clock import SystemClock
+from shared.text.units import GIB
 from tests.contract.disk_files import qemu_img, shows_the_same
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process

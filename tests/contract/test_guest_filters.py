@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.libvirt.nwfilter_xml import BY_IPV4, BY_IPV6, BY_MAC
+from agent.libvirt.xml.nwfilter import BY_IPV4, BY_IPV6, BY_MAC
 from tests.contract import frames
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import BRIDGE, LibvirtProcess, libvirt_process

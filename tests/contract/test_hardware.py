@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import WantedDisk
 from agent.hypervisor.port import DomainDefinition
-from shared.hardware import DiskBus, HardwareSpec, NicModel
-from shared.migration import EndState
+from shared.journals.migration import EndState
 from shared.model import BootSpec, DiskSpec, NicSpec
-from shared.spec_parts import HOT_PLUG_PORTS, Cdrom, Firmware, Watchdog
-from shared.units import MIB
+from shared.parts.hardware import DiskBus, HardwareSpec, NicModel
+from shared.parts.spec_parts import HOT_PLUG_PORTS, Cdrom, Firmware, Watchdog
+from shared.text.units import MIB
 from tests.contract.disk_files import qemu_img
 from tests.contract.hypervisor_worlds import LibvirtWorld
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair

@@ -9,11 +9,11 @@ import pytest
 from lxml import etree
 from msgspec.structs import replace
 
-from agent.libvirt.devices import pci_addresses
+from agent.libvirt.node.devices import pci_addresses
 from shared.errors import HypervisorError
-from shared.ids import domain_uuid
-from shared.protocol import DestinationQuestion
-from shared.spec_parts import DeviceSpec
+from shared.messages.protocol import DestinationQuestion
+from shared.parts.spec_parts import DeviceSpec
+from shared.runtime.ids import domain_uuid
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.contract.test_hypervisor import definition, remove_all

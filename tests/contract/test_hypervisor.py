@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from agent.hypervisor.port import DomainDefinition, Hypervisor
+from shared.derived.vm_properties import ports_of, volume_name
 from shared.errors import (
     ArtefactMissing,
     DiskMissing,
@@ -18,11 +19,10 @@ from shared.errors import (
     HypervisorError,
     HypervisorUnavailable,
 )
-from shared.ids import domain_uuid
-from shared.inventory import ForeignLoad
 from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower, VmSpec
-from shared.spec_parts import GuestSpec, Watchdog
-from shared.vm_properties import ports_of, volume_name
+from shared.parts.inventory import ForeignLoad
+from shared.parts.spec_parts import GuestSpec, Watchdog
+from shared.runtime.ids import domain_uuid
 from tests.contract.hypervisor_worlds import (
     LibvirtWorld,
     SimulatedWorld,

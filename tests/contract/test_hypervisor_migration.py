@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.port import DomainDefinition, Hypervisor, MigrationEnd, Transfer
+from shared.derived.vm_properties import volume_name
 from shared.errors import (
     ArtefactMissing,
     DomainNotFound,
@@ -17,12 +18,11 @@ from shared.errors import (
     HypervisorError,
     HypervisorUnavailable,
 )
-from shared.migration import EndState
+from shared.journals.migration import EndState
+from shared.messages.protocol import DestinationQuestion
 from shared.model import DiskSpec, NicSpec, ObservedPower
-from shared.protocol import DestinationQuestion
-from shared.spec_parts import Watchdog
-from shared.virtualization import EMULATION
-from shared.vm_properties import volume_name
+from shared.parts.spec_parts import Watchdog
+from shared.parts.virtualization import EMULATION
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
 from tests.contract.migration_worlds import (
     MigrationWorld,

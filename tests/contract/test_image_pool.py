@@ -13,12 +13,12 @@ from agent.hypervisor.image_pool import DiskFacts, ImageDisk, ImagePool
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
-from shared.clock import SystemClock
+from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorError
-from shared.images import ImageFormat
 from shared.model import DiskSpec, ObservedPower
-from shared.units import MIB
-from shared.vm_properties import volume_name
+from shared.records.images import ImageFormat
+from shared.runtime.clock import SystemClock
+from shared.text.units import MIB
 from tests.contract.disk_files import qemu_img, shows
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process

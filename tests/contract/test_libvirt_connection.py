@@ -29,7 +29,7 @@ WAIT_LIMIT_S = 30
 _PROCESS = """
 import asyncio, sys, time
 from agent.libvirt import connection_pool
-from shared.tasks import run_until_asked_to_stop
+from shared.runtime.tasks import run_until_asked_to_stop
 
 connection_pool.open_connection = lambda uri: None
 

@@ -16,14 +16,14 @@ from msgspec.structs import replace
 
 from agent.hypervisor.port import Hypervisor
 from agent.kvm.probe_guest import Stage
-from agent.libvirt.disk_domains import PROBE_NAME
 from agent.libvirt.probe import refusal_of_guest
 from agent.libvirt.probe import run_guest as run_guest_of_probe
-from agent.libvirt.storage import ensure_pool
-from shared.cpu_models import EMULATED_LEVELS, QEMU64
+from agent.libvirt.storage.helper_domains import PROBE_NAME
+from agent.libvirt.storage.volumes import ensure_pool
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolSilent
 from shared.model import ObservedPower
-from shared.virtualization import EMULATION, KvmCause
+from shared.parts.cpu_models import EMULATED_LEVELS, QEMU64
+from shared.parts.virtualization import EMULATION, KvmCause
 from tests.contract.hung_files import files_hang
 from tests.contract.hypervisor_worlds import LibvirtWorld, libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process

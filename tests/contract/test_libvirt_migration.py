@@ -14,13 +14,13 @@ from msgspec.structs import replace
 from agent.hypervisor.image_pool import DiskFacts, ImageDisk
 from agent.hypervisor.port import MigrationEnd
 from agent.libvirt.driver import LibvirtDriver
+from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorError
-from shared.images import ImageFormat
-from shared.migration import EndState
+from shared.journals.migration import EndState
 from shared.model import DiskSpec, ObservedPower
-from shared.spec_parts import Cdrom
-from shared.units import MIB
-from shared.vm_properties import volume_name
+from shared.parts.spec_parts import Cdrom
+from shared.records.images import ImageFormat
+from shared.text.units import MIB
 from tests.contract.disk_files import shows_the_same
 from tests.contract.hypervisor_worlds import LibvirtWorld
 from tests.contract.libvirt_process import PAIR_ADDRESSES, LibvirtProcess, libvirt_pair

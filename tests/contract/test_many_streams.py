@@ -9,8 +9,8 @@ from typing import Any, cast
 
 from agent.session.grpc import Dialler
 from controlplane.sessions.grpc_server import AgentServer
-from shared.protocol import NotLeader, TermAccepted
-from shared.tls import ProcessRole
+from shared.messages.protocol import NotLeader, TermAccepted
+from shared.transport.tls import ProcessRole
 from tests.bench.telemetry_cell import CELL, Certificates, write_authority
 
 # By default gRPC takes no more than 3,000 that wait.

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from shared.model import ObservedPower
-from shared.spec_parts import Watchdog
+from shared.parts.spec_parts import Watchdog
 from tests.contract import libvirt_process as processes
 from tests.contract.migration_worlds import libvirt_migration_world, outgoing
 from tests.contract.test_hypervisor import (

@@ -12,7 +12,7 @@ from agent.hypervisor.backups import BackupSource
 from agent.hypervisor.disk_plan import wanted_disks
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver
-from shared.vm_properties import volume_name
+from shared.derived.vm_properties import volume_name
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
 from tests.contract.migration_worlds import (
     MigrationWorld,

@@ -18,19 +18,19 @@ from agent.hypervisor.disk_plan import WantedDisk
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.image_pool import ImageDisk
 from agent.hypervisor.port import DomainDefinition, Hypervisor, MigrationEnd
-from agent.libvirt import file_fetch
+from agent.libvirt.disks import file_fetch
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver
-from shared.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
-from shared.clock import SystemClock
+from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorError, HypervisorUnavailable
-from shared.file_orders import FileCopy, same_copies
-from shared.images import ImageFormat
-from shared.migration import EndState
+from shared.journals.migration import EndState
+from shared.messages.file_orders import FileCopy, same_copies
 from shared.model import DiskSpec
-from shared.spec_parts import Firmware
-from shared.units import GIB, MIB
-from shared.vm_properties import volume_name
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
+from shared.parts.spec_parts import Firmware
+from shared.records.images import ImageFormat
+from shared.runtime.clock import SystemClock
+from shared.text.units import GIB, MIB
 from tests.contract.disk_files import qemu_img, shows_the_same
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
 from tests.contract.migration_worlds import (

@@ -10,11 +10,11 @@ from lxml import etree
 from msgspec.structs import replace
 
 from agent.hypervisor.port import DomainDefinition
-from shared.attachments import Port
-from shared.hardware import DiskBus, HardwareSpec, NicModel
 from shared.model import DiskSpec, NicSpec
-from shared.nic_places import with_added_nic, without_nic
-from shared.spec_parts import Watchdog
+from shared.parts.attachments import Port
+from shared.parts.hardware import DiskBus, HardwareSpec, NicModel
+from shared.parts.nic_places import with_added_nic, without_nic
+from shared.parts.spec_parts import Watchdog
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
 from tests.contract.migration_worlds import LibvirtMigrationWorld
 from tests.contract.test_hypervisor import NAME, console, definition, run_guest, until_counts

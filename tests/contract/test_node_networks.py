@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.port import DomainDefinition, Hypervisor
-from shared.attachments import NatFacts, Port, UsedSubnet
 from shared.errors import HypervisorError
 from shared.model import NicSpec
+from shared.parts.attachments import NatFacts, Port, UsedSubnet
 from tests.contract.hypervisor_worlds import (
     LibvirtWorld,
     SimulatedWorld,

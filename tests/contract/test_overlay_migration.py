@@ -13,7 +13,7 @@ from agent.hypervisor.network_names import ovn_tap
 from agent.hypervisor.port import DomainDefinition
 from shared.errors import HypervisorError
 from shared.model import ObservedPower
-from shared.ovn import INTEGRATION_BRIDGE
+from shared.parts.ovn import INTEGRATION_BRIDGE
 from tests.contract.hypervisor_worlds import LibvirtWorld, libvirt_driver
 from tests.contract.libvirt_process import BRIDGE, libvirt_pair
 from tests.contract.migration_worlds import LibvirtMigrationWorld, outgoing

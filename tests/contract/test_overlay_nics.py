@@ -23,13 +23,13 @@ from agent.ovn_host import HANGS_AFTER_S, OvnHost
 from agent.simulated.driver import SimulatedDriver
 from agent.simulated.facts import simulated_facts, simulated_ovn
 from agent.simulated.node import SimulatedNodeState
-from shared.attachments import NatFacts, Port
-from shared.clock import SystemClock
+from shared.derived.findings import Verdict
 from shared.errors import HypervisorError, SwitchUnavailable
-from shared.findings import Verdict
-from shared.hardware import NicModel
 from shared.model import NicSpec, ObservedPower
-from shared.ovn import INTEGRATION_BRIDGE, OvnFacts, OvnPort
+from shared.parts.attachments import NatFacts, Port
+from shared.parts.hardware import NicModel
+from shared.parts.ovn import INTEGRATION_BRIDGE, OvnFacts, OvnPort
+from shared.runtime.clock import SystemClock
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import BRIDGE, libvirt_process
 from tests.contract.open_vswitch import CONTROLLER, DATABASE, SWITCH, OpenVswitchProcesses

@@ -21,7 +21,7 @@ from controlplane.features.ovn.wiring import Rewiring, difference
 from shared.errors import Unavailable
 from shared.relay.credentials import TlsFiles
 from shared.relay.link import client_context
-from shared.tls import ProcessRole
+from shared.transport.tls import ProcessRole
 from tests.contract.ovn_cases import (
     NICS,
     RED_1,

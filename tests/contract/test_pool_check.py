@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from agent.libvirt.driver import LibvirtDriver
-from agent.libvirt.pool_check import VOLUME
+from agent.libvirt.storage.pool_check import VOLUME
 from shared.errors import HypervisorError
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process

@@ -15,12 +15,12 @@ from agent.hypervisor.image_pool import ImageDisk
 from agent.hypervisor.port import Caution, DomainDefinition
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver
-from shared.attachments import DiskFiles, DiskState, PoolFile
+from shared.derived.vm_properties import volume_name
 from shared.errors import GenerationMismatch, HypervisorError, HypervisorUnavailable
-from shared.images import ImageFormat
 from shared.model import DiskSpec, ObservedPower
-from shared.spec_parts import IoLimits
-from shared.vm_properties import volume_name
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.spec_parts import IoLimits
+from shared.records.images import ImageFormat
 from tests.contract.hypervisor_worlds import (
     LibvirtWorld,
     SimulatedWorld,

@@ -8,8 +8,8 @@ from controlplane.cluster_backup import into_etcd
 from controlplane.cluster_backup.restoration import Restoration
 from controlplane.store import keys
 from controlplane.store.port import Put
-from shared.coordination import Applied
 from shared.model import Cluster
+from shared.records.coordination import Applied
 from tests.contract.etcd_process import EtcdCluster
 from tests.contract.store_worlds import RELEASES, Release, etcd_world
 from tests.unit.core_world import BORN, CELL

@@ -13,10 +13,10 @@ from typing import BinaryIO
 import pytest
 
 from agent.libvirt import connection
-from shared.guest_requests import GuestRequest, RequestKind
+from shared.derived.states import RUNNING_POWERS
+from shared.messages.protocol import Intent, VmReport
 from shared.model import ObservedPower
-from shared.protocol import Intent, VmReport
-from shared.states import RUNNING_POWERS
+from shared.parts.guest_requests import GuestRequest, RequestKind
 from tests.contract import hypervisor_worlds
 from tests.contract.agent_on_libvirt import VM, LibvirtNode, agent_on
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import WantedDisk
 from agent.hypervisor.standbys import CAPTURE_PREFIX, NO_BASE, CaptureSource
-from shared.attachments import PoolFile
 from shared.errors import GenerationMismatch, HypervisorError
-from shared.file_orders import FileCopy
+from shared.messages.file_orders import FileCopy
+from shared.messages.standby_orders import CapturedDisk
 from shared.model import ObservedPower
-from shared.standby_orders import CapturedDisk
-from shared.units import GIB, MIB
+from shared.parts.attachments import PoolFile
+from shared.text.units import GIB, MIB
 from tests.contract.hypervisor_worlds import LibvirtWorld, SimulatedWorld
 from tests.contract.open_disks import written_blocks
 from tests.contract.test_guest_backups import DISK, SPEC, Node, libvirtd, node

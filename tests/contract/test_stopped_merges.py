@@ -11,8 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import Merge, WantedDisk
-from agent.libvirt import resting_merges
-from agent.libvirt.disk_domains import MERGE_HELPER_PREFIX
+from agent.libvirt.disks import offline_merges
+from agent.libvirt.storage.helper_domains import MERGE_HELPER_PREFIX
 from shared.errors import HypervisorError
 from shared.model import ObservedPower
 from tests.contract.hypervisor_worlds import LibvirtWorld
@@ -111,7 +111,7 @@ async def test_killed_merge_loses_neither_data_nor_changes(
 ) -> None:
     """The merge is completed without another backup, as after the start of the VM."""
     assert isinstance(node.world, LibvirtWorld)
-    process, disks, take_step = node.world.process, node.driver.disks, getattr(resting_merges, step)
+    process, disks, take_step = node.world.process, node.driver.disks, getattr(offline_merges, step)
     await stop_with_three_files(node)
     expected, has_died = await data_of(node, ROOT_2), threading.Event()
 
@@ -124,7 +124,7 @@ async def test_killed_merge_loses_neither_data_nor_changes(
         has_died.set()
         raise HypervisorError(f"{victim} has died")
 
-    monkeypatch.setattr(resting_merges, step, die_after_step)
+    monkeypatch.setattr(offline_merges, step, die_after_step)
     with pytest.raises(HypervisorError):
         await disks.merge_stopped(NAME, disk(ROOT, ROOT_1, ROOT_2), FIRST)
     assert await asyncio.to_thread(has_died.wait, 60)
@@ -145,7 +145,7 @@ async def test_killed_merge_loses_neither_data_nor_changes(
 async def test_start_of_the_guest_ends_a_merge(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     await stop_with_three_files(node)
     expected, has_begun = await data_of(node, ROOT_2), threading.Event()
-    monkeypatch.setattr(resting_merges, "_is_ready", lambda domain: has_begun.set())
+    monkeypatch.setattr(offline_merges, "_is_ready", lambda domain: has_begun.set())
     merge = node.driver.disks.merge_stopped(NAME, disk(ROOT, ROOT_1, ROOT_2), FIRST)
     merging = asyncio.ensure_future(merge)
     assert await asyncio.to_thread(has_begun.wait, 60)

@@ -61,13 +61,13 @@ from controlplane.store.port import (
     Write,
 )
 from controlplane.store.space import StoreSpace
-from shared.clock import SystemClock
-from shared.codec import pack, unpack
-from shared.coordination import Applied
 from shared.errors import Compacted, OutcomeUnknown, StoreFull, StoreUnavailable
-from shared.history_entries import Event
-from shared.ids import IdSource
 from shared.model import ApiKey, Record, Term
+from shared.records.coordination import Applied
+from shared.records.history_entries import Event
+from shared.runtime.clock import SystemClock
+from shared.runtime.codec import pack, unpack
+from shared.runtime.ids import IdSource
 from tests.contract.certificates import certificates
 from tests.contract.etcd_process import DEBIAN, EtcdCluster, newer_etcd
 from tests.contract.store_worlds import (

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from agent.standby.series import SeriesKeeper
-from shared.standby_orders import ConfirmCopy
+from shared.messages.standby_orders import ConfirmCopy
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.contract.open_disks import written_blocks
 from tests.contract.standby_sample import (

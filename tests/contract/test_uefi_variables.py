@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.port import Hypervisor, UefiVariables
-from shared.spec_parts import Firmware
+from shared.parts.spec_parts import Firmware
 from tests.contract.hypervisor_worlds import SimulatedWorld, World
 from tests.contract.test_hypervisor import (
     NAME,

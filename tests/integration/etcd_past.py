@@ -6,8 +6,8 @@ from collections import Counter
 
 from controlplane.store import keys
 from controlplane.store.etcd_pool import EtcdStore
-from shared.codec import unpack
-from shared.history_entries import FinishedOperation, HistoryEntry
+from shared.records.history_entries import FinishedOperation, HistoryEntry
+from shared.runtime.codec import unpack
 
 
 async def history_written(store: EtcdStore) -> list[tuple[int, HistoryEntry]]:

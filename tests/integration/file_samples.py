@@ -15,15 +15,15 @@ from types import SimpleNamespace
 import numpy as np
 
 from agent.kvm.state import keep_finding
-from agent.libvirt.pool_mounts import PoolMounts
+from agent.libvirt.storage.pool_mounts import PoolMounts
 from controlplane.cli.core.context import ClientContext, ConfigFile, SavedLogin, save_config
 from controlplane.features.ledger.files import LedgerFolder
 from controlplane.telemetry.cpu_week import WeekFiles
 from controlplane.telemetry.point_files import PointFolder
 from controlplane.telemetry.quarter_hours import QuarterTotal, encode_rows, keys_of
-from shared.executor import inline
 from shared.model import DiskSpec, ObservedPower
-from shared.virtualization import KVM, KvmCause, KvmFinding
+from shared.parts.virtualization import KVM, KvmCause, KvmFinding
+from shared.runtime.executor import inline
 from standalone.cell import PortNumbers, Record, make_cell
 from standalone.layout import Layout
 from tests.unit.ledger_world import LedgerWorld, Replica

@@ -13,8 +13,8 @@ import tomli_w
 
 from agent.config import AgentConfig
 from agent.enrolment.identity_files import IdentityFiles
-from shared.config import load_config
-from shared.tls import TlsMaterial, load_material
+from shared.runtime.config import load_config
+from shared.transport.tls import TlsMaterial, load_material
 from tests.integration.replica_process import ROOT
 
 LIMIT_S = 60.0

@@ -15,8 +15,8 @@ from msgspec import Struct
 from controlplane.services.schemas.image_views import ImageView
 from controlplane.services.schemas.node_views import NodeList, NodeView
 from controlplane.services.schemas.views import OperationView, VmList, VmView
+from shared.derived.states import OPERATION_ENDS
 from shared.model import OperationState, Problem
-from shared.states import OPERATION_ENDS
 from tests.integration.replica_process import Cell
 
 BASE = "/api/v1"

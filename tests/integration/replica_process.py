@@ -26,8 +26,8 @@ from typing import Any
 import tomli_w
 
 from controlplane.cell_files import CellFiles
-from shared.clock import SystemClock
-from shared.tls import TlsMaterial, load_material
+from shared.runtime.clock import SystemClock
+from shared.transport.tls import TlsMaterial, load_material
 
 ROOT = Path(__file__).parents[2]
 # A replica leads within 2 s; two cores may be shared with other tests.

@@ -30,11 +30,11 @@ from agent.telemetry.node_sampler import NodeSampler
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader
-from shared.clock import SystemClock
-from shared.executor import ThreadOffload
+from shared.derived.states import RUNNING_POWERS
 from shared.model import ObservedPower
-from shared.states import RUNNING_POWERS
-from shared.tls import TlsMaterial
+from shared.runtime.clock import SystemClock
+from shared.runtime.executor import ThreadOffload
+from shared.transport.tls import TlsMaterial
 from shared.version import VERSION
 
 # Replicas make no rate over less than half a second.

@@ -28,10 +28,10 @@ from controlplane.store import keys
 from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.history import History
 from controlplane.store.history_filter import EntryFilter, EntryType, Owners
-from shared.executor import inline
-from shared.history_entries import AuditRecord
-from shared.ovn import OvnFacts
-from shared.vault import Accepted, KeepFile, MakeTarget, OfferDisks, Stage, TargetMade
+from shared.messages.vault import Accepted, KeepFile, MakeTarget, OfferDisks, Stage, TargetMade
+from shared.parts.ovn import OvnFacts
+from shared.records.history_entries import AuditRecord
+from shared.runtime.executor import inline
 from shared.version import VERSION
 from tests.contract.standby_sample import store_standby
 from tests.integration.file_samples import store_files

@@ -9,9 +9,7 @@ from contextlib import asynccontextmanager
 
 from agent.session.grpc import Dialler
 from agent.session.session import LeaderChannel
-from shared.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
-from shared.model import Term
-from shared.protocol import (
+from shared.messages.protocol import (
     Batch,
     Hello,
     InSync,
@@ -21,8 +19,10 @@ from shared.protocol import (
     TermAccepted,
     Welcome,
 )
-from shared.samples import Sample
-from shared.tls import TlsMaterial
+from shared.messages.samples import Sample
+from shared.model import Term
+from shared.parts.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
+from shared.transport.tls import TlsMaterial
 from shared.version import VERSION
 
 

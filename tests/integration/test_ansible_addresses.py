@@ -14,8 +14,8 @@ import pytest
 from agent.__main__ import _load as load_agent
 from controlplane.config import ControlPlaneConfig
 from controlplane.features.alerts.settings import MailSettings
-from shared.config import load_config
-from shared.machine_addresses import address_fault
+from shared.runtime.config import load_config
+from shared.text.machine_addresses import address_fault
 from tests.ansible_play import COLLECTION, run_playbook
 from tests.closed_port import closed_port
 from tests.unit.test_machine_addresses import BAD, GOOD

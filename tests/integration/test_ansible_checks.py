@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from yaml import safe_load
 
-from agent.libvirt.domain_xml import METADATA_NAMESPACE
+from agent.libvirt.xml.domain import METADATA_NAMESPACE
 from tests import previous_release
 from tests.ansible_play import COLLECTION, ON_THIS_MACHINE, run_playbook
 

@@ -32,7 +32,7 @@ from schemathesis.specs.openapi.checks import (
 )
 
 from controlplane.api.openapi import build_document
-from shared.codec import to_json
+from shared.runtime.codec import to_json
 from shared.version import VERSION
 from tests.integration.replica_api import new_vm
 from tests.integration.replica_process import ReplicaProcess

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.services.schemas.audit_views import AuditList
-from shared.consoles import ConsoleClose
+from shared.messages.consoles import ConsoleClose
 from tests.contract.vnc_client import VncClient
 from tests.integration.console_client import console, ticket_for
 from tests.integration.replica_api import Refused

@@ -26,11 +26,8 @@ from controlplane.services.schemas.node_views import (
     JoinTokenList,
     NewJoinTokenView,
 )
-from shared.admission import Issued, Renewal, RenewalRefused
-from shared.clock import SystemClock
 from shared.errors import Disconnected, Unauthenticated
-from shared.join_token import JoinTokenText, parse_join_token
-from shared.protocol import (
+from shared.messages.protocol import (
     BatchSeen,
     Heartbeat,
     Rejected,
@@ -38,8 +35,11 @@ from shared.protocol import (
     TelemetryRefused,
     Welcome,
 )
-from shared.samples import Sample
-from shared.tls import Identity, ProcessRole, TlsMaterial
+from shared.messages.samples import Sample
+from shared.records.admission import Issued, Renewal, RenewalRefused
+from shared.runtime.clock import SystemClock
+from shared.text.join_token import JoinTokenText, parse_join_token
+from shared.transport.tls import Identity, ProcessRole, TlsMaterial
 from tests.integration.joining_node import JoiningNode
 from tests.integration.replica_api import WAIT_LIMIT_S, until
 from tests.integration.replica_process import free_ports

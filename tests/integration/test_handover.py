@@ -11,8 +11,8 @@ import pytest
 from controlplane.services.schemas.views import ClusterView, EventList, LeaderView
 from controlplane.store import keys
 from controlplane.store.port import KeyValue
-from shared.codec import unpack
-from shared.coordination import LeaderKey
+from shared.records.coordination import LeaderKey
+from shared.runtime.codec import unpack
 from tests.integration.replica_api import Api, Lost, new_vm, until
 from tests.integration.test_two_replicas import follower
 from tests.integration.world import LONG_LEASE, World, new_world

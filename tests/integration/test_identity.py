@@ -14,17 +14,17 @@ from agent.session import grpc as session_grpc
 from controlplane import pki
 from controlplane.cell_files import CellFiles
 from controlplane.services.schemas.views import SeriesView
-from shared.clock import SystemClock
 from shared.errors import Disconnected, Forbidden
-from shared.protocol import (
+from shared.messages.protocol import (
     BatchSeen,
     Rejected,
     TelemetryHello,
     TelemetryRefused,
     Welcome,
 )
-from shared.samples import Sample
-from shared.tls import Identity, ProcessRole, TlsMaterial
+from shared.messages.samples import Sample
+from shared.runtime.clock import SystemClock
+from shared.transport.tls import Identity, ProcessRole, TlsMaterial
 from tests.integration.simulated_agent import WitnessNode
 from tests.integration.stranger import Stranger
 from tests.integration.world import World

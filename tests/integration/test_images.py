@@ -11,9 +11,9 @@ from contextlib import ExitStack, asynccontextmanager
 import pytest
 
 from controlplane.services.schemas.views import ClusterView
-from shared.images import SEGMENT_BYTES, ImageFormat, ImageState
 from shared.model import OperationState
-from shared.units import MIB
+from shared.records.images import SEGMENT_BYTES, ImageFormat, ImageState
+from shared.text.units import MIB
 from tests.contract.etcd_process import EtcdCluster
 from tests.integration.publisher import Publisher, published
 from tests.integration.replica_api import Api, Refused, problem_of, until

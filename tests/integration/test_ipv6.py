@@ -9,7 +9,7 @@ import pytest
 import tomli_w
 
 from controlplane.services.schemas.node_views import NewJoinTokenView
-from shared.protocol import Welcome
+from shared.messages.protocol import Welcome
 from tests.contract.etcd_process import EtcdCluster
 from tests.integration.joining_node import JoiningNode
 from tests.integration.replica_api import Api

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from controlplane.store import keys
 from controlplane.store.port import CommitGuard, Put
-from shared.codec import pack, unpack
-from shared.ledger import DAY_S
-from shared.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import DAY_S
+from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.runtime.codec import pack, unpack
 from tests.integration.replica_api import until
 from tests.integration.replica_process import ReplicaProcess
 from tests.integration.test_restore import another_etcd, novacron, restore

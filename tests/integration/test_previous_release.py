@@ -22,7 +22,7 @@ READ_SAMPLES = """
 import sys
 from pathlib import Path
 from shared import model, protocol
-from shared.codec import unpack
+from shared.runtime.codec import unpack
 for path in sorted(Path(sys.argv[1]).glob("*.msgpack")):
     kind = getattr(model, path.stem, None) or getattr(protocol, path.stem, None)
     if kind is not None:

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from controlplane.store import keys
-from shared.codec import pack, unpack
-from shared.coordination import LeaderKey
 from shared.model import VmPhase
+from shared.records.coordination import LeaderKey
+from shared.runtime.codec import pack, unpack
 from tests.integration.replica_api import Refused, problem_of, until
 from tests.integration.simulated_agent import WitnessNode
 from tests.integration.storm import Storm

@@ -35,16 +35,16 @@ from controlplane.store.port import CommitGuard, Committed, Put
 from controlplane.telemetry.cpu_week import WeekFiles
 from controlplane.telemetry.point_files import PointFolder
 from controlplane.telemetry.quarter_hours import cpus_in, keys_of
-from shared.admission import JoinToken
-from shared.backups import BackupSeries
-from shared.clock import SystemClock
-from shared.codec import unpack
-from shared.executor import inline
-from shared.identity import Preferences, Share
-from shared.ids import IdSource, new_cell
-from shared.ledger_head import LEDGER, LedgerHead
 from shared.model import SCHEMA_LEVEL, Vm
-from shared.standbys import StandbySeries
+from shared.records.admission import JoinToken
+from shared.records.backups import BackupSeries
+from shared.records.identity import Preferences, Share
+from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.standbys import StandbySeries
+from shared.runtime.clock import SystemClock
+from shared.runtime.codec import unpack
+from shared.runtime.executor import inline
+from shared.runtime.ids import IdSource, new_cell
 from standalone.cell import read_record
 from tests.contract.etcd_process import EtcdCluster
 from tests.integration.file_samples import FINDING, LOGINS, QUARTER, layout_in, mounts_in

@@ -16,9 +16,9 @@ from controlplane.services.schemas.views import ClusterView
 from controlplane.store import keys
 from controlplane.store.etcd_pool import EtcdStore, connect
 from controlplane.store.port import CommitGuard, Committed, Put
-from shared.codec import pack, unpack
-from shared.coordination import LeaderKey
 from shared.model import SCHEMA_LEVEL, Cluster
+from shared.records.coordination import LeaderKey
+from shared.runtime.codec import pack, unpack
 from shared.version import VERSION
 from tests import previous_release
 from tests.contract.etcd_process import EtcdCluster

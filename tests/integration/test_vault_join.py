@@ -15,9 +15,9 @@ import pytest
 
 from controlplane.features.backups.tls_calls import TlsVaults
 from controlplane.services.schemas.node_views import NewJoinTokenView
-from shared.backups import Vault
+from shared.messages.vault import ReadStatus, VaultStatus
+from shared.records.backups import Vault
 from shared.relay.credentials import TlsFiles
-from shared.vault import ReadStatus, VaultStatus
 from tests.integration.world import World
 from tests.source_tree import ROOT
 from tests.vault.vault_process import START_LIMIT_S, start_vault

@@ -9,8 +9,8 @@ from pathlib import Path
 from agent.app import Agent
 from controlplane.services.schemas.views import VmView
 from controlplane.store.etcd_pool import EtcdStore, connect
+from shared.derived.vm_properties import volume_name
 from shared.model import NodeState, VmPhase
-from shared.vm_properties import volume_name
 from tests.contract.etcd_process import DEBIAN, EtcdCluster
 from tests.integration.replica_api import Api, until
 from tests.integration.replica_process import Cell, ReplicaProcess, Settings

@@ -20,9 +20,7 @@ from pathlib import Path
 from agent.session.grpc import Dialler
 from agent.session.session import GREETING_TIMEOUT_S, RECONNECT_BACKOFF, LeaderChannel
 from shared.errors import Disconnected, NovacronError
-from shared.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
-from shared.model import ObservedPower, Term
-from shared.protocol import (
+from shared.messages.protocol import (
     Desired,
     DesiredTogether,
     Heartbeat,
@@ -34,8 +32,10 @@ from shared.protocol import (
     VmReport,
     Welcome,
 )
-from shared.tasks import until_one_ends
-from shared.tls import load_material
+from shared.model import ObservedPower, Term
+from shared.parts.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
+from shared.runtime.tasks import until_one_ends
+from shared.transport.tls import load_material
 from shared.version import VERSION
 
 INVENTORY = Inventory(

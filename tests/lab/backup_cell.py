@@ -15,9 +15,9 @@ from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
-from shared.backups import BackupMode
 from shared.model import DiskSpec
-from shared.spec_parts import DiskSource
+from shared.parts.spec_parts import DiskSource
+from shared.records.backups import BackupMode
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.layout import LabError
 from tests.lab.link import wait_until

@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from shared.units import GIB, KIB
+from shared.text.units import GIB, KIB
 from tests.lab.commands import COMMAND_LIMIT_S, run
 from tests.lab.guest_image import INITRD_NAME, KERNEL_NAME
 from tests.lab.layout import STATE_DIR

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.vm.state import node_of
 from shared.model import DiskSpec
-from shared.spec_parts import DiskSource
+from shared.parts.spec_parts import DiskSource
 from tests.lab.backup_cell import succeeded
 from tests.lab.cluster import Lab
 from tests.lab.layout import SHARED_POOL_DIR

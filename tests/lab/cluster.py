@@ -25,7 +25,7 @@ from types import TracebackType
 from msgspec import Struct
 
 from controlplane.cell_files import CellFiles
-from shared.clock import SystemClock
+from shared.runtime.clock import SystemClock
 from tests.contract.agent_guest import ensure_agent_guest
 from tests.lab import configs, etcd, layout, machine, network, ovn_node, runtime, signals, state
 from tests.lab.api import LabApi

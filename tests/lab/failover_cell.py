@@ -31,11 +31,11 @@ from controlplane.cli.core.client import path_of
 from controlplane.store import keys
 from controlplane.store.etcd_pool import connect
 from controlplane.store.port import CommitGuard, Committed, Put
-from shared.clock import SystemClock
-from shared.codec import pack, unpack
-from shared.coordination import Applied, LeaderKey
-from shared.ids import IdSource
 from shared.model import Power, Vm
+from shared.records.coordination import Applied, LeaderKey
+from shared.runtime.clock import SystemClock
+from shared.runtime.codec import pack, unpack
+from shared.runtime.ids import IdSource
 from tests.lab.agent_crowd import boot_id, node_name
 from tests.lab.cluster import Lab, LabPlan, serves
 from tests.lab.configs import CELL_DIR

@@ -25,9 +25,9 @@ from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.wait import has_ended
 from controlplane.cli.vm.state import node_of
 from controlplane.commands.vm.migrations import MIGRATE
-from shared.migration import MigrationJournal
+from shared.journals.migration import MigrationJournal
 from shared.model import BootSpec, DiskSpec, Operation, VmSpec
-from shared.spec_parts import MigrationSpec, PlacementSpec
+from shared.parts.spec_parts import MigrationSpec, PlacementSpec
 from tests.lab import relays
 from tests.lab.audit import CONSOLE_POOL, virsh
 from tests.lab.cluster import Lab, LabPlan

@@ -16,7 +16,7 @@ import re
 from collections.abc import Collection
 from pathlib import Path
 
-from shared.units import MIB
+from shared.text.units import MIB
 from tests.lab.audit import CONSOLE_POOL
 from tests.lab.cluster import Lab
 from tests.lab.commands import run

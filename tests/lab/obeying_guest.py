@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from shared.model import BootSpec, DiskSpec, VmSpec
-from shared.units import MIB
+from shared.text.units import MIB
 from tests.contract.agent_guest import AGENT_CMDLINE
 from tests.lab.audit import virsh
 from tests.lab.commands import attempt, run

@@ -18,8 +18,8 @@ from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.vm.state import node_of
 from shared.model import NicSpec
-from shared.node_rules import LabelOperator, NodeRule
-from shared.spec_parts import PlacementSpec
+from shared.parts.node_rules import LabelOperator, NodeRule
+from shared.parts.spec_parts import PlacementSpec
 from tests.lab import ovn_node
 from tests.lab.api import LabApi
 from tests.lab.audit import CONSOLE_POOL

@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
-from shared.ovn import INTEGRATION_BRIDGE
+from shared.parts.ovn import INTEGRATION_BRIDGE
 from tests.lab import network, runtime
 from tests.lab.commands import attempt, run
 from tests.lab.configs import Replica

@@ -11,12 +11,12 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from agent.hypervisor.standbys import CAPTURE_PREFIX
-from agent.libvirt.disk_domains import HELPER_PREFIX
+from agent.libvirt.storage.helper_domains import HELPER_PREFIX
 from controlplane.cli.answers.standby import SalvagedVolumeView, StandbyCopyView, VmCopiesView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
 from shared.model import DiskSpec
-from shared.spec_parts import DiskSource
+from shared.parts.spec_parts import DiskSource
 from tests.lab.audit import virsh
 from tests.lab.backup_cell import succeeded
 from tests.lab.layout import LabError

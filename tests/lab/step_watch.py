@@ -17,9 +17,9 @@ from collections.abc import Callable, Iterator
 from types import TracebackType
 
 from controlplane.store.keys import key_of
-from shared.codec import unpack
 from shared.errors import RecordUnreadable
 from shared.model import Operation
+from shared.runtime.codec import unpack
 from tests.lab.link import wait_until
 
 RECONNECT_PERIOD_S = 0.05

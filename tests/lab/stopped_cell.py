@@ -11,7 +11,7 @@ from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
 from shared.model import DiskSpec, Power
-from shared.spec_parts import DiskSource
+from shared.parts.spec_parts import DiskSource
 from tests.lab.backup_cell import succeeded
 from tests.lab.cluster import Lab
 from tests.lab.nodes import POOLS, LightNode

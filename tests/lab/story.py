@@ -23,8 +23,8 @@ from controlplane.cli.answers.plan import CandidateView, PlacementView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
 from shared.model import BootSpec, DiskSpec, NicSpec, VmSpec
-from shared.names import Labels
-from shared.spec_parts import GroupRule, PlacementSpec
+from shared.parts.spec_parts import GroupRule, PlacementSpec
+from shared.text.names import Labels
 from tests.lab.api import LabApi
 from tests.lab.layout import LabError
 from tests.lab.link import wait_until

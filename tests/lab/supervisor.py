@@ -21,7 +21,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from shared.retry import Backoff
+from shared.runtime.retry import Backoff
 from tests.lab import leftovers
 from tests.lab.layout import LOG_DIR, STATE_DIR
 from tests.lab.processes import ProcessKey, key_of

@@ -22,9 +22,9 @@ from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.wait import has_ended
 from controlplane.features.backups.commands.backups import BACKUP
 from controlplane.features.backups.sagas.backup import BACKING_UP
-from shared.backups import BackupMode
 from shared.model import Operation
-from shared.units import MIB
+from shared.records.backups import BackupMode
+from shared.text.units import MIB
 from tests.lab.backup_cell import BackupCell, backup_cell
 from tests.lab.configs import NODE_CONFIG_DIR
 from tests.lab.layout import LabError

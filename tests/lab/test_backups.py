@@ -16,8 +16,8 @@ import pytest
 
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
-from shared.backups import BackupMode
-from shared.units import MIB
+from shared.records.backups import BackupMode
+from shared.text.units import MIB
 from tests.lab.backup_cell import BackupCell, BackupSeen, backup_cell, succeeded
 from tests.lab.clone_cell import Original
 from tests.lab.moving_disk import MovingDisk

@@ -19,7 +19,7 @@ from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.wait import has_ended
 from controlplane.commands.clone.clones import CLONE
 from shared.model import Operation
-from shared.units import MIB
+from shared.text.units import MIB
 from tests.lab import network
 from tests.lab.backup_cell import succeeded
 from tests.lab.clone_cell import END_LIMIT_S, NAME, Original

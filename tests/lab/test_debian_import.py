@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from shared.units import GIB
+from shared.text.units import GIB
 from tests.lab.commands import run
 from tests.lab.debian_guest import ADDRESS, BOOT_LIMIT_S
 from tests.lab.debian_image import ROOT_OFFSET, ensure_debian_image

@@ -18,11 +18,11 @@ import pytest
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
 from controlplane.commands.vm.disk_moves import MOVE_DISK
-from shared.backups import BackupMode
+from shared.derived.vm_properties import change_of_file
 from shared.model import DiskSpec, Operation
-from shared.spec_parts import DiskSource
-from shared.units import GIB, MIB
-from shared.vm_properties import change_of_file
+from shared.parts.spec_parts import DiskSource
+from shared.records.backups import BackupMode
+from shared.text.units import GIB, MIB
 from tests.lab import network
 from tests.lab.audit import virsh
 from tests.lab.backup_cell import BackupCell, backup_cell, succeeded

@@ -22,10 +22,10 @@ from agent.storage.image_state import DownloadState
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.wait import has_ended
 from controlplane.cli.vm.state import node_of
-from shared.codec import unpack
 from shared.model import BootSpec, DiskSpec, VmSpec
-from shared.spec_parts import DiskSource
-from shared.units import MIB
+from shared.parts.spec_parts import DiskSource
+from shared.runtime.codec import unpack
+from shared.text.units import MIB
 from tests.lab.api import LabApi
 from tests.lab.cluster import Lab, LabPlan, serves
 from tests.lab.commands import run

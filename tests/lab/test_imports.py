@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from shared.units import MIB
+from shared.text.units import MIB
 from tests.lab.boot_disk import make_boot_disk
 from tests.lab.import_cell import WEB, ImportCell, OldBlocks, import_cell
 from tests.lab.layout import LabError

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.vm.state import node_of
-from shared.spec_parts import MigrationSpec
+from shared.parts.spec_parts import MigrationSpec
 from tests.lab.cluster import LabPlan
 from tests.lab.domain_events import DomainEvent
 from tests.lab.link import wait_until

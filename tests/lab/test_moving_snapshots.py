@@ -13,8 +13,8 @@ import pytest
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.vm.state import node_of
 from shared.model import DiskSpec
-from shared.spec_parts import DiskSource
-from shared.units import MIB
+from shared.parts.spec_parts import DiskSource
+from shared.text.units import MIB
 from tests.contract.disk_files import shows_the_same
 from tests.lab.api import LabApi
 from tests.lab.cluster import Lab, LabPlan

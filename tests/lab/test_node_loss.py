@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from agent.guest.uefi_variables import PERIOD_S
 from controlplane.cli.answers.vm import VmView
 from controlplane.cli.vm.state import node_of
-from shared.spec_parts import Firmware
+from shared.parts.spec_parts import Firmware
 from tests.lab import network
 from tests.lab.cluster import LabPlan
 from tests.lab.layout import LabError

@@ -13,7 +13,7 @@ import pytest
 
 from controlplane.cli.vm.state import node_of
 from controlplane.commands.vm.migrations import MIGRATE
-from shared.spec_parts import MigrationSpec
+from shared.parts.spec_parts import MigrationSpec
 from tests.lab.cluster import LabPlan
 from tests.lab.migration_cell import END_LIMIT_S, MigrationCell, Move, speaking_vm
 from tests.lab.migration_faults import Fault, Moment, Pair, Victim

@@ -19,7 +19,7 @@ from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
 from shared.model import SCHEMA_LEVEL
-from shared.units import MIB
+from shared.text.units import MIB
 from shared.version import VERSION
 from tests import previous_release
 from tests.lab.cluster import Lab, LabPlan

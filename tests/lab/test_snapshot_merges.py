@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from shared.units import MIB
+from shared.text.units import MIB
 from tests.lab.backup_cell import succeeded
 from tests.lab.clone_cell import DISKS, END_LIMIT_S, NAME, Original
 from tests.lab.cluster import Lab, LabPlan

@@ -15,8 +15,8 @@ from functools import partial
 import libvirt
 import pytest
 
-from agent.libvirt.disk_domains import HELPER_PREFIX
-from shared.units import MIB
+from agent.libvirt.storage.helper_domains import HELPER_PREFIX
+from shared.text.units import MIB
 from tests.lab import network
 from tests.lab.audit import virsh
 from tests.lab.backup_cell import succeeded

@@ -21,8 +21,8 @@ from controlplane.cli.core.wait import has_ended
 from controlplane.cli.vm.state import node_of
 from controlplane.commands.vm.migrations import MIGRATE
 from shared.model import Operation
-from shared.spec_parts import Firmware
-from shared.units import MIB
+from shared.parts.spec_parts import Firmware
+from shared.text.units import MIB
 from tests.lab import network
 from tests.lab.audit import virsh
 from tests.lab.backup_cell import succeeded

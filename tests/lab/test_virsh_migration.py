@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 
 from agent.hypervisor.port import DomainDefinition
-from agent.libvirt.domain_xml import DomainLayout, build_domain_xml
-from shared.ids import domain_uuid
+from agent.libvirt.xml.domain import DomainLayout, build_domain_xml
 from shared.model import BootSpec, DiskSpec, VmSpec
+from shared.runtime.ids import domain_uuid
 from tests.lab import witness
 from tests.lab.audit import virsh
 from tests.lab.byte_relay import ByteRelay

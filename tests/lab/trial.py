@@ -28,7 +28,7 @@ from controlplane.cli.core.errors import ApiProblem, CliError, Unreachable
 from controlplane.cli.core.wait import has_ended
 from controlplane.cli.vm.state import node_of
 from shared.model import BootSpec, DiskSpec, VmSpec
-from shared.spec_parts import PlacementSpec
+from shared.parts.spec_parts import PlacementSpec
 from tests.lab import audit, witness
 from tests.lab.cluster import Lab
 from tests.lab.guest_image import QUICK_BOOT

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from shared.vault import VAULT_PORT
+from shared.messages.vault import VAULT_PORT
 from tests.lab import network, runtime
 from tests.lab.commands import COMMAND_LIMIT_S
 from tests.lab.layout import STATE_DIR, VAULT_ADDRESS, VAULT_UID, LabError

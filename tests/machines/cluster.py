@@ -16,7 +16,7 @@ from controlplane.cli.answers.node import Inventory, NodeView
 from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.context import ClientContext
-from shared.units import MIB
+from shared.text.units import MIB
 from tests.lab.api import LabApi
 from tests.lab.commands import run
 from tests.lab.full_node import SHARED_POOL

@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.machines.emulator import Machine
 
 # The kernel logs nothing for libvirt's `deny` rules: those show only in libvirtd's errors.
-# "cannot unlink" is the NFS server's refusal, which `agent/libvirt/unlink.py` explains.
+# "cannot unlink" is the NFS server's refusal, which `agent/libvirt/storage/unlink.py` explains.
 _REFUSAL = re.compile(
     r'^.*(?:apparmor="DENIED"'
     r"|libvirtd\[\d+\]: (?!cannot unlink).*(?:Permission denied|AppArmor)).*$",

@@ -23,7 +23,7 @@ from nats.js import JetStreamContext
 from nats.js.api import RawStreamMsg
 from nats.js.errors import NotFoundError
 
-from shared import client_tls
+from shared.transport import client_tls
 from tests.integration.replica_process import free_ports
 from tests.sign_on.proxies import write_certificate
 

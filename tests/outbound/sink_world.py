@@ -23,10 +23,10 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.store.history import History
 from controlplane.store.history_reader import HistoryReader, NoPeers
 from shared.errors import LeadershipLost
-from shared.event_sinks import STREAM_BYTES, STREAM_DAYS, EventSink, SinkType
-from shared.executor import inline
 from shared.model import Cluster
-from shared.webhooks import Position, Positions
+from shared.records.event_sinks import STREAM_BYTES, STREAM_DAYS, EventSink, SinkType
+from shared.records.webhooks import Position, Positions
+from shared.runtime.executor import inline
 from tests.outbound.sink_servers import PASSWORD, USER, Nats, Server
 from tests.sim.encryptor import PlainEncryptor
 from tests.unit import core_world

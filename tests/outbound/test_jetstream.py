@@ -17,9 +17,9 @@ from controlplane.features.webhooks.sink_client import open_stream
 from controlplane.features.webhooks.sink_messages import AFTER, BATCH_BYTES_MAX, LAST
 from controlplane.features.webhooks.sink_port import StreamMoved
 from controlplane.features.webhooks.sink_transport import NetworkSinks
-from shared.event_sinks import STREAM_BYTES
-from shared.restores import ENTRIES_PER_S, Restored
-from shared.webhooks import GAP
+from shared.parts.restores import ENTRIES_PER_S, Restored
+from shared.records.event_sinks import STREAM_BYTES
+from shared.records.webhooks import GAP
 from tests.outbound.sink_servers import PAGE, PASSWORD, USER, Nats
 from tests.outbound.sink_world import STREAM, Lease, SinkWorld, trouble_of, wait_for
 from tests.sim.encryptor import PlainEncryptor

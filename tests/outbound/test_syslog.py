@@ -18,9 +18,9 @@ from controlplane.features.webhooks.sink_client import try_sink
 from controlplane.features.webhooks.sink_messages import SYSLOG_BYTES_MAX
 from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.services.schemas.audit_views import audit_view
-from shared.audit import FieldChange
-from shared.codec import to_json
-from shared.history_entries import AuditRecord, Event
+from shared.parts.audit import FieldChange
+from shared.records.history_entries import AuditRecord, Event
+from shared.runtime.codec import to_json
 from tests.outbound.sink_servers import PAGE, Rsyslog
 from tests.outbound.sink_world import Do, SinkWorld, trouble_of, wait_for
 from tests.unit.core_world import BORN, CELL, USER

@@ -20,7 +20,7 @@ from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.alerts.webhook import secret_text
 from controlplane.features.webhooks.port import NotTaken
 from controlplane.features.webhooks.webhook_transport import HttpWebhooks
-from shared.clock import SystemClock
+from shared.runtime.clock import SystemClock
 from tests.integration.replica_api import until
 from tests.integration.replica_process import ROOT, free_ports
 

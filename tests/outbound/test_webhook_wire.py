@@ -16,7 +16,7 @@ from controlplane.features.alerts.webhook import signature
 from controlplane.features.webhooks import lookups, webhook_transport
 from controlplane.features.webhooks.port import NotTaken, WebhookLine
 from controlplane.features.webhooks.webhook_transport import HttpWebhooks
-from shared.clock import SystemClock
+from shared.runtime.clock import SystemClock
 from tests.closed_port import closed_port
 from tests.integration.replica_api import until
 from tests.outbound.webhook_receiver import HANG_UP, LOOPBACK, SILENCE, TAKEN, Receiver, answer

@@ -9,8 +9,8 @@ from pathlib import Path
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from controlplane.pki import issue, make_authority, new_key
-from shared.clock import SystemClock
-from shared.tls import Identity, ProcessRole
+from shared.runtime.clock import SystemClock
+from shared.transport.tls import Identity, ProcessRole
 
 
 class Certificates:

@@ -25,7 +25,7 @@ import vault.__main__
 from controlplane.api.route import BASE, Route
 from controlplane.api.routes import ROUTES
 from controlplane.cli.main import novacron
-from shared import daemon
+from shared.runtime import daemon
 from tests.reference.cli import find_command
 from tests.source_tree import ROOT
 

@@ -14,9 +14,9 @@ from msgspec.structs import FieldInfo, fields
 
 from agent.config import AgentConfig
 from controlplane.config import ControlPlaneConfig
-from shared.config import PREFIX
-from shared.open_enum import OpenEnum
-from shared.timeouts import FACTOR_MAX, VARIABLE
+from shared.runtime.config import PREFIX
+from shared.runtime.timeouts import FACTOR_MAX, VARIABLE
+from shared.text.open_enum import OpenEnum
 from tests.reference.markdown import fill
 from vault.config import VaultConfig
 

@@ -1,11 +1,11 @@
-"""Renders docs/event-kinds.md from the lists in ``shared/event_kinds.py``."""
+"""Renders docs/event-kinds.md from the lists in ``shared/derived/event_kinds.py``."""
 
 from __future__ import annotations
 
 from collections.abc import Set
 from itertools import groupby
 
-from shared.event_kinds import AUDIT_ACTIONS, CLUSTER_EVENTS, TENANT_EVENTS
+from shared.derived.event_kinds import AUDIT_ACTIONS, CLUSTER_EVENTS, TENANT_EVENTS
 from tests.reference.markdown import fill
 
 HEAD = """\

@@ -18,8 +18,8 @@ from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.health import FIGURES
 from controlplane.telemetry.windows import Windows
+from shared.messages.samples import Sample
 from shared.model import ObservedPower, OperationState
-from shared.samples import Sample
 from tests.reference.markdown import fill
 
 HEAD = """\

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from controlplane.commands.operations import REQUESTS
 from controlplane.commands.resources.shares import POOL, SHAREABLE
 from controlplane.record_kinds import RESOURCES
-from shared.states import VmAction
+from shared.derived.states import VmAction
 from tests import source_tree
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 
 from controlplane.features.alerts.rules import MINUTE_S, RULES, SUMMARY_PART, AlertRule
-from shared.alerts import Severity
+from shared.records.alerts import Severity
 
 HEAD = """\
 # Runbooks

@@ -8,7 +8,7 @@ from collections.abc import Set
 import pytest
 
 from controlplane.record_kinds import RESOURCES
-from shared.event_kinds import AUDIT_ACTIONS, CLUSTER_EVENTS, TENANT_EVENTS
+from shared.derived.event_kinds import AUDIT_ACTIONS, CLUSTER_EVENTS, TENANT_EVENTS
 from tests.reference.pages import COMMAND
 from tests.reference.recorded_kinds import Place, Source
 
@@ -35,7 +35,7 @@ def has_tenant(kind: str, place: Place, call: ast.Call) -> bool:
 
 
 def corrections(name: str, listed: Set[str], recorded: Set[str]) -> list[str]:
-    where = f"{name} in shared/event_kinds.py, then run {COMMAND}"
+    where = f"{name} in shared/derived/event_kinds.py, then run {COMMAND}"
     return [
         *(f"add {kind} to {where}" for kind in sorted(recorded - listed - NEVER)),
         *(f"remove {kind} from {where}" for kind in sorted(listed - recorded)),

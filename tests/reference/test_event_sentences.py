@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from controlplane.features.webhooks.event_text import predicate_of
-from shared.event_kinds import EVENTS
+from shared.derived.event_kinds import EVENTS
 from tests.console.test_vm_words import entries
 from tests.unit.test_chat_lines import event
 

@@ -23,7 +23,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from controlplane.api.openapi import build_document
 from controlplane.cli.main import novacron
 from shared.errors import NovacronError
-from shared.logger_names import EARLIER_LOGGERS
+from shared.runtime.logger_names import EARLIER_LOGGERS
 from shared.version import VERSION
 from tests.reference import configuration, metrics
 from tests.source_tree import PACKAGES, ROOT

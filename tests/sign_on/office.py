@@ -8,7 +8,7 @@ import httpx2
 from msgspec.structs import replace
 
 from controlplane.features.sign_on.providers import Providers
-from shared.identity import User
+from shared.records.identity import User
 from tests.sign_on.slapd import password_of
 from tests.unit.api_world import World
 from tests.unit.test_logins import API, Logins

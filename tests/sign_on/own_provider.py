@@ -17,7 +17,7 @@ from controlplane.features.sign_on.id_tokens import LOG_OUT_EVENT
 from controlplane.features.sign_on.issuer import DISCOVERY
 from controlplane.features.sign_on.port import HttpCall, HttpReply
 from shared.errors import ProviderFailed, SignOnRefused, WrongPassword
-from shared.sign_on import Person
+from shared.records.sign_on import Person
 
 ISSUER = "https://login.example.test"
 CLIENT_ID, CLIENT_SECRET = "novacron", "s3cret~with+signs:and/more"

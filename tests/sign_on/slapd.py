@@ -13,7 +13,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from controlplane import pki
-from shared.tls import Identity, ProcessRole
+from shared.transport.tls import Identity, ProcessRole
 from tests.sign_on.own_provider import LOCKED_AFTER
 
 BASE = "dc=example,dc=test"

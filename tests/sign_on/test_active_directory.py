@@ -7,7 +7,7 @@ import uuid
 import pytest
 
 from controlplane.features.sign_on.network import NetworkWire
-from shared.identity import User
+from shared.records.identity import User
 from tests.lab.own_network import own_network
 from tests.sign_on.directory_contract import DirectoryContract
 from tests.sign_on.office import HOME, Office, refusal

@@ -13,8 +13,8 @@ import pytest
 
 from controlplane.features.sign_on import ldapsearch
 from controlplane.features.sign_on.network import NetworkWire
-from shared.identity import User
-from shared.sign_on import Directory
+from shared.records.identity import User
+from shared.records.sign_on import Directory
 from tests.lab.link import wait_until
 from tests.sign_on.directory_contract import DirectoryContract
 from tests.sign_on.office import Office, refusal

@@ -19,7 +19,7 @@ from websockets.asyncio.client import connect
 from websockets.typing import Origin, Subprotocol
 
 from controlplane.api.auth import CONSOLE_HEADER
-from shared.units import MIB
+from shared.text.units import MIB
 from tests.contract.etcd_process import EtcdCluster
 from tests.integration.console_client import ConsoleClient, console, ticket_for
 from tests.integration.replica_api import BASE, WAIT_LIMIT_S, Api, until

@@ -15,7 +15,7 @@ import pytest
 from playwright.sync_api import expect
 
 from controlplane.cli.main import run
-from shared import client_tls
+from shared.transport import client_tls
 from tests.console.browser import chromium
 from tests.console.served_world import pin
 from tests.contract.etcd_process import EtcdCluster

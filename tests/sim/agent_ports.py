@@ -26,14 +26,14 @@ from agent.hypervisor.port import (
 )
 from agent.relay.port import Relays, RelayTarget
 from agent.simulated.driver import SimulatedDriver
-from shared.attachments import PoolFile
 from shared.errors import FieldError, HypervisorError, HypervisorUnavailable
-from shared.foreign_domains import ForeignDomain
-from shared.migration import MigrationFigures
-from shared.ovn import OvnFacts
-from shared.protocol import DestinationLayout, DestinationQuestion, SourceCheck
-from shared.samples import Sample
-from shared.vault import VaultPlace
+from shared.journals.migration import MigrationFigures
+from shared.messages.foreign_domains import ForeignDomain
+from shared.messages.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.messages.samples import Sample
+from shared.messages.vault import VaultPlace
+from shared.parts.attachments import PoolFile
+from shared.parts.ovn import OvnFacts
 from tests.sim.libvirtd import Libvirtd, Observer
 from tests.sim.process import Process, never_mind, outside
 from tests.sim.replay import Pausing, Restarting, SetOut

@@ -14,11 +14,11 @@ from controlplane.commands.transaction import Transaction
 from controlplane.features.backups.schemas import NewBackup
 from controlplane.features.backups.services.backup_requests import back_up_vm
 from controlplane.features.backups.simulated import SimulatedVault
-from shared.backups import BackupPlan, BackupTarget, Keep, Vault
+from shared.derived.vm_properties import is_deleted
 from shared.errors import NovacronError
 from shared.model import DEFAULT_TENANT, Vm
-from shared.schedules import Schedule
-from shared.vm_properties import is_deleted
+from shared.parts.schedules import Schedule
+from shared.records.backups import BackupPlan, BackupTarget, Keep, Vault
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
 from tests.sim.replay import Replay, WrongBackup

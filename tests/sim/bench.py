@@ -13,9 +13,9 @@ from controlplane.services.schemas.requests import CordonOrder, MigrateOrder, Ne
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm, get_vm
-from shared.migration import MigrationStage
+from shared.derived.states import VmAction
+from shared.journals.migration import MigrationStage
 from shared.model import SCHEMA_LEVEL, BootSpec, DiskSpec, OperationState, Power, VmSpec
-from shared.states import VmAction
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.invariants import Judge, everything_settles
 from tests.sim.process import adopt_by_context

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.features.ledger.times import LedgerTimes
 from shared.errors import NovacronError
-from shared.ledger import Day, seconds_of
+from shared.records.ledger import Day, seconds_of
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.faults.processes import start_replica
 from tests.sim.holding_replay import HoldingReplay

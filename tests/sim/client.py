@@ -39,9 +39,9 @@ from controlplane.services.vm.disks import delete_snapshot, revert_vm, take_snap
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm, delete_vm, list_vms
 from controlplane.state import ClusterState
+from shared.derived.states import OPERATION_ENDS, VmAction
 from shared.errors import NotFound, NovacronError, OutcomeUnknown, StateConflict, Unavailable
 from shared.model import DEFAULT_TENANT, NodeState, VmSpec
-from shared.states import OPERATION_ENDS, VmAction
 from tests.sim.cluster import ADMIN, SimCluster
 from tests.sim.node import SimNode
 from tests.sim.previous_processes import serve_use_case

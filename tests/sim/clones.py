@@ -10,12 +10,12 @@ import random
 from collections.abc import Iterator
 
 from controlplane.services.vm.clones import CloneOrder, clone_vm
-from shared.attachments import PoolFile
-from shared.clones import CloneJournal
-from shared.history_entries import Event
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import written_files
+from shared.journals.clones import CloneJournal
 from shared.model import DEFAULT_TENANT, Operation, Vm
-from shared.states import VmAction
-from shared.vm_properties import written_files
+from shared.parts.attachments import PoolFile
+from shared.records.history_entries import Event
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
 from tests.sim.kept_backups import Blocks, contents

@@ -33,13 +33,9 @@ from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.sessions.peer_messages import PEER_METHOD, PeerAnswer, PeerRequest
 from controlplane.store import comparison
 from controlplane.store.etcd_members import Limits
-from shared.clock import Clock
-from shared.consoles import CONSOLE_METHOD, ConsoleData, FromGuest
 from shared.errors import NoLeader
-from shared.ids import new_cell
-from shared.images import IMAGE_METHOD, ImageAnswer, ImageRequest
-from shared.model import SCHEMA_LEVEL, ApiKey, Cluster
-from shared.protocol import (
+from shared.messages.consoles import CONSOLE_METHOD, ConsoleData, FromGuest
+from shared.messages.protocol import (
     SESSION_METHOD,
     TELEMETRY_METHOD,
     AgentMessage,
@@ -47,7 +43,11 @@ from shared.protocol import (
     TelemetryAnswer,
     TelemetryMessage,
 )
-from shared.virtualization import KVM
+from shared.model import SCHEMA_LEVEL, ApiKey, Cluster
+from shared.parts.virtualization import KVM
+from shared.records.images import IMAGE_METHOD, ImageAnswer, ImageRequest
+from shared.runtime.clock import Clock
+from shared.runtime.ids import new_cell
 from tests.sim.clocks import BIRTH, HostClock
 from tests.sim.commits import committed
 from tests.sim.etcd import Commit, EtcdHosts

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from controlplane.store import keys
-from shared.codec import unpack
-from shared.coordination import Applied, LeaderKey
-from shared.history_entries import HistoryEntry
-from shared.ids import created_at_of, looks_like_id
 from shared.model import Record
+from shared.records.coordination import Applied, LeaderKey
+from shared.records.history_entries import HistoryEntry
+from shared.runtime.codec import unpack
+from shared.runtime.ids import created_at_of, looks_like_id
 from tests.sim.replay import Committed
 
 

@@ -54,7 +54,6 @@ from controlplane.services.identity.api_keys import create_api_key
 from controlplane.services.identity.sessions import Login
 from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.login_views import NewApiKey
-from shared.cluster_settings import SignOnPatch
 from shared.errors import (
     DeletedSince,
     NovacronError,
@@ -64,8 +63,9 @@ from shared.errors import (
     Unavailable,
     UpgradeUnfinished,
 )
-from shared.identity import Role, Session, User
 from shared.model import DEFAULT_TENANT
+from shared.parts.cluster_settings import SignOnPatch
+from shared.records.identity import Role, Session, User
 from tests.sign_on.own_provider import COMPANY, OFFICE
 from tests.sim.cluster import SimCluster
 from tests.sim.invariants.teams import REFUSED_AFTER_S

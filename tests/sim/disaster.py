@@ -14,8 +14,8 @@ from controlplane.services.cluster.cluster import show_cluster
 from controlplane.services.schemas.views import RestoreView
 from controlplane.services.vm.vms import delete_vm
 from controlplane.store.etcd_pool import EtcdStore
-from shared.ids import IdSource
-from shared.ledger import seconds_of
+from shared.records.ledger import seconds_of
+from shared.runtime.ids import IdSource
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.etcd_link import EtcdLink
 from tests.sim.process import Process

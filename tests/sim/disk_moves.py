@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import attempt_generation, disk_of_file
 from shared.model import DEFAULT_TENANT, Vm
-from shared.states import VmAction
-from shared.vm_properties import attempt_generation, disk_of_file
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
 from tests.sim.kept_backups import Blocks

@@ -16,8 +16,8 @@ from agent.hypervisor.disk_plan import (
 )
 from agent.hypervisor.disks import OnProgress
 from agent.hypervisor.restores import Export
-from shared.attachments import PoolFile
-from shared.file_orders import FileCopy
+from shared.messages.file_orders import FileCopy
+from shared.parts.attachments import PoolFile
 from tests.sim.agent_ports import LibvirtdCalls
 
 

@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
-from shared.ledger import DAY_S, Gap, Holding, start_of
-from shared.ledger_head import LedgerHead
 from shared.model import AttemptState, Cluster, Node, NodeState, Record, Vm
-from shared.volumes import Volume
+from shared.records.ledger import DAY_S, Gap, Holding, start_of
+from shared.records.ledger_head import LedgerHead
+from shared.records.volumes import Volume
 
 NEVER = 2**62
 Pairs = tuple[tuple[str, Any], ...]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shared.errors import NotFound
-from shared.units import GIB
+from shared.text.units import GIB
 
 
 class ImageDisk:

@@ -6,9 +6,9 @@ from hashlib import sha256
 
 from controlplane.commands.resources.images import NoteCopy, RegisterImage, StoreContent
 from controlplane.commands.transaction import Author
-from shared.images import ImageFormat, ImageState
 from shared.model import DEFAULT_TENANT, DiskSpec
-from shared.spec_parts import DiskSource
+from shared.parts.spec_parts import DiskSource
+from shared.records.images import ImageFormat, ImageState
 from tests.sim.cluster import SimCluster
 
 IMAGE = "base"

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.features.backups.simulated_sources import Question
-from shared.backup_work import RestoreJournal
-from shared.history_entries import FinishedOperation
-from shared.import_work import Hold
-from shared.imports import Import, Runs
+from shared.derived.vm_properties import is_deleted
+from shared.journals.backups import RestoreJournal
+from shared.journals.imports import Hold
 from shared.model import Cluster, Operation, Vm
-from shared.vm_properties import is_deleted
+from shared.records.history_entries import FinishedOperation
+from shared.records.imports import Import, Runs
 from tests.sim.backups import ADDRESS
 from tests.sim.cluster import SimCluster
 from tests.sim.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport

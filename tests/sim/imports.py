@@ -28,9 +28,9 @@ from controlplane.features.imports.services.imports import (
 from controlplane.features.imports.services.sources import create_import_source
 from controlplane.services.context import Context, Principal
 from controlplane.services.resources.named_resources import delete_item
-from shared.import_work import Hold
-from shared.imports import Import, Runs
-from shared.states import VmAction
+from shared.derived.states import VmAction
+from shared.journals.imports import Hold
+from shared.records.imports import Import, Runs
 from tests.sim.backups import ADDRESS, TARGETS
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster

@@ -5,9 +5,9 @@ from __future__ import annotations
 from msgspec import Struct
 
 from controlplane.commands.transaction import Transaction
-from shared.attachments import PoolFile
+from shared.derived.vm_properties import written_files
 from shared.model import Record, Vm
-from shared.vm_properties import written_files
+from shared.parts.attachments import PoolFile
 from tests.sim.cluster import SimCluster
 from tests.sim.node import SimNode
 from tests.unit.archived import TARGET, VAULT, archive

@@ -16,7 +16,7 @@ from typing import Any
 from msgspec import Struct
 
 from shared.errors import NovacronError
-from shared.node_power import ended_boot
+from shared.parts.node_power import ended_boot
 from tests.sim.aim import TARGETS, Aim
 from tests.sim.client import Client
 from tests.sim.cluster import SimCluster

@@ -1,6 +1,6 @@
 """The network between hosts: seeded delays, cuts, stalls and broken streams.
 
-A ``Stream`` is ``shared.channel.Channel`` with the semantics of a gRPC stream over TCP: messages
+A ``Stream`` is ``shared.transport.channel.Channel`` with the semantics of a gRPC stream over TCP: messages
 arrive in order, or the stream breaks and both ends get an error. No message is reordered or lost
 inside a stream; messages held back by a cut arrive when it heals, unless keep-alive broke the
 stream before. Messages cross as bytes, so that codecs are exercised. Order holds per stream.
@@ -16,13 +16,13 @@ from typing import Any
 
 from msgspec import Struct
 
-from shared.codec import pack, unpack
 from shared.errors import Disconnected
+from shared.runtime.codec import pack, unpack
 from tests.sim.process import Process, current, later
 from tests.sim.trace import Trace
 from tests.sim.virtual_loop import true_time_s
 
-# As agent/session/grpc.py waits for a connection, and as shared/grpc_channel.py's keep-alive finds
+# As agent/session/grpc.py waits for a connection, and as shared/transport/grpc_channel.py's keep-alive finds
 # a dead peer: 20 s of silence, then 5 s for the answer.
 CONNECT_TIMEOUT_S = 5.0
 KEEPALIVE_S = 25.0
@@ -255,7 +255,7 @@ class Network:
 
 
 class Stream:
-    """One end of a stream: ``shared.channel.Channel`` for the process that holds it."""
+    """One end of a stream: ``shared.transport.channel.Channel`` for the process that holds it."""
 
     def __init__(self, process: Process, outgoing: _Pipe, incoming: _Pipe, kind: Any) -> None:
         self.process = process

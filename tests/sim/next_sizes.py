@@ -12,8 +12,8 @@ from controlplane.commands.vm.next_size import NextSizePatch
 from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.services.context import Context, Principal
 from controlplane.services.vm.vms import change_vm
+from shared.derived.states import vm_phase
 from shared.model import DEFAULT_TENANT, ObservedPower, Vm, VmPhase
-from shared.states import vm_phase
 from tests.sim.client import Client, served
 from tests.sim.cluster import SimCluster
 from tests.sim.replay import Replay

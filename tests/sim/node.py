@@ -22,13 +22,13 @@ from agent.storage.image_state import MemoryDownloadStates
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader, TelemetryChannel
-from shared.consoles import CONSOLE_METHOD
-from shared.executor import inline
-from shared.fencing import Reached
-from shared.images import IMAGE_METHOD, ImageRequest
+from shared.journals.fencing import Reached
+from shared.messages.consoles import CONSOLE_METHOD
+from shared.messages.protocol import SESSION_METHOD, TELEMETRY_METHOD
+from shared.messages.samples import Sample
 from shared.model import ObservedPower
-from shared.protocol import SESSION_METHOD, TELEMETRY_METHOD
-from shared.samples import Sample
+from shared.records.images import IMAGE_METHOD, ImageRequest
+from shared.runtime.executor import inline
 from shared.version import VERSION
 from tests.sim.agent_ports import (
     LibvirtdCalls,

@@ -18,9 +18,9 @@ from controlplane.features.backups.simulated_sources import (
     SimulatedSources,
 )
 from shared.errors import NovacronError, SourceUnreachable, Unavailable
-from shared.source_calls import ListVms, LookAtGuests, ReadHostKey, SourceAnswer
-from shared.source_vms import FoundDisk, FoundVm
-from shared.units import GIB
+from shared.messages.source_calls import ListVms, LookAtGuests, ReadHostKey, SourceAnswer
+from shared.messages.source_vms import FoundDisk, FoundVm
+from shared.text.units import GIB
 
 Disks = dict[str, dict[int, int]]
 # Is told of each order that has changed an old guest: "start", "shutdown" or "lock".

@@ -13,11 +13,11 @@ from controlplane.services.schemas.requests import CordonOrder, MigrateOrder, Ne
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import CONNECTED, condition
 from shared.model import BootSpec, NicSpec, Node, OperationState, Vm, VmSpec
-from shared.ovn import OvnState
-from shared.states import VmAction
-from shared.tasks import until_one_ends
-from shared.vm_properties import CONNECTED, condition
+from shared.parts.ovn import OvnState
+from shared.runtime.tasks import until_one_ends
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.invariants import Violation
 from tests.sim.node import SimNode

@@ -13,12 +13,12 @@ from msgspec import Struct
 
 from controlplane.features.ovn.simulated import SimulatedDatabases
 from controlplane.features.ovn.simulated_nodes import Packet, Place
-from shared.attachments import Port, bare_address
-from shared.migration import MigrationStage
+from shared.derived.vm_properties import CONNECTED, condition
+from shared.journals.migration import MigrationStage
 from shared.model import Cluster, Vm
-from shared.networks import Network
-from shared.ovn import OvnService, OvnState
-from shared.vm_properties import CONNECTED, condition
+from shared.parts.attachments import Port, bare_address
+from shared.parts.ovn import OvnService, OvnState
+from shared.records.networks import Network
 from tests.sim.cluster import SimCluster
 from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
 from tests.sim.replay import Committed, RecordsLost, Replay, SimEvent

@@ -20,9 +20,9 @@ from controlplane.services.identity.tenants import NewTenant, create_tenant
 from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.resources.networks import NETWORKS, NewNetwork, create_network
 from controlplane.services.vm.nics import add_nic, remove_nic
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import PLACED, condition
 from shared.model import DEFAULT_TENANT, BootSpec, DiskSpec, NicSpec, Vm, VmSpec
-from shared.states import VmAction
-from shared.vm_properties import PLACED, condition
 from tests.sim.client import Client
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.ovn import FAULTS_OF_OVN

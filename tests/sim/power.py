@@ -18,7 +18,7 @@ from controlplane.commands.transaction import Transaction
 from controlplane.power.device_groups import Action, Answer, DeviceGroups
 from controlplane.power.port import PowerFailed
 from shared.model import Node
-from shared.node_power import NodePower, PowerDevice
+from shared.parts.node_power import NodePower, PowerDevice
 from tests.sim.process import Process, never_mind, outside
 from tests.sim.replay import SaidOff
 

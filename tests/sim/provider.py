@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from controlplane.features.sign_on import ldapsearch, network
 from controlplane.features.sign_on.port import HttpCall, HttpReply
 from shared.errors import ProviderFailed
-from shared.sign_on import Directory, Person
+from shared.records.sign_on import Directory, Person
 from tests.sign_on.own_provider import OwnProvider
 from tests.sim.cluster import SimCluster
 from tests.sim.process import current, never_mind, outside

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from datetime import datetime
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from shared.migration import MigrationJournal
+from shared.journals.migration import MigrationJournal
+from shared.journals.rebalancing import RebalanceJournal
 from shared.model import Cluster, Node, Operation
-from shared.rebalancing import RebalanceJournal
 from tests.sim.team_replay import Change
 
 

@@ -20,13 +20,13 @@ from controlplane.services.context import Context, Principal
 from controlplane.services.schemas.requests import MigrateOrder
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import change_vm
-from shared.cluster_settings import MigrationSlotsPatch
+from shared.derived.states import VmAction
+from shared.journals.rebalancing import MoveState, PlannedMove, RebalanceJournal
 from shared.model import DEFAULT_TENANT, BootSpec, DiskSpec, Operation, Vm, VmSpec
-from shared.rebalance_settings import RebalanceMode, RebalancePatch
-from shared.rebalancing import MoveState, PlannedMove, RebalanceJournal
-from shared.spec_parts import PlacementSpec
-from shared.spec_patch import MigrationPatch
-from shared.states import VmAction
+from shared.parts.cluster_settings import MigrationSlotsPatch
+from shared.parts.rebalance_settings import RebalanceMode, RebalancePatch
+from shared.parts.spec_parts import PlacementSpec
+from shared.records.spec_patch import MigrationPatch
 from tests.sim.client import Client, served, use
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.processes import start_agent, start_replica

@@ -10,17 +10,17 @@ from bisect import bisect_right
 
 from msgspec import Struct
 
-from shared.adoption import AdoptionStage
-from shared.coordination import LeaderKey
-from shared.guest_requests import RequestKind
-from shared.history_entries import AuditRecord, FinishedOperation, HistoryEntry
-from shared.idempotency import IdempotencyRecord
-from shared.migration import MigrationStage
+from shared.derived.vm_properties import attempt_generation, files_of, is_deleted
+from shared.journals.migration import MigrationStage
+from shared.journals.selftests import SelftestJournal
 from shared.model import DEFAULT_TENANT, AttemptState, Node, Operation, Power, Record, Vm
-from shared.selftests import SelftestJournal
-from shared.standbys import StandbySeries
-from shared.vm_properties import attempt_generation, files_of, is_deleted
-from shared.volumes import Volume
+from shared.parts.adoption import AdoptionStage
+from shared.parts.guest_requests import RequestKind
+from shared.records.coordination import LeaderKey
+from shared.records.history_entries import AuditRecord, FinishedOperation, HistoryEntry
+from shared.records.idempotency import IdempotencyRecord
+from shared.records.standbys import StandbySeries
+from shared.records.volumes import Volume
 from tests.sim.holding_replay import HoldingReplay
 from tests.sim.import_events import ImportEvent
 from tests.sim.overlay_events import OverlayEvent

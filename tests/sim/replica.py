@@ -26,12 +26,12 @@ from controlplane.telemetry.exporter import unscraped_metrics
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.point_files import PointMemory
 from controlplane.telemetry.windows import Windows
-from shared.consoles import CONSOLE_METHOD
 from shared.errors import Disconnected, NovacronError
-from shared.executor import inline
-from shared.images import IMAGE_METHOD, ImageRequest
-from shared.protocol import SESSION_METHOD, NotLeader
-from shared.tls import Identity, ProcessRole
+from shared.messages.consoles import CONSOLE_METHOD
+from shared.messages.protocol import SESSION_METHOD, NotLeader
+from shared.records.images import IMAGE_METHOD, ImageRequest
+from shared.runtime.executor import inline
+from shared.transport.tls import Identity, ProcessRole
 from shared.version import VERSION
 from tests.sim.encryptor import PlainEncryptor
 from tests.sim.etcd_link import EtcdLink

@@ -12,9 +12,9 @@ import random
 from collections.abc import Coroutine
 from typing import Any
 
-from shared.free_vms import FAILED_STARTS_MAX
+from shared.derived.states import VmAction, vm_phase
+from shared.derived.unpinned_vms import FAILED_STARTS_MAX
 from shared.model import DEFAULT_TENANT, BootSpec, DiskSpec, Vm, VmPhase, VmSpec
-from shared.states import VmAction, vm_phase
 from tests.sim.client import Client
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.scene import Scene

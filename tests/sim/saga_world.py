@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from controlplane.commands.clone.clones import CLONE
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.node.fencing import FENCE
-from controlplane.commands.node.power_test import POWER_TEST
+from controlplane.commands.node.power_trial import POWER_TEST
 from controlplane.commands.vm.disk_moves import MOVE_DISK
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.features.backups.commands.backups import BACKUP
@@ -54,8 +54,11 @@ from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm
+from shared.derived.problems import problem
+from shared.derived.states import OPERATION_ENDS, VmAction
 from shared.errors import StateConflict
-from shared.history_entries import FinishedOperation
+from shared.journals.rebalancing import REBALANCE
+from shared.journals.selftests import SELFTEST
 from shared.model import (
     BootSpec,
     DiskSpec,
@@ -66,10 +69,7 @@ from shared.model import (
     StepState,
     VmSpec,
 )
-from shared.problems import problem
-from shared.rebalancing import REBALANCE
-from shared.selftests import SELFTEST
-from shared.states import OPERATION_ENDS, VmAction
+from shared.records.history_entries import FinishedOperation
 from tests.sim import saga_imports
 from tests.sim.backups import TARGETS, add_vault
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster

@@ -16,8 +16,8 @@ from controlplane.features.sign_on.schemas import NewProvider
 from controlplane.features.sign_on.services.providers import create_provider
 from controlplane.services.identity.accounts import LoginOrder, NewUser, create_user
 from shared.errors import NovacronError, SignOnRefused
-from shared.identity import Role
 from shared.model import DEFAULT_TENANT
+from shared.records.identity import Role
 from tests.sign_on.own_provider import COMPANY
 from tests.sim.cluster import SimCluster
 from tests.sim.company import (

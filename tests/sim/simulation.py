@@ -15,7 +15,7 @@ from controlplane.services.history.operations import find_operation
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.store.etcd_members import Limits
 from shared.model import SCHEMA_LEVEL, Operation
-from shared.tasks import until_one_ends
+from shared.runtime.tasks import until_one_ends
 from tests.sim.aim import Aim
 from tests.sim.backups import Backups
 from tests.sim.books import DiskTrouble, audit, before_midnight

@@ -10,11 +10,11 @@ from typing import Any
 from controlplane.features.standbys.services.copies import StandbyVmView, get_vm_copies
 from controlplane.features.standbys.services.standbys import NewStandby, create_standby
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
-from shared.attachments import PoolFile
+from shared.derived.standby_rules import kept_copies, present_series
+from shared.derived.vm_properties import written_files
 from shared.model import DiskSpec, OperationState, Vm
-from shared.standby_rules import kept_copies, present_series
-from shared.standbys import StandbyCopy, StandbySeries
-from shared.vm_properties import written_files
+from shared.parts.attachments import PoolFile
+from shared.records.standbys import StandbyCopy, StandbySeries
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.node import SimNode
 from tests.sim.process import adopt_by_context

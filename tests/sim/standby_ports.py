@@ -6,8 +6,8 @@ from collections.abc import Collection, Mapping
 
 from agent.hypervisor.standbys import CaptureProgress, CaptureSource, DiskNeed
 from agent.simulated.node import SimulatedNodeState
-from shared.attachments import PoolFile
-from shared.standby_orders import CapturedDisk
+from shared.messages.standby_orders import CapturedDisk
+from shared.parts.attachments import PoolFile
 from tests.sim.agent_ports import LibvirtdCalls
 
 

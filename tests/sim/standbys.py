@@ -21,9 +21,9 @@ from controlplane.features.standbys.services.starts import StandbyStartOrder, st
 from controlplane.services.context import Context, Principal
 from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.vm.volumes import VOLUMES, VolumePatch, change_volume
-from shared.attachments import PoolFile
 from shared.model import DEFAULT_TENANT, Node, Power, Record, Vm
-from shared.standbys import StandbyCopy, StandbySeries, copy_file
+from shared.parts.attachments import PoolFile
+from shared.records.standbys import StandbyCopy, StandbySeries, copy_file
 from tests.sim.client import Client, use
 from tests.sim.cluster import ADMIN, SimCluster
 from tests.sim.replay import Committed, Replay, ShownCurrent, SimEvent, WrongCopy

@@ -9,11 +9,11 @@ import asyncio
 import random
 from collections.abc import Iterator
 
-from shared.free_vms import unshared_disks
-from shared.migration import MigrationJournal, MovedFile
+from shared.derived.states import VmAction
+from shared.derived.unpinned_vms import unshared_disks
+from shared.derived.vm_properties import all_files, stopped_move_of
+from shared.journals.migration import MigrationJournal, MovedFile
 from shared.model import DEFAULT_TENANT, Operation, Vm
-from shared.states import VmAction
-from shared.vm_properties import all_files, stopped_move_of
 from tests.sim.client import Client
 from tests.sim.cluster import SimCluster
 from tests.sim.replay import Committed, Replay, SimEvent, WrongArrival

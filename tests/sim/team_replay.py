@@ -8,13 +8,13 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
-from shared.identity import WHOLE_CLUSTER, Role, Tenant, User
+from shared.derived.vm_properties import fallback_size, is_deleted
 from shared.model import ApiKey, Cluster, Record, Vm
-from shared.networks import Network
-from shared.quota_limits import Quota
-from shared.standbys import StandbySeries
-from shared.vm_properties import fallback_size, is_deleted
-from shared.volumes import Volume
+from shared.parts.quota_limits import Quota
+from shared.records.identity import WHOLE_CLUSTER, Role, Tenant, User
+from shared.records.networks import Network
+from shared.records.standbys import StandbySeries
+from shared.records.volumes import Volume
 from tests.sim.sign_on_replay import SignOnReplay
 
 COUNTED = (Vm, Volume, ApiKey, StandbySeries, Network)

@@ -41,12 +41,12 @@ from controlplane.services.schemas.requests import EventQuery
 from controlplane.services.vm.vms import delete_vm, get_vm
 from controlplane.state import ClusterState
 from controlplane.tokens import Token, digest
+from shared.derived.quotas import MEASURES
+from shared.derived.vm_properties import is_deleted
 from shared.errors import NovacronError, Unavailable
-from shared.identity import Role, Tenant
 from shared.model import DEFAULT_TENANT, ApiKey, BootSpec, DiskSpec, Power, VmSpec
-from shared.quota_limits import Quota
-from shared.quotas import MEASURES
-from shared.vm_properties import is_deleted
+from shared.parts.quota_limits import Quota
+from shared.records.identity import Role, Tenant
 from tests.sim.client import Client, has_missed_something, use, write
 from tests.sim.cluster import SimCluster
 from tests.sim.process import current

@@ -9,9 +9,9 @@ import pytest
 
 from controlplane.services.schemas.requests import AdoptOrder
 from controlplane.services.vm.adoption import adopt_domain, release_vm
-from shared.adoption import AdoptionStage
+from shared.derived.states import vm_phase
 from shared.model import ObservedPower, OperationState, VmPhase
-from shared.states import vm_phase
+from shared.parts.adoption import AdoptionStage
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.node import SimNode
 from tests.sim.replay import DeleteAsked

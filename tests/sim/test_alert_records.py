@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from controlplane.features.alerts.rules import RULE_BY_NAME
 from controlplane.state import Versioned
-from shared.alerts import Alert
 from shared.model import Node, NodeState
+from shared.records.alerts import Alert
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.process import adopt_by_context
 from tests.sim.virtual_loop import run_virtual

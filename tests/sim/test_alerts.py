@@ -12,8 +12,8 @@ from controlplane.features.alerts.services.alert_routes import (
     send_test_message,
 )
 from controlplane.services.cluster.settings import change_settings
-from shared.alerts import alert_id
-from shared.cluster_settings import ProxyPatch
+from shared.parts.cluster_settings import ProxyPatch
+from shared.records.alerts import alert_id
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.process import adopt_by_context
 from tests.sim.virtual_loop import run_virtual

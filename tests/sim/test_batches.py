@@ -15,9 +15,9 @@ from controlplane.services.preconditions import carry_out
 from controlplane.services.schemas.batches import BatchAction, BatchOrder, BatchView
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.vm.vms import create_vm
+from shared.derived.states import vm_phase
 from shared.errors import Unavailable
 from shared.model import BootSpec, VmPhase, VmSpec
-from shared.states import vm_phase
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.process import adopt_by_context
 from tests.sim.virtual_loop import run_virtual

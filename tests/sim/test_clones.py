@@ -20,11 +20,11 @@ from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disks import delete_snapshot, grow_disk, take_snapshot
 from controlplane.services.vm.vms import act_on_vm, create_vm, delete_vm
 from controlplane.services.vm.volumes import AttachOrder, NewVolume, attach_volume, create_volume
+from shared.derived.states import VmAction, vm_phase
+from shared.derived.vm_properties import disks_change
 from shared.errors import StateConflict
 from shared.model import BootSpec, DiskSpec, OperationState, Vm, VmPhase, VmSpec
-from shared.spec_parts import Firmware
-from shared.states import VmAction, vm_phase
-from shared.vm_properties import disks_change
+from shared.parts.spec_parts import Firmware
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
 from tests.sim.images import add_image, from_image

@@ -10,9 +10,9 @@ import pytest
 from controlplane.services.history.operations import get_operation
 from controlplane.services.schemas.requests import NewVm, WaitQuery
 from controlplane.services.vm.vms import create_vm
-from shared.clock import SystemClock
 from shared.errors import NoLeader
 from shared.model import BootSpec, OperationState, VmSpec
+from shared.runtime.clock import SystemClock
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.invariants import Judge, everything_settles
 from tests.sim.process import Process, adopt_by_context, outside

@@ -10,8 +10,8 @@ from controlplane.services.vm.migrations import migrate_vm, plan_migration
 from controlplane.services.vm.vms import change_vm
 from shared.errors import HypervisorError
 from shared.model import OperationState, Power
-from shared.spec_parts import GroupRule, PlacementSpec
-from shared.spec_patch import PlacementPatch
+from shared.parts.spec_parts import GroupRule, PlacementSpec
+from shared.records.spec_patch import PlacementPatch
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.test_drain import begin, home_of, replace_call
 

@@ -7,9 +7,9 @@ import asyncio
 from controlplane.services.node.nodes import get_node
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import act_on_vm, get_vm
+from shared.derived.states import VmAction
 from shared.model import NodeState, OperationState
-from shared.node_faults import NodeFaultKind
-from shared.states import VmAction
+from shared.parts.node_faults import NodeFaultKind
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.faults.processes import start_replica
 from tests.sim.test_drain import home_of

@@ -19,13 +19,13 @@ from controlplane.services.operation_starts import start_operation
 from controlplane.services.schemas.views import OperationView, PlannedVm
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk, plan_disk_move
 from controlplane.services.vm.vms import act_on_vm
+from shared.derived.sharing import pool_id
+from shared.derived.states import VmAction, vm_phase
+from shared.derived.vm_properties import switches_pool
 from shared.errors import HypervisorError, MoveRefused, StateConflict, UpgradeUnfinished
 from shared.model import DiskSpec, OperationState, Vm, VmPhase
-from shared.sharing import pool_id
-from shared.states import VmAction, vm_phase
-from shared.units import GIB
-from shared.vm_properties import switches_pool
-from shared.volumes import Volume
+from shared.records.volumes import Volume
+from shared.text.units import GIB
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
 from tests.sim.images import add_image, from_image

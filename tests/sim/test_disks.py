@@ -12,9 +12,9 @@ from controlplane.services.node.drains import drain_node
 from controlplane.services.schemas.requests import DrainOrder
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import act_on_vm
-from shared.migration import DrainJournal
+from shared.derived.states import VmAction, vm_phase
+from shared.journals.migration import DrainJournal
 from shared.model import DiskSpec, OperationState, Power, VmPhase
-from shared.states import VmAction, vm_phase
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.node import SHARED_POOL, SimNode
 

@@ -22,10 +22,10 @@ from controlplane.services.schemas.requests import CordonOrder, DrainOrder, Migr
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, delete_vm, get_vm
+from shared.derived.states import VmAction
 from shared.errors import HypervisorError
-from shared.migration import DrainJournal
+from shared.journals.migration import DrainJournal
 from shared.model import DiskSpec, ObservedPower, Operation, OperationState, Power
-from shared.states import VmAction
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.node import SHARED_POOL, SimNode
 from tests.sim.replay import DeleteAsked

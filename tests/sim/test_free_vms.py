@@ -10,9 +10,9 @@ from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder, MigrateOrder
 from controlplane.services.vm.migrations import plan_migration
 from controlplane.services.vm.vms import act_on_vm
-from shared.free_vms import FAILED_STARTS_MAX
+from shared.derived.states import VmAction
+from shared.derived.unpinned_vms import FAILED_STARTS_MAX
 from shared.model import DiskSpec, NodeState, OperationState
-from shared.states import VmAction
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.libvirtd import LateStart
 from tests.sim.node import SHARED_POOL, SimNode

@@ -12,9 +12,9 @@ from controlplane.services.history.operations import get_operation
 from controlplane.services.resources.images import IMAGES, make_image
 from controlplane.services.resources.named_resources import delete_item, get_item
 from controlplane.services.schemas.requests import ImageSource, NewImage, WaitQuery
-from shared.images import IMAGE_METHOD, ImageRefused, ImageRequest, ImageState
 from shared.model import OperationState
-from shared.units import MIB
+from shared.records.images import IMAGE_METHOD, ImageRefused, ImageRequest, ImageState
+from shared.text.units import MIB
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.image_disk import ImageDisk
 from tests.sim.process import Process, adopt_by_context

@@ -14,9 +14,9 @@ import pytest
 
 from controlplane.commands.restored import RECOVERED
 from controlplane.features.imports.commands.status import hold_of
-from shared.import_work import Hold
+from shared.derived.vm_properties import condition, may_have_run
+from shared.journals.imports import Hold
 from shared.model import Vm
-from shared.vm_properties import condition, may_have_run
 from tests.sim.backups import add_vault
 from tests.sim.bench import Bench
 from tests.sim.cluster import ClusterSettings, SimCluster

@@ -27,10 +27,10 @@ from controlplane.features.imports.services.sources import create_import_source
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.schemas.views import OperationView
 from shared.errors import StateConflict
-from shared.import_work import Hold
-from shared.imports import Import, Runs
+from shared.journals.imports import Hold
+from shared.messages.source_vms import Obstacle
 from shared.model import OperationState, Power
-from shared.source_vms import Obstacle
+from shared.records.imports import Import, Runs
 from tests.sim.backups import TARGETS, add_vault
 from tests.sim.bench import Bench
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster

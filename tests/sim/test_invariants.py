@@ -8,15 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.audit_chain import end_at, linked
-from shared.backup_work import BackupClaim
-from shared.coordination import LeaderKey
-from shared.fencing import FenceJournal
-from shared.guest_requests import GuestRequest, RequestKind
-from shared.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
-from shared.idempotency import IdempotencyRecord
-from shared.identity import ProviderLogin, Role, Tenant, User
-from shared.inventory import CpuFacts, Inventory, VersionFacts
-from shared.migration import Leftover, MigrationClaim, MigrationStage
+from shared.journals.backups import BackupClaim
+from shared.journals.fencing import FenceJournal
+from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
+from shared.journals.standby_starts import Salvage, StandbyStart
 from shared.model import (
     DEFAULT_TENANT,
     Attempt,
@@ -33,9 +28,14 @@ from shared.model import (
     VmSpec,
     VmStatus,
 )
-from shared.quota_limits import Quota
-from shared.standby_starts import Salvage, StandbyStart
-from shared.volumes import Volume
+from shared.parts.guest_requests import GuestRequest, RequestKind
+from shared.parts.inventory import CpuFacts, Inventory, VersionFacts
+from shared.parts.quota_limits import Quota
+from shared.records.coordination import LeaderKey
+from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
+from shared.records.idempotency import IdempotencyRecord
+from shared.records.identity import ProviderLogin, Role, Tenant, User
+from shared.records.volumes import Volume
 from tests.sim.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport
 from tests.sim.invariants import (
     INVARIANTS,

@@ -9,15 +9,21 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.vm.migrations import MIGRATE
-from shared.backup_work import BackupClaim
-from shared.cluster_settings import MigrationSlots
-from shared.migration import DrainJournal, MigrationJournal, MigrationStage
+from shared.journals.backups import BackupClaim
+from shared.journals.migration import DrainJournal, MigrationJournal, MigrationStage
+from shared.journals.rebalancing import (
+    REBALANCE,
+    MovePurpose,
+    PlannedMove,
+    RebalanceJournal,
+    RebalanceOrder,
+)
 from shared.model import Cluster, Node, NodeState, Operation, OperationState, Record, Vm, VmStatus
-from shared.node_power import NodeOff, OffProof
-from shared.rebalance_settings import RebalanceMode, RebalanceSettings
-from shared.rebalancing import REBALANCE, MovePurpose, PlannedMove, RebalanceJournal, RebalanceOrder
-from shared.spec_parts import MigrationSpec
-from shared.virtualization import KVM
+from shared.parts.cluster_settings import MigrationSlots
+from shared.parts.node_power import NodeOff, OffProof
+from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings
+from shared.parts.spec_parts import MigrationSpec
+from shared.parts.virtualization import KVM
 from tests.sim.invariants import INVARIANTS, Judge, Violation, rebalances
 from tests.sim.replay import Committed, Replay
 from tests.sim.test_invariants import ATTEMPT, CLAIM, NODE, NOW, OPERATION, SPEC, VM, commit, gone

@@ -14,10 +14,10 @@ from controlplane.features.ledger import commands
 from controlplane.features.ledger.times import LedgerTimes
 from controlplane.services.cluster.cluster import finalize_upgrade
 from controlplane.services.vm.vms import act_on_vm
-from shared.ledger import DAY_S, ONE_DAY, Day, Line, seconds_of, start_of
-from shared.ledger_head import LedgerHead
+from shared.derived.states import VmAction
 from shared.model import SCHEMA_LEVEL, Power
-from shared.states import VmAction
+from shared.records.ledger import DAY_S, ONE_DAY, Day, Line, seconds_of, start_of
+from shared.records.ledger_head import LedgerHead
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.books import audit, days_at
 from tests.sim.clocks import BIRTH

@@ -11,9 +11,9 @@ import pytest
 from agent.hypervisor.port import DomainDefinition
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
-from shared.clock import SystemClock
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.model import BootSpec, ObservedPower, VmSpec
+from shared.runtime.clock import SystemClock
 from tests.sim.agent_ports import ProcessHypervisor
 from tests.sim.libvirtd import EARLY_ANSWER_S, SILENCE_LIMIT_S, Libvirtd
 from tests.sim.process import Process, adopt_by_context

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from shared.migration import EndState
+from shared.derived.states import vm_phase
+from shared.journals.migration import EndState
 from shared.model import DiskSpec, ObservedPower, OperationState, VmPhase
-from shared.spec_parts import MigrationSpec
-from shared.states import vm_phase
+from shared.parts.spec_parts import MigrationSpec
 from tests.sim.bench import Bench, run
 
 SPECS: dict[str, dict[str, Any]] = {

@@ -25,13 +25,13 @@ from controlplane.services.schemas.requests import (
 from controlplane.services.schemas.rows import reason_to_wait
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.migrations import get_migration, list_migrations, migrate_vm
+from shared.derived.vm_properties import condition
 from shared.errors import UpgradeUnfinished
-from shared.migration import MigrationJournal
+from shared.journals.migration import MigrationJournal
+from shared.journals.rebalancing import TOO_BUSY
 from shared.model import OperationState, Power, Vm
-from shared.rebalancing import TOO_BUSY
-from shared.spec_parts import MigrationSpec
-from shared.spec_patch import MigrationPatch
-from shared.vm_properties import condition
+from shared.parts.spec_parts import MigrationSpec
+from shared.records.spec_patch import MigrationPatch
 from tests.sim.bench import Bench, run
 from tests.sim.cluster import ADMIN
 

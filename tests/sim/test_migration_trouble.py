@@ -17,8 +17,9 @@ from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder, MigrateOrder, NewVm
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm
+from shared.derived.states import VmAction, vm_phase
 from shared.errors import HypervisorError
-from shared.migration import MigrationStage
+from shared.journals.migration import MigrationStage
 from shared.model import (
     BootSpec,
     DiskSpec,
@@ -29,8 +30,7 @@ from shared.model import (
     VmPhase,
     VmSpec,
 )
-from shared.spec_parts import MigrationSpec
-from shared.states import VmAction, vm_phase
+from shared.parts.spec_parts import MigrationSpec
 from tests.sim.bench import ADMIN, Bench, run
 
 LOCAL = (DiskSpec(name="root", size_gib=1),)

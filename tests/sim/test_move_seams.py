@@ -10,9 +10,9 @@ from controlplane.commands.vm.disks import AttachVolume, TakeSnapshot
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.lost_nodes import remove_lost_node
 from controlplane.services.vm.vms import delete_vm
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import switches_pool
 from shared.errors import PoolSilent
-from shared.states import VmAction
-from shared.vm_properties import switches_pool
 from tests.sim import test_clones as clones
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster

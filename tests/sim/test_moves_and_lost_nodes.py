@@ -13,10 +13,10 @@ from agent.simulated.guest import PauseReason
 from agent.simulated.migration import SimulatedMigration
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.lost_nodes import plan_lost_node, remove_lost_node
-from shared.migration import MigrationStage
+from shared.derived.vm_properties import LOCATED, condition
+from shared.journals.migration import MigrationStage
 from shared.model import DiskSpec, ObservedPower, Vm
-from shared.spec_parts import MigrationSpec
-from shared.vm_properties import LOCATED, condition
+from shared.parts.spec_parts import MigrationSpec
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.node import SHARED_POOL
 from tests.sim.test_node_loss import lose

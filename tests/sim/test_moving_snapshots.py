@@ -16,8 +16,8 @@ from controlplane.services.schemas.requests import NewSnapshot
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.disks import delete_snapshot, revert_vm, take_snapshot
 from controlplane.services.vm.vms import act_on_vm
+from shared.derived.states import VmAction
 from shared.model import DiskSpec, OperationState
-from shared.states import VmAction
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.images import add_image, from_image
 from tests.sim.node import SHARED_POOL, SimNode

@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from shared.errors import Disconnected
+from shared.messages.protocol import SESSION_METHOD, Heartbeat, HeartbeatSeen
 from shared.model import Term
-from shared.protocol import SESSION_METHOD, Heartbeat, HeartbeatSeen
 from tests.sim.cluster import METHODS
 from tests.sim.network import KEEPALIVE_S, WINDOW_MESSAGES, Network, Stream
 from tests.sim.process import Process, adopt_by_context

@@ -9,10 +9,10 @@ from agent.simulated.driver import SimulatedDriver
 from controlplane.commands.vm.next_size import NextSizePatch
 from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.services.vm.vms import act_on_vm, change_vm, get_vm
+from shared.derived.states import VmAction
 from shared.errors import HypervisorError
 from shared.model import OperationState
-from shared.next_size import Postponed
-from shared.states import VmAction
+from shared.parts.next_size import Postponed
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
 from tests.sim.test_drain import replace_call

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from controlplane.services.node.nodes import confirm_off, get_node
+from shared.derived.vm_properties import PLACED, condition
 from shared.model import DiskSpec, NodeState
-from shared.vm_properties import PLACED, condition
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.node import SHARED_POOL, SimNode
 from tests.sim.replay import SaidOff

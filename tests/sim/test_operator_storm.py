@@ -20,9 +20,9 @@ from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.nodes import confirm_off
 from controlplane.services.vm.displaced import LocateOrder, locate_vm
 from controlplane.services.vm.vms import act_on_vm
+from shared.derived.states import VmAction, vm_phase
 from shared.errors import Conflict, StateConflict
 from shared.model import DiskSpec, VmPhase
-from shared.states import VmAction, vm_phase
 from tests.sim.bench import ADMIN, run
 from tests.sim.disaster import Disaster
 from tests.sim.faults.healing import heal

@@ -20,10 +20,10 @@ from controlplane.services.node.drains import drain_node
 from controlplane.services.schemas.requests import DrainOrder, NewSnapshot
 from controlplane.services.vm.disks import take_snapshot
 from shared.errors import NovacronError
-from shared.migration import MigrationStage
+from shared.journals.migration import MigrationStage
 from shared.model import DiskSpec, NicSpec, OperationState
-from shared.ovn import OvnState
-from shared.spec_parts import MigrationSpec
+from shared.parts.ovn import OvnState
+from shared.parts.spec_parts import MigrationSpec
 from tests.sim.bench import ADMIN
 from tests.sim.overlay_bench import LEADER_FAULTS, OverlayBench, run
 from tests.sim.process import later

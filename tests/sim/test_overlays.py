@@ -22,11 +22,11 @@ from controlplane.services.resources.networks import NETWORKS, create_network
 from controlplane.services.schemas.requests import RevokeOrder
 from controlplane.services.vm.nics import add_nic, remove_nic
 from controlplane.services.vm.vms import act_on_vm
+from shared.derived.standby_rules import kept_copies
+from shared.derived.states import VmAction
 from shared.errors import StateConflict, UpgradeUnfinished
 from shared.model import DiskSpec, NicSpec
-from shared.ovn import OvnState
-from shared.standby_rules import kept_copies
-from shared.states import VmAction
+from shared.parts.ovn import OvnState
 from tests.sim.bench import ADMIN
 from tests.sim.disaster import Disaster
 from tests.sim.overlay_bench import LEADER_FAULTS, TAKEOVER_LIMIT_S, LeaderFault, OverlayBench, run

@@ -14,12 +14,10 @@ from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder, NewVm
 from controlplane.services.vm.vms import act_on_vm, change_vm, create_vm
-from shared.adoption import Adoption, AdoptionStage
-from shared.backup_work import BackupClaim
+from shared.derived.states import VmAction, vm_phase
 from shared.errors import NovacronError
-from shared.guest_requests import GuestRequest, RequestKind
-from shared.history_entries import Event
-from shared.migration import Leftover
+from shared.journals.backups import BackupClaim
+from shared.journals.migration import Leftover
 from shared.model import (
     BootSpec,
     DisksBefore,
@@ -31,8 +29,10 @@ from shared.model import (
     VmPhase,
     VmSpec,
 )
-from shared.spec_parts import HaSpec
-from shared.states import VmAction, vm_phase
+from shared.parts.adoption import Adoption, AdoptionStage
+from shared.parts.guest_requests import GuestRequest, RequestKind
+from shared.parts.spec_parts import HaSpec
+from shared.records.history_entries import Event
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.faults.healing import heal
 from tests.sim.libvirtd import LateStart

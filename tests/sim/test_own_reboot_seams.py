@@ -8,8 +8,8 @@ import pytest
 
 from controlplane.services.node.drains import drain_node
 from controlplane.services.schemas.requests import DrainOrder
+from shared.derived.states import vm_phase
 from shared.model import Power, VmPhase
-from shared.states import vm_phase
 from tests.sim.bench import ADMIN
 from tests.sim.test_own_reboot import Guest, play
 

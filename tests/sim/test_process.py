@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from shared.errors import Disconnected
-from shared.protocol import Heartbeat
+from shared.messages.protocol import Heartbeat
 from tests.sim.network import CONNECT_TIMEOUT_S, KEEPALIVE_S
 from tests.sim.process import Process, adopt_by_context, outside
 from tests.sim.test_network import World, run

@@ -19,10 +19,10 @@ from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder, NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import act_on_vm, create_vm
-from shared.cluster_settings import MigrationSlotsPatch
+from shared.derived.states import VmAction
+from shared.journals.rebalancing import MoveState
 from shared.model import BootSpec, OperationState, VmSpec
-from shared.rebalancing import MoveState
-from shared.states import VmAction
+from shared.parts.cluster_settings import MigrationSlotsPatch
 from tests.sim.bench import Bench, run
 from tests.sim.cluster import ADMIN
 from tests.sim.test_drain import refuse, replace_call

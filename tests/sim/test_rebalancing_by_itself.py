@@ -10,9 +10,9 @@ import pytest
 from controlplane.commands.cluster.settings import SettingsPatch
 from controlplane.services.checks.findings import list_findings
 from controlplane.services.history.operations import cancel_operation
-from shared.rebalance_settings import RebalanceMode, RebalancePatch
-from shared.rebalancing import REBALANCE
-from shared.spec_parts import PlacementSpec
+from shared.journals.rebalancing import REBALANCE
+from shared.parts.rebalance_settings import RebalanceMode, RebalancePatch
+from shared.parts.spec_parts import PlacementSpec
 from tests.sim.bench import Bench
 from tests.sim.cluster import ADMIN
 from tests.sim.faults.processes import start_agent

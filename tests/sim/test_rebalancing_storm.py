@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from shared.rebalancing import MoveState, RebalanceJournal
+from shared.journals.rebalancing import MoveState, RebalanceJournal
 from tests.sim.losses import LossSettings
 from tests.sim.planted import REBALANCES
 from tests.sim.rebalances import Rebalances

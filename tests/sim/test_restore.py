@@ -17,6 +17,8 @@ from controlplane.services.events import list_events
 from controlplane.services.schemas.requests import EventQuery, MigrateOrder, NewVm
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm, get_vm
+from shared.derived.states import VmAction, vm_phase
+from shared.derived.vm_properties import attempt_generation, condition
 from shared.errors import StaleTerm
 from shared.model import (
     SCHEMA_LEVEL,
@@ -29,10 +31,8 @@ from shared.model import (
     VmPhase,
     VmSpec,
 )
-from shared.spec_parts import MigrationSpec
-from shared.states import VmAction, vm_phase
+from shared.parts.spec_parts import MigrationSpec
 from shared.version import VERSION, release_of
-from shared.vm_properties import attempt_generation, condition
 from tests import previous_release
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster

@@ -14,8 +14,8 @@ from typing import Any, TypeVar
 import pytest
 from msgspec.structs import replace
 
+from shared.derived.states import vm_phase
 from shared.model import Vm, VmPhase
-from shared.states import vm_phase
 from tests.sim.bench import Bench
 from tests.sim.books import audit, before_midnight
 from tests.sim.cluster import ClusterSettings, SimCluster

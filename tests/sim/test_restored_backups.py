@@ -17,9 +17,9 @@ from controlplane.features.backups.services.verification import verify_backup
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import act_on_vm, create_vm
-from shared.backups import BackupSeries
+from shared.derived.states import VmAction, vm_phase
 from shared.model import BootSpec, DiskSpec, OperationState, Vm, VmPhase, VmSpec
-from shared.states import VmAction, vm_phase
+from shared.records.backups import BackupSeries
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.kept_backups import contents, keep_backup, write
 

@@ -15,8 +15,8 @@ import pytest
 from controlplane.features.imports.commands.status import BACK, COPY, START
 from controlplane.sagas.context import Step
 from controlplane.sagas.workflows import SAGAS
+from shared.journals.selftests import SELFTEST
 from shared.model import OperationState
-from shared.selftests import SELFTEST
 from tests.sim.saga_world import (
     INJECTED,
     SETUPS,

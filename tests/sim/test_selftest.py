@@ -21,11 +21,11 @@ from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder
 from controlplane.services.schemas.views import OperationView
-from shared.backups import BackupSeries
 from shared.errors import StateConflict
-from shared.images import Image
+from shared.journals.selftests import CheckKind, CheckState, SelftestCase, SelftestCheck
 from shared.model import OperationState
-from shared.selftests import CheckKind, CheckState, SelftestCase, SelftestCheck
+from shared.records.backups import BackupSeries
+from shared.records.images import Image
 from tests.sim.backups import add_vault
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.node import SHARED_POOL

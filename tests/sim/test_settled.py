@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from shared.migration import DrainJournal, VmLeft
+from shared.derived.vm_properties import LOCATED
+from shared.journals.migration import DrainJournal, VmLeft
 from shared.model import Condition
-from shared.node_power import as_off
-from shared.vm_properties import LOCATED
+from shared.parts.node_power import as_off
 from tests.sim.invariants import Found, everything_settles
 from tests.sim.test_invariants import MOVING, NODE, NOW, OPERATION, commit
 from tests.sim.test_invariants_at_rest import settled

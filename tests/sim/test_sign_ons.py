@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.features.sign_on.breaker import PAUSE_S
 from shared.errors import NovacronError, ProviderFailed, SignOnRefused
-from shared.identity import User
+from shared.records.identity import User
 from tests.sim.bench import Bench
 from tests.sim.company import JOINS, PROGRAM, STAYS, WRONG_PASSWORD, Company, Held
 from tests.sim.faults.healing import heal

@@ -25,11 +25,11 @@ from controlplane.services.schemas.requests import (
 from controlplane.services.vm.disks import grow_disk, remove_disk, revert_vm, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm, delete_vm
+from shared.derived.states import VmAction
 from shared.errors import QuotaExceeded
 from shared.model import DEFAULT_TENANT, BootSpec, DiskSpec, Node, OperationState, VmSpec
-from shared.quota_limits import Quota
-from shared.standbys import StandbySeries
-from shared.states import VmAction
+from shared.parts.quota_limits import Quota
+from shared.records.standbys import StandbySeries
 from tests.sim.bench import ADMIN
 from tests.sim.client import use, write
 from tests.sim.node import SHARED_POOL

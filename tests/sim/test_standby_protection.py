@@ -17,11 +17,11 @@ from controlplane.services.vm.disks import remove_disk, revert_vm, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm, plan_migration
 from controlplane.services.vm.vms import act_on_vm, create_vm
 from controlplane.services.vm.volumes import AttachOrder, attach_volume
-from shared.attachments import PoolFile
+from shared.derived.states import VmAction
 from shared.errors import StateConflict
-from shared.identity import Tenant
 from shared.model import BootSpec, DiskSpec, Power, VmSpec
-from shared.states import VmAction
+from shared.parts.attachments import PoolFile
+from shared.records.identity import Tenant
 from tests.sim.bench import ADMIN
 from tests.sim.images import add_image, from_image
 from tests.sim.node import SHARED_POOL

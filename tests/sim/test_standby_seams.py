@@ -18,10 +18,10 @@ from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.disks import take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.volumes import AttachOrder, attach_volume
+from shared.derived.vm_properties import switches_pool
 from shared.errors import StateConflict
+from shared.messages.standby_orders import KeepCopies, StandbyWork
 from shared.model import DiskSpec, Power
-from shared.standby_orders import KeepCopies, StandbyWork
-from shared.vm_properties import switches_pool
 from tests.sim.bench import ADMIN
 from tests.sim.disaster import Disaster
 from tests.sim.node import SHARED_POOL, SimNode

@@ -24,13 +24,13 @@ from controlplane.services.vm.volumes import (
     change_volume,
     create_volume,
 )
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import PLACED, condition
 from shared.errors import StateConflict
 from shared.model import DiskSpec, OperationState
-from shared.node_power import NodeLoss
-from shared.spec_parts import HaSpec
-from shared.standbys import INTERVALS_MAX
-from shared.states import VmAction
-from shared.vm_properties import PLACED, condition
+from shared.parts.node_power import NodeLoss
+from shared.parts.spec_parts import HaSpec
+from shared.records.standbys import INTERVALS_MAX
 from tests.sim.bench import ADMIN
 from tests.sim.node import SHARED_POOL
 from tests.sim.replay import DeleteAsked

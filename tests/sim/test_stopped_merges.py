@@ -13,11 +13,11 @@ from controlplane.services.schemas.requests import NewSnapshot
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disks import delete_snapshot, revert_vm, take_snapshot
 from controlplane.services.vm.vms import act_on_vm
+from shared.derived.states import VmAction
+from shared.derived.unpinned_vms import is_proven_stopped
+from shared.derived.vm_properties import all_files
 from shared.errors import HypervisorError
-from shared.free_vms import is_proven_stopped
 from shared.model import DiskSpec
-from shared.states import VmAction
-from shared.vm_properties import all_files
 from tests.sim.bench import ADMIN
 from tests.sim.node import SHARED_POOL
 from tests.sim.standby_bench import LOCAL, StandbyBench, run

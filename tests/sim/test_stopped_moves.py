@@ -26,12 +26,12 @@ from controlplane.services.vm.volumes import (
     attach_volume,
     create_volume,
 )
-from shared.attachments import PoolFile
+from shared.derived.states import VmAction, vm_phase
+from shared.derived.vm_properties import written_files
 from shared.errors import StateConflict, UpgradeUnfinished
 from shared.model import BootSpec, ObservedPower, OperationState, Power, VmPhase, VmSpec
-from shared.spec_parts import Firmware
-from shared.states import VmAction, vm_phase
-from shared.vm_properties import written_files
+from shared.parts.attachments import PoolFile
+from shared.parts.spec_parts import Firmware
 from tests.sim import standby_bench
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster

@@ -9,11 +9,11 @@ import pytest
 from agent.hypervisor.ovn_faults import OvnFault
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import act_on_vm
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import PLACED, condition
 from shared.errors import SwitchUnavailable
 from shared.model import DiskSpec, NicSpec, ObservedPower, OperationState
-from shared.spec_parts import HaSpec
-from shared.states import VmAction
-from shared.vm_properties import PLACED, condition
+from shared.parts.spec_parts import HaSpec
 from tests.sim.bench import ADMIN
 from tests.sim.overlay_bench import OverlayBench, run
 

@@ -11,7 +11,7 @@ from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.services.schemas.requests import MigrateOrder
 from controlplane.services.vm.migrations import migrate_vm
 from shared.model import OperationState
-from shared.tracing import bound
+from shared.runtime.tracing import bound
 from tests.log_lines import LogLines, collected
 from tests.sim.cluster import ADMIN
 from tests.sim.process import current

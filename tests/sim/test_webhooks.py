@@ -16,7 +16,7 @@ from controlplane.reconcilers.cluster.history import KEPT_IN_ETCD
 from controlplane.store.history import History
 from shared.errors import NovacronError
 from shared.model import DEFAULT_TENANT, SCHEMA_LEVEL
-from shared.webhooks import Backlog, DeadLetters, Positions, Webhook
+from shared.records.webhooks import Backlog, DeadLetters, Positions, Webhook
 from tests.sim.bench import Bench
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.disaster import Disaster

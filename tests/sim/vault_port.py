@@ -7,10 +7,10 @@ from typing import Any, cast
 
 from controlplane.features.backups.simulated import SimulatedVaults
 from controlplane.ports.vaults import CALL_LIMIT_S
-from shared.backups import Vault
-from shared.codec import pack, unpack
 from shared.errors import Unavailable
-from shared.vault import VaultAnswer, VaultRequest
+from shared.messages.vault import VaultAnswer, VaultRequest
+from shared.records.backups import Vault
+from shared.runtime.codec import pack, unpack
 from tests.sim.network import Lost, Network
 from tests.sim.process import Process
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator
 
 from controlplane.images.source_url import SourceUrl
 from shared.errors import SourceFailed
-from shared.units import KIB
+from shared.text.units import KIB
 
 PIECE_BYTES = 256 * KIB
 # Of one piece, at 25 MB/s.

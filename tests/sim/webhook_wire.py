@@ -14,7 +14,7 @@ from typing import Any
 from msgspec import Struct
 
 from controlplane.features.webhooks.port import Hosts, NotTaken, WebhookLine
-from shared.webhooks import GAP
+from shared.records.webhooks import GAP
 from tests.sim.process import Process, current
 from tests.sim.virtual_loop import true_time_s
 

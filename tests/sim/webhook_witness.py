@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from typing import Any
 
-from shared.history_entries import Event
-from shared.webhooks import Backlog, DeadLetters, Missed, Positions, Webhook
+from shared.records.history_entries import Event
+from shared.records.webhooks import Backlog, DeadLetters, Missed, Positions, Webhook
 from tests.sim.clocks import RATES
 from tests.sim.invariants import Violation
 from tests.sim.replay import Committed, SimEvent

@@ -11,6 +11,8 @@ import random
 
 from controlplane.commands.vm.migrations import MOVABLE_PHASES
 from controlplane.scheduler.moves import loss_blocker
+from shared.derived.states import VmAction, vm_phase
+from shared.derived.vm_properties import is_deleted
 from shared.model import (
     DEFAULT_TENANT,
     BootSpec,
@@ -21,10 +23,8 @@ from shared.model import (
     Vm,
     VmSpec,
 )
-from shared.node_power import ended_boot
-from shared.spec_parts import MigrationSpec
-from shared.states import VmAction, vm_phase
-from shared.vm_properties import is_deleted
+from shared.parts.node_power import ended_boot
+from shared.parts.spec_parts import MigrationSpec
 from tests.sim.client import Client
 from tests.sim.cluster import SimCluster
 from tests.sim.images import from_image

@@ -13,11 +13,11 @@ from controlplane.commands.resources.volumes import CreateVolume
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.telemetry.points import FIGURES, PEAKS, Points
 from controlplane.telemetry.vm_days import DAYS, QUARTER_MIN, QUARTERS_A_DAY, day_rows
-from shared.flavors import Flavor
-from shared.ledger import ONE_DAY, days_from, seconds_of
+from shared.messages.vm_day_rows import GatheredRows
 from shared.model import BootSpec, DiskSpec, Power, Vm, VmSpec
-from shared.vm_day_rows import GatheredRows
-from shared.volumes import Volume
+from shared.records.flavors import Flavor
+from shared.records.ledger import ONE_DAY, days_from, seconds_of
+from shared.records.volumes import Volume
 from tests.unit.api_world import BORN, SYSTEM, World
 from tests.unit.ledger_days import GivenLedger, whole_day
 

@@ -21,9 +21,9 @@ from agent.simulated.restores import SimulatedExports
 from agent.storage.image_fetch import ImagePorts
 from agent.storage.image_state import MemoryDownloadStates
 from shared.errors import Disconnected, HypervisorError, HypervisorUnavailable
-from shared.executor import inline
+from shared.messages.protocol import ImageProgress, MigrationProgress, VmReport
 from shared.model import ObservedPower
-from shared.protocol import ImageProgress, MigrationProgress, VmReport
+from shared.runtime.executor import inline
 from tests.image_replicas import Replicas, StoredImage
 from tests.unit.core_world import BORN, desired
 

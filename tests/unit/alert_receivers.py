@@ -20,9 +20,9 @@ from msgspec import Struct
 
 from controlplane.features.alerts.messages import Message
 from controlplane.pki import issue, make_authority, new_key
-from shared.alerts import AlertRoute
-from shared.clock import SystemClock
-from shared.tls import Identity, ProcessRole
+from shared.records.alerts import AlertRoute
+from shared.runtime.clock import SystemClock
+from shared.transport.tls import Identity, ProcessRole
 
 LOOPBACK = "127.0.0.1"
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Coroutine[Any, Any, None]]

@@ -33,10 +33,10 @@ from controlplane.pki import make_authority, new_key
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.services.console_tickets import ConsoleTickets
 from controlplane.services.context import Consoles, Context, Leadership
-from controlplane.services.kept_snapshot import Snapshots
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.passwords import Passwords
 from controlplane.services.refusals import Refusals
+from controlplane.services.snapshot_cache import Snapshots
 from controlplane.sessions.console_streams import ConsoleStreams
 from controlplane.state import ClusterState
 from controlplane.store import keys
@@ -48,19 +48,19 @@ from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.windows import Windows
 from controlplane.tokens import Token, digest
-from shared.audit import ChainEnd
-from shared.clock import SystemClock
-from shared.cluster_settings import RequestLimits
-from shared.codec import pack
-from shared.coordination import Applied, Replica
 from shared.errors import NodeUnreachable
-from shared.executor import inline
-from shared.foreign_domains import ForeignDomain, ForeignDomains
-from shared.guests import GuestAnswer, GuestFacts
-from shared.ids import IdSource
-from shared.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
+from shared.messages.foreign_domains import ForeignDomain, ForeignDomains
+from shared.messages.protocol import Query, QueryKind, VmReport
 from shared.model import ApiKey, Cluster, NodeState, ObservedPower
-from shared.protocol import Query, QueryKind, VmReport
+from shared.parts.audit import ChainEnd
+from shared.parts.cluster_settings import RequestLimits
+from shared.parts.guests import GuestAnswer, GuestFacts
+from shared.parts.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
+from shared.records.coordination import Applied, Replica
+from shared.runtime.clock import SystemClock
+from shared.runtime.codec import pack
+from shared.runtime.executor import inline
+from shared.runtime.ids import IdSource
 from shared.version import VERSION
 from tests.sign_on.own_provider import OwnProvider
 from tests.sim.image_disk import ImageDisk

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 
 from controlplane.features.backups.simulated import SimulatedVaults
-from shared.backups import ArchivedVm, BackupSeries, BackupTarget, Vault, series_id
+from shared.messages.vault import SaveDisks, WorkState
 from shared.model import Vm
-from shared.vault import SaveDisks, WorkState
+from shared.records.backups import ArchivedVm, BackupSeries, BackupTarget, Vault, series_id
 from tests.unit.core_world import BORN
 
 VAULT = Vault(id="vault-1", name="cellar", created_at=BORN, address="192.0.2.9:8446")

@@ -7,7 +7,7 @@ from typing import Any
 from msgspec import Struct
 
 from controlplane.api.route import BASE, Route
-from shared.identity import WHOLE_CLUSTER, Role
+from shared.records.identity import WHOLE_CLUSTER, Role
 from tests.sign_on.own_provider import ISSUER
 from tests.unit.api_world import new_vm
 from tests.unit.import_samples import URL

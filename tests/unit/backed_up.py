@@ -10,10 +10,10 @@ from controlplane.cluster_backup.take import take
 from controlplane.store import keys
 from controlplane.store.history import History
 from controlplane.store.port import CommitGuard, Committed, Put
-from shared.codec import pack
-from shared.coordination import Applied
-from shared.history_entries import HistoryEntry
 from shared.model import Cluster, Record
+from shared.records.coordination import Applied
+from shared.records.history_entries import HistoryEntry
+from shared.runtime.codec import pack
 from tests.contract.store_worlds import World, model_world
 from tests.unit.core_world import BORN, CELL, CoreWorld
 

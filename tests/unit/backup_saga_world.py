@@ -7,14 +7,14 @@ from typing import Any
 from controlplane.features.backups.commands.backups import RequestBackup
 from controlplane.features.backups.sagas.backup import BACKING_UP
 from controlplane.features.backups.simulated import SimulatedLink, SimulatedVault, SimulatedVaults
-from shared.backup_orders import BackupOrder, BackupWork, EndSending, SendDisks
-from shared.backups import Backup, BackupSeries, BackupTarget, Vault, series_id
-from shared.codec import pack, unpack
+from shared.derived.problems import problem, problem_of
 from shared.errors import NodeUnreachable, NovacronError
+from shared.messages.backup_orders import BackupOrder, BackupWork, EndSending, SendDisks
+from shared.messages.protocol import Query, QueryKind
+from shared.messages.vault import Stage
 from shared.model import DiskSpec, Operation
-from shared.problems import problem, problem_of
-from shared.protocol import Query, QueryKind
-from shared.vault import Stage
+from shared.records.backups import Backup, BackupSeries, BackupTarget, Vault, series_id
+from shared.runtime.codec import pack, unpack
 from tests.unit.core_world import BORN, USER
 from tests.unit.fence_world import FenceWorld
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from shared import backups, schedules
+from shared.parts import schedules
+from shared.records import backups
 from tests.unit.library_samples import AT
 
 BACKUP = backups.Backup(

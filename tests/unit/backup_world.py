@@ -6,10 +6,9 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from shared.backups import Vault
 from shared.errors import Unavailable
-from shared.source_calls import ListVms, VmsFound
-from shared.vault import (
+from shared.messages.source_calls import ListVms, VmsFound
+from shared.messages.vault import (
     Accepted,
     AdoptTarget,
     FoundSeries,
@@ -19,6 +18,7 @@ from shared.vault import (
     VaultAnswer,
     VaultRequest,
 )
+from shared.records.backups import Vault
 from tests.unit.api_world import BORN, World
 from tests.unit.import_samples import FOUND
 

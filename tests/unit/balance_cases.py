@@ -14,10 +14,10 @@ from controlplane.scheduler.headroom import Losses
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import build_snapshot
-from shared.busy_moments import MOMENTS, BusyMoments
-from shared.migration import MigrationClaim, MigrationStage
+from shared.derived.busy_moments import MOMENTS, BusyMoments
+from shared.journals.migration import MigrationClaim, MigrationStage
+from shared.journals.rebalancing import PlannedMove, RebalanceOrder
 from shared.model import Node, Vm
-from shared.rebalancing import PlannedMove, RebalanceOrder
 from tests.unit.cluster_text import EPOCH
 
 NOW = EPOCH + timedelta(days=30)

@@ -15,14 +15,14 @@ from controlplane.features.rebalance.reconcilers.advice import AdviseRebalancing
 from controlplane.features.rebalance.reconcilers.automatic import RebalanceAutomatically
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.scheduler.request import SchedulerSettings
-from controlplane.services.kept_snapshot import EveryNode
-from shared.busy_moments import MOMENTS, BusyMoments
-from shared.inventory import MigrationFacts
+from controlplane.services.snapshot_cache import EveryNode
+from shared.derived.busy_moments import MOMENTS, BusyMoments
+from shared.derived.problems import problem
+from shared.derived.states import OperationEvent
+from shared.journals.rebalancing import RebalanceJournal, RebalanceOrder
 from shared.model import Cluster, Node, Operation, Vm
-from shared.problems import problem
-from shared.rebalance_settings import RebalancePatch
-from shared.rebalancing import RebalanceJournal, RebalanceOrder
-from shared.states import OperationEvent
+from shared.parts.inventory import MigrationFacts
+from shared.parts.rebalance_settings import RebalancePatch
 from tests.running_vms import running_vm
 from tests.unit.api_world import BORN, SYSTEM, SteppedClock, World
 from tests.unit.term_parts import term_parts

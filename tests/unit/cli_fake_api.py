@@ -24,7 +24,7 @@ from msgspec import Struct
 from controlplane.cell_files import CellFiles
 from controlplane.cli.core.terminal import Terminal
 from controlplane.cli.main import run
-from shared.clock import SystemClock
+from shared.runtime.clock import SystemClock
 
 NOW = datetime(2026, 11, 20, 12, 0, tzinfo=UTC)
 

@@ -29,16 +29,7 @@ from typing import cast
 
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
-from shared.inventory import (
-    CpuFacts,
-    DeviceFacts,
-    HugePageFacts,
-    Inventory,
-    MigrationFacts,
-    PoolFacts,
-    VersionFacts,
-)
-from shared.migration import Leftover, MigrationClaim, MigrationStage
+from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import (
     Attempt,
     AttemptState,
@@ -52,11 +43,20 @@ from shared.model import (
     VmSpec,
     VmStatus,
 )
-from shared.node_faults import NodeFault, NodeFaultKind
-from shared.node_rules import LabelOperator, NodeRule
-from shared.placement_policies import PlacementPolicy
-from shared.spec_parts import DeviceSpec, GroupRule, HugePages, PlacementSpec
-from shared.taints import Taint, TaintEffect, Toleration
+from shared.parts.inventory import (
+    CpuFacts,
+    DeviceFacts,
+    HugePageFacts,
+    Inventory,
+    MigrationFacts,
+    PoolFacts,
+    VersionFacts,
+)
+from shared.parts.node_faults import NodeFault, NodeFaultKind
+from shared.parts.node_rules import LabelOperator, NodeRule
+from shared.parts.placement_policies import PlacementPolicy
+from shared.parts.spec_parts import DeviceSpec, GroupRule, HugePages, PlacementSpec
+from shared.parts.taints import Taint, TaintEffect, Toleration
 
 EPOCH = datetime(2026, 1, 1, tzinfo=UTC)
 Options = dict[str, str]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from controlplane.sessions.peer_messages import RedeemTicket, TicketRedeemed
-from shared.consoles import (
+from shared.messages.consoles import (
     ConsoleData,
     ConsoleHello,
     ConsoleKind,

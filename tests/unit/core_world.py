@@ -12,16 +12,16 @@ from controlplane.commands.vm.attempts import BindVm, ObserveVm, PermitStart
 from controlplane.commands.vm.vms import ActOnVm, CreateVm
 from controlplane.state import ClusterState
 from controlplane.store.applier import take_writes
-from shared.audit import ChainEnd
+from shared.derived.states import VmAction
 from shared.errors import NovacronError
-from shared.history_entries import Event, FinishedOperation
-from shared.ids import IdSource
-from shared.images import Image, ImageFormat, ImageState
-from shared.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
+from shared.messages.protocol import Desired, Intent, VmReport
 from shared.model import BootSpec, Node, NodeState, ObservedPower, Operation, Term, Vm, VmSpec
-from shared.protocol import Desired, Intent, VmReport
-from shared.states import VmAction
-from shared.units import GIB
+from shared.parts.audit import ChainEnd
+from shared.parts.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
+from shared.records.history_entries import Event, FinishedOperation
+from shared.records.images import Image, ImageFormat, ImageState
+from shared.runtime.ids import IdSource
+from shared.text.units import GIB
 from shared.version import VERSION
 
 R = TypeVar("R")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shared.disk_moves import DiskMove, MovedFile
+from shared.parts.disk_moves import DiskMove, MovedFile
 
 DISK_MOVE = DiskMove(
     operation="op-1",

@@ -25,15 +25,15 @@ from controlplane.sagas.fence_facts import SilentNodes
 from controlplane.sagas.workflows import SAGAS
 from controlplane.store.applier import take_writes
 from controlplane.store.port import MemberStatus
-from shared.codec import pack
-from shared.coordination import Replica
 from shared.errors import LeadershipLost, NodeUnreachable, NovacronError
-from shared.executor import inline
-from shared.fencing import FenceJournal, Reached, RelayProbed
-from shared.inventory import MigrationFacts
+from shared.journals.fencing import FenceJournal, Reached, RelayProbed
+from shared.messages.protocol import Query, QueryKind
 from shared.model import Node, NodeState, Operation, Term
-from shared.node_power import NodePower, PowerDevice
-from shared.protocol import Query, QueryKind
+from shared.parts.inventory import MigrationFacts
+from shared.parts.node_power import NodePower, PowerDevice
+from shared.records.coordination import Replica
+from shared.runtime.codec import pack
+from shared.runtime.executor import inline
 from shared.version import VERSION
 from tests.unit.core_world import BORN, INVENTORY, LEADER, USER, CoreWorld
 from tests.unit.power_samples import heard

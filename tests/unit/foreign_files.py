@@ -14,9 +14,9 @@ from typing import Any
 
 import msgspec
 
-from shared.source_vms import FoundVm
-from shared.units import MIB
-from vault.visitor.formats.described import Described, Image
+from shared.messages.source_vms import FoundVm
+from shared.text.units import MIB
+from vault.importer.formats.described import Described, Image
 
 MAC = "00:50:56:8a:12:34"
 UUID = "421f245c-7fa8-60fa-6af6-a46351ced0eb"

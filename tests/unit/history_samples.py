@@ -7,10 +7,12 @@ from datetime import timedelta
 from msgspec import Struct
 
 from controlplane.sessions import peer_messages
-from shared import coordination, ledger, migration, model, webhooks
-from shared.audit import ChainEnd, FieldChange
-from shared.history_entries import AuditRecord, Event, FinishedOperation
-from shared.ledger_head import LedgerHead
+from shared import model
+from shared.journals import migration
+from shared.parts.audit import ChainEnd, FieldChange
+from shared.records import coordination, ledger, webhooks
+from shared.records.history_entries import AuditRecord, Event, FinishedOperation
+from shared.records.ledger_head import LedgerHead
 from tests.unit.library_samples import AT, PROBLEM, TRACE
 
 VM_ID = "vm-k3f9q2000000000000000000aa"

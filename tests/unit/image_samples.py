@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shared import images
+from shared.records import images
 from tests.unit.library_samples import AT, PROBLEM
 
 IMAGES = (

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from shared.hardware import DiskBus, NicModel
-from shared.import_sources import DiskToCopy
-from shared.import_work import Hold, OldSelf
-from shared.imports import AddedNic, Blueprint, Choices, Import, ImportSource, Runs
+from shared.journals.imports import Hold, OldSelf
+from shared.messages.source_vms import FoundDisk, FoundNic, FoundVm
 from shared.model import DiskSpec, NicSpec, VmSpec
-from shared.source_vms import FoundDisk, FoundNic, FoundVm
-from shared.spec_parts import Firmware
-from shared.units import GIB
+from shared.parts.hardware import DiskBus, NicModel
+from shared.parts.import_sources import DiskToCopy
+from shared.parts.spec_parts import Firmware
+from shared.records.imports import AddedNic, Blueprint, Choices, Import, ImportSource, Runs
+from shared.text.units import GIB
 from tests.unit.standby_samples import AT
 
 URL = "proxmox://root@pve1"

@@ -14,9 +14,9 @@ from controlplane.features.backups.commands.restores import at_node
 from controlplane.features.backups.simulated_sources import SimulatedSource
 from controlplane.features.imports.commands.copies import add_copy
 from controlplane.features.imports.commands.starts import hand_over
-from shared.backups import Backup, BackupMode
-from shared.imports import Import
 from shared.model import Operation, Vm
+from shared.records.backups import Backup, BackupMode
+from shared.records.imports import Import
 from tests.unit.api_world import BORN, SYSTEM, World
 from tests.unit.archived import TARGET, VAULT
 from tests.unit.import_samples import COPIED, FOUND, SOURCE, URL

@@ -11,11 +11,11 @@ from controlplane.state import ClusterState
 from controlplane.store import keys
 from controlplane.store.informer import Informer
 from controlplane.store.port import CommitGuard, KeyValue, Listing, Put, Store, WatchBatch, Write
-from shared.codec import pack
-from shared.coordination import Replica
 from shared.errors import StoreUnavailable
-from shared.history_entries import Event
 from shared.model import ApiKey, Cluster
+from shared.records.coordination import Replica
+from shared.records.history_entries import Event
+from shared.runtime.codec import pack
 from tests.contract.store_worlds import ModelCluster, World, model_world
 from tests.unit.core_world import BORN
 

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.features.standbys.commands.standbys import CreateStandby
+from shared.journals.standby_starts import Salvage, SalvagedOn, StandbyStart
 from shared.model import DEFAULT_TENANT, NodeState, Record, Vm
-from shared.standby_starts import Salvage, SalvagedOn, StandbyStart
-from shared.standbys import Standby, StandbyCopy, StandbyDisk, StandbySeries
-from shared.volumes import Volume
+from shared.records.standbys import Standby, StandbyCopy, StandbyDisk, StandbySeries
+from shared.records.volumes import Volume
 from tests.unit.api_world import SYSTEM, World
 
 

@@ -3,7 +3,7 @@
 from datetime import date
 
 from controlplane.ports.ledger import NoLedger
-from shared.ledger import DAY_S, Day, Holding, Line, Room, moment_of, start_of
+from shared.records.ledger import DAY_S, Day, Holding, Line, Room, moment_of, start_of
 
 
 def whole_day(day: date, *holdings: Holding, runs: bool = True, room: Room = ()) -> Day:

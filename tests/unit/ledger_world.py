@@ -15,11 +15,11 @@ from controlplane.features.ledger.times import LedgerTimes
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.store.history import History
+from shared.derived.states import VmAction
 from shared.errors import Unavailable
-from shared.executor import inline
-from shared.ledger import seconds_of
 from shared.model import Cluster, NodeState, ObservedPower
-from shared.states import VmAction
+from shared.records.ledger import seconds_of
+from shared.runtime.executor import inline
 from tests.unit.core_world import BORN, CELL, LEADER, CoreWorld
 
 HOUR = 3600

@@ -7,27 +7,14 @@ from typing import Any
 
 from msgspec import Struct
 
-from shared import (
-    admission,
-    alerts,
-    cloud_init,
-    event_sinks,
-    flavors,
-    identity,
-    networks,
-    node_power,
-    placement_rules,
-    price_lists,
-    spec_parts,
-    spec_patch,
-    templates,
-    volumes,
-    webhooks,
-)
-from shared.adoption import Adoption, AdoptionStage
-from shared.attachments import PoolFile
-from shared.balancer_status import BalancerStatus, RebalanceAdvice
-from shared.cluster_settings import (
+from shared.errors import FieldError
+from shared.messages.protocol import FilesKept, FilesToDelete
+from shared.model import ApiKey, Cluster, Problem
+from shared.parts import node_power, spec_parts
+from shared.parts.adoption import Adoption, AdoptionStage
+from shared.parts.attachments import PoolFile
+from shared.parts.balancer_status import BalancerStatus, RebalanceAdvice
+from shared.parts.cluster_settings import (
     AuditSettings,
     BackupSlots,
     ForecastSettings,
@@ -40,20 +27,32 @@ from shared.cluster_settings import (
     SignOnSettings,
     WebhookSettings,
 )
-from shared.cpu_models import CpuSettings
-from shared.errors import FieldError
-from shared.model import ApiKey, Cluster, Problem
-from shared.node_faults import NodeFault, NodeFaultKind, ReportedFault
-from shared.ovn import OvnNetwork, OvnService, OvnState
-from shared.placement_policies import PlacementPolicy, SpareNodes
-from shared.protocol import FilesKept, FilesToDelete
-from shared.quota_limits import Quota
-from shared.rebalance_settings import RebalanceMode, RebalanceSettings, Relief
-from shared.recommendations import Dismissal, Dismissals
-from shared.restores import Restored
-from shared.schedules import Weekday
-from shared.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
-from shared.taints import Taint, TaintEffect
+from shared.parts.cpu_models import CpuSettings
+from shared.parts.node_faults import NodeFault, NodeFaultKind, ReportedFault
+from shared.parts.ovn import OvnNetwork, OvnService, OvnState
+from shared.parts.placement_policies import PlacementPolicy, SpareNodes
+from shared.parts.quota_limits import Quota
+from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings, Relief
+from shared.parts.restores import Restored
+from shared.parts.schedules import Weekday
+from shared.parts.taints import Taint, TaintEffect
+from shared.records import (
+    admission,
+    alerts,
+    cloud_init,
+    event_sinks,
+    flavors,
+    identity,
+    networks,
+    placement_rules,
+    price_lists,
+    spec_patch,
+    templates,
+    volumes,
+    webhooks,
+)
+from shared.records.recommendations import Dismissal, Dismissals
+from shared.records.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
 from tests.unit.import_samples import IMPORTS
 from tests.unit.standby_samples import SALVAGE, STANDBYS
 

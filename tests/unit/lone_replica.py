@@ -8,9 +8,9 @@ from controlplane.sessions.peer_tickets import PeerTickets
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.point_files import PointMemory
 from controlplane.telemetry.windows import Windows
-from shared.clock import Clock, SystemClock
 from shared.errors import Disconnected
-from shared.executor import inline
+from shared.runtime.clock import Clock, SystemClock
+from shared.runtime.executor import inline
 
 
 async def nobody_answers(address: str, request: PeerRequest, limit_s: float) -> PeerAnswer:

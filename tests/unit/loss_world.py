@@ -9,9 +9,9 @@ from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.vm.migrations import RecordCleanup
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.sessions.desired import desired_of
-from shared.inventory import PoolFacts
+from shared.messages.protocol import Desired
 from shared.model import DiskSpec, NodeState, Term
-from shared.protocol import Desired
+from shared.parts.inventory import PoolFacts
 from tests.unit.core_world import INVENTORY, LEADER, USER, CoreWorld
 
 ROOT = DiskSpec(name="root", size_gib=10)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from shared.derived.vm_properties import PLACED
 from shared.model import AttemptState, Condition, Node, NodeState, Vm
-from shared.node_power import NodeOff, OffProof
-from shared.vm_properties import PLACED
+from shared.parts.node_power import NodeOff, OffProof
 from tests.unit.cluster_text import EPOCH
 
 

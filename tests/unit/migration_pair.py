@@ -11,12 +11,10 @@ from msgspec.structs import replace
 
 from agent.hypervisor.port import DomainDefinition, MigrationParameters
 from agent.simulated.fabric import MigrationTimes, SimulatedFabric
-from shared.attachments import DiskOrigin, DiskState
+from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorUnavailable
-from shared.images import ImageOrder
-from shared.migration import EndState, MigrationStage
-from shared.model import DiskSpec, ObservedPower
-from shared.protocol import (
+from shared.journals.migration import EndState, MigrationStage
+from shared.messages.protocol import (
     Desired,
     Intent,
     MigrationOrder,
@@ -24,7 +22,9 @@ from shared.protocol import (
     MigrationRole,
     MigrationTarget,
 )
-from shared.vm_properties import volume_name
+from shared.model import DiskSpec, ObservedPower
+from shared.parts.attachments import DiskOrigin, DiskState
+from shared.records.images import ImageOrder
 from tests.unit.agent_world import VM, Node
 from tests.unit.core_world import desired, spec
 

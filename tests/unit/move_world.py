@@ -26,9 +26,9 @@ from controlplane.commands.vm.migrations import (
 )
 from controlplane.sagas.drain import DRAINING
 from controlplane.sagas.migrate import MIGRATION
-from shared.migration import MigrationClaim, MigrationStage
+from shared.derived.problems import problem
+from shared.journals.migration import MigrationClaim, MigrationStage
 from shared.model import ObservedPower, Operation
-from shared.problems import problem
 from tests.unit.core_world import USER, CoreWorld, no_check
 
 FAULT = problem("broken", "it broke")

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.transaction import Command
 from controlplane.commands.upgrade import HARDWARE_LEVEL
-from shared.attachments import BridgeFacts
-from shared.identity import Role, Tenant
 from shared.model import Vm
-from shared.networks import Network
+from shared.parts.attachments import BridgeFacts
+from shared.records.identity import Role, Tenant
+from shared.records.networks import Network
 from tests.unit.api_world import BORN, SYSTEM, Result, World, new_vm
 from tests.unit.tenant_world import OVN, make_user, token_of
 

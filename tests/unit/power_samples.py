@@ -8,7 +8,7 @@ from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.power.agents import identity
 from controlplane.power.passwords import with_password
 from shared.model import Node
-from shared.node_power import DeviceAnswer, NodePower, PowerDevice
+from shared.parts.node_power import DeviceAnswer, NodePower, PowerDevice
 from tests.unit.core_world import BORN
 
 RING = KeyRing([bytes(KEY_BYTES)])

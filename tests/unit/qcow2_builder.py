@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from typing import Any
 
-from shared.units import MIB
+from shared.text.units import MIB
 
 CLUSTER_BITS = 16
 CLUSTER = 1 << CLUSTER_BITS

@@ -24,9 +24,9 @@ from agent.relay.node import NodeRelays
 from agent.relay.port import RelayTarget
 from agent.relay.settings import RelaySettings
 from controlplane import pki
-from shared.durable_files import write_new
 from shared.relay.credentials import TlsFiles
-from shared.tls import Identity, ProcessRole
+from shared.runtime.durable_files import write_new
+from shared.transport.tls import Identity, ProcessRole
 from tests.lab.processes import ProcessKey, find_by_environment, send
 
 CELL = "k3f9q2"

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from shared import migration, model, protocol
+from shared import model
+from shared.journals import migration
+from shared.messages import protocol
 from tests.unit.history_samples import VM_ID
 
 SURVEY = protocol.Survey(

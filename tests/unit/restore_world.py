@@ -28,17 +28,18 @@ from controlplane.sagas.engine import SagaEngine
 from controlplane.sagas.workflows import SAGAS
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
-from shared.attachments import DiskState
-from shared.backup_orders import BackupOrder, BackupWork, EndFetching, FetchDisks, FollowDisks
-from shared.backups import Vault, series_id
-from shared.codec import pack, unpack
+from shared.derived.problems import problem
+from shared.derived.vm_properties import attempt_generation, written_files
 from shared.errors import LeadershipLost, NodeUnreachable, NovacronError
-from shared.executor import inline
-from shared.guests import GuestAnswer, GuestFacts
-from shared.model import DiskSpec, ObservedPower, Operation, Power, Problem, Vm
-from shared.problems import problem
-from shared.protocol import Query, QueryKind
-from shared.vault import (
+from shared.messages.backup_orders import (
+    BackupOrder,
+    BackupWork,
+    EndFetching,
+    FetchDisks,
+    FollowDisks,
+)
+from shared.messages.protocol import Query, QueryKind
+from shared.messages.vault import (
     OfferDisks,
     Stage,
     VaultAnswer,
@@ -46,7 +47,12 @@ from shared.vault import (
     VerifyBackup,
     WorkState,
 )
-from shared.vm_properties import attempt_generation, written_files
+from shared.model import DiskSpec, ObservedPower, Operation, Power, Problem, Vm
+from shared.parts.attachments import DiskState
+from shared.parts.guests import GuestAnswer, GuestFacts
+from shared.records.backups import Vault, series_id
+from shared.runtime.codec import pack, unpack
+from shared.runtime.executor import inline
 from tests.unit.archived import TARGET, VAULT, Blocks, archive
 from tests.unit.core_world import USER, CoreWorld
 from tests.unit.fence_world import LoopClock

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.recovery import SettleVm
 from controlplane.commands.vm.locate_vm import ReportedDomain
-from shared.migration import EndState
+from shared.derived.vm_properties import nodes_of
+from shared.journals.migration import EndState
+from shared.messages.protocol import Sighting
 from shared.model import Cluster, ObservedPower, Vm
-from shared.protocol import Sighting
-from shared.restores import Restored, Unproven
-from shared.vm_properties import nodes_of
+from shared.parts.restores import Restored, Unproven
 from tests.unit.core_world import BORN, CELL, LEADER, CoreWorld
 
 EPOCH = 1_800_000_000

@@ -21,30 +21,27 @@ from controlplane.sessions import peer_messages
 from controlplane.telemetry.progress import Progress, ProgressFrame
 from controlplane.telemetry.quarter_hours import QuarterTotal
 from controlplane.telemetry.windows import Rates, Series
-from shared import (
+from shared import model
+from shared.errors import FieldError
+from shared.journals import backups as backup_work
+from shared.journals import migration
+from shared.messages import protocol
+from shared.messages.samples import Sample
+from shared.parts import (
     attachments,
-    backup_work,
-    backups,
-    cloud_init,
-    coordination,
     failed_starts,
     guest_requests,
     guests,
-    images,
     inventory,
-    migration,
-    model,
     nic_places,
     ovn,
-    protocol,
     restores,
     spec_parts,
 )
-from shared.codec import pack
-from shared.errors import FieldError
-from shared.idempotency import IdempotencyRecord
-from shared.next_size import EarlierSize, NextSize, Postponed
-from shared.samples import Sample
+from shared.parts.next_size import EarlierSize, NextSize, Postponed
+from shared.records import backups, cloud_init, coordination, images
+from shared.records.idempotency import IdempotencyRecord
+from shared.runtime.codec import pack
 from shared.version import VERSION
 from tests.source_tree import ROOT
 from tests.unit.backup_samples import BACKUPS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 from controlplane.commands.identity.logins import ForgetLogins
-from shared.identity import User
+from shared.records.identity import User
 from tests.sign_on.own_provider import COMPANY
 from tests.unit.test_logins import API, PAGE, Logins
 

@@ -10,9 +10,9 @@ from controlplane.scheduler.policies import policy_of
 from controlplane.scheduler.reasons import PlacementContext, ReasonCode, context_of
 from controlplane.scheduler.request import PlacementRequest, memory_needed_mib
 from controlplane.scheduler.snapshot import DeviceView, NodeView, Snapshot
-from shared.placement_policies import PlacementPolicy
-from shared.spec_parts import GroupRule
-from shared.taints import TaintEffect
+from shared.parts.placement_policies import PlacementPolicy
+from shared.parts.spec_parts import GroupRule
+from shared.parts.taints import TaintEffect
 
 
 def place(snapshot: Snapshot, request: PlacementRequest) -> Placement:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from shared import hardware, model, node_power, node_rules, placement_policies, spec_parts, taints
+from shared import model
+from shared.parts import hardware, node_power, node_rules, placement_policies, spec_parts, taints
 
 SPEC = model.VmSpec(
     vcpus=2,

@@ -10,11 +10,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from agent.simulated.fabric import MigrationTimes, SimulatedFabric
-from shared.attachments import DiskState, PoolFile
-from shared.migration import MigrationStage
-from shared.model import DiskSpec
-from shared.protocol import Intent, MigrationOrder, MigrationRole
-from shared.standby_orders import (
+from shared.journals.migration import MigrationStage
+from shared.messages.protocol import Intent, MigrationOrder, MigrationRole
+from shared.messages.standby_orders import (
     CaptureDisks,
     ConfirmCopy,
     EndCapture,
@@ -23,8 +21,10 @@ from shared.standby_orders import (
     StandbyOrder,
     StandbyWork,
 )
-from shared.standbys import StandbyDisk, copy_file
-from shared.vault import Stage
+from shared.messages.vault import Stage
+from shared.model import DiskSpec
+from shared.parts.attachments import DiskState, PoolFile
+from shared.records.standbys import StandbyDisk, copy_file
 from tests.unit.agent_world import VM, Node
 from tests.unit.core_world import spec
 

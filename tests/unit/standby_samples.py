@@ -5,9 +5,9 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Any
 
-from shared.node_power import NodeLoss
-from shared.standby_starts import Salvage, SalvagedOn, StandbyStart
-from shared.standbys import Standby, StandbyCopy, StandbyDisk, StandbySeries
+from shared.journals.standby_starts import Salvage, SalvagedOn, StandbyStart
+from shared.parts.node_power import NodeLoss
+from shared.records.standbys import Standby, StandbyCopy, StandbyDisk, StandbySeries
 
 AT = datetime(2026, 3, 1, 12, 0, tzinfo=UTC)
 _DISKS = (StandbyDisk(name="root", pool="fast", size_gib=5, volume="volume-1"),)

@@ -42,16 +42,19 @@ from controlplane.sagas.migrate import MIGRATION
 from controlplane.services.context import ConsoleLine
 from controlplane.services.dry_run import dry_run
 from controlplane.tokens import Token, digest, parse_token
-from shared.admission import Admission
-from shared.alerts import Alert, AlertRoute, Severity, Silence
-from shared.attachments import VmSnapshot
-from shared.backups import BackupPlan
-from shared.cloud_init import SshKey
 from shared.errors import NodeUnreachable, StateConflict
-from shared.event_sinks import EventSink, SinkType
-from shared.flavors import Flavor
-from shared.foreign_domains import ForeignDomain
-from shared.identity import (
+from shared.journals.rebalancing import RebalanceOrder
+from shared.messages.foreign_domains import ForeignDomain
+from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower, VmSpec
+from shared.parts.attachments import VmSnapshot
+from shared.parts.ovn import OvnFacts
+from shared.records.admission import Admission
+from shared.records.alerts import Alert, AlertRoute, Severity, Silence
+from shared.records.backups import BackupPlan
+from shared.records.cloud_init import SshKey
+from shared.records.event_sinks import EventSink, SinkType
+from shared.records.flavors import Flavor
+from shared.records.identity import (
     WHOLE_CLUSTER,
     Preferences,
     ProviderLogin,
@@ -62,18 +65,15 @@ from shared.identity import (
     Trust,
     User,
 )
-from shared.images import ImageFormat
-from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower, VmSpec
-from shared.networks import Network
-from shared.ovn import OvnFacts
-from shared.placement_rules import PlacementRule
-from shared.price_lists import PriceList
-from shared.rebalancing import RebalanceOrder
-from shared.sign_on import GroupRole, IdentityProvider
-from shared.spec_patch import SpecParts
-from shared.standbys import Standby
-from shared.templates import Template
-from shared.webhooks import Position, Webhook
+from shared.records.images import ImageFormat
+from shared.records.networks import Network
+from shared.records.placement_rules import PlacementRule
+from shared.records.price_lists import PriceList
+from shared.records.sign_on import GroupRole, IdentityProvider
+from shared.records.spec_patch import SpecParts
+from shared.records.standbys import Standby
+from shared.records.templates import Template
+from shared.records.webhooks import Position, Webhook
 from tests.sign_on.own_provider import CLIENT_ID, ISSUER
 from tests.unit.api_world import BORN, SECRET, SYSTEM, World
 from tests.unit.archived import TARGET, VAULT, archive

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from controlplane.services.access_tokens import Claims, sign, verify
 from shared.errors import Unauthenticated
-from shared.identity import SigningKey
+from shared.records.identity import SigningKey
 
 CELL, KEY_ID = "abc123", "signing-key-1"
 NOW = datetime(2026, 11, 1, tzinfo=UTC)

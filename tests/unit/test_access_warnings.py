@@ -9,17 +9,17 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.identity.accounts import CreateAccount
-from controlplane.commands.identity.key_ends import ANNOUNCED_MAX, AnnounceKeyEnds
+from controlplane.commands.identity.key_expiry import ANNOUNCED_MAX, AnnounceKeyEnds
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.sign_on.reconcilers import CheckProviders
-from controlplane.reconcilers.identity.key_ends import WatchKeyEnds
+from controlplane.reconcilers.identity.key_expiry import WatchKeyEnds
 from controlplane.store.applier import Applier
 from controlplane.telemetry.health import HealthFigures, HealthSources
-from shared.history_entries import Event
-from shared.identity import WHOLE_CLUSTER, ProviderLogin, Role, ServiceAccount, Tenant, User
 from shared.model import ApiKey, Record
-from shared.sign_on import IdentityProvider
+from shared.records.history_entries import Event
+from shared.records.identity import WHOLE_CLUSTER, ProviderLogin, Role, ServiceAccount, Tenant, User
+from shared.records.sign_on import IdentityProvider
 from tests.sign_on.own_provider import ISSUER
 from tests.unit.api_world import BORN, SYSTEM, World
 from tests.unit.tenant_world import key_id_of, make_user, token_of

@@ -7,7 +7,7 @@ from typing import Any, cast
 import libvirt
 import pytest
 
-from agent.libvirt.active_merges import end_early, merge_down
+from agent.libvirt.disks.active_merges import end_early, merge_down
 from shared.errors import HypervisorError
 
 ACTIVE, COPY = (

@@ -8,9 +8,9 @@ import pytest
 
 from controlplane.commands.node.nodes import ReportInventory, SetNodeState
 from controlplane.commands.vm.attempts import ObserveVm
-from shared.identity import Role
+from shared.messages.protocol import VmReport
 from shared.model import DEFAULT_TENANT, NodeState, ObservedPower
-from shared.protocol import VmReport
+from shared.records.identity import Role
 from tests.unit.api_world import SYSTEM, World, inventory
 from tests.unit.tenant_world import make_user, token_of
 from tests.unit.test_commands_adoption import domain

@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.libvirt.foreign_xml import NodeResources, VolumeFacts, describe_xml
+from agent.libvirt.xml.foreign import NodeResources, VolumeFacts, describe_xml
 from agent.pci_devices import disk_controllers
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.features.backups.commands.backups import backup_blocker
-from shared.adoption_ties import data_ties
+from shared.derived.adoption_ties import data_ties
 from shared.model import DiskSpec
-from shared.units import GIB
+from shared.text.units import GIB
 from tests.unit.core_world import USER, CoreWorld
 from tests.unit.test_commands_adoption import managed
 from tests.unit.test_pci_devices import add_device

@@ -8,10 +8,10 @@ import pytest
 
 from agent.storage.disk_changes import REDEFINITION_SHOWN_S
 from agent.vm.reconciler import RESYNC_PERIOD_S
-from shared.attachments import DiskFiles, DiskState, PoolFile
 from shared.errors import HypervisorError
+from shared.messages.protocol import Intent
 from shared.model import BootSpec, DiskSpec, ObservedPower, VmSpec
-from shared.protocol import Intent
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from tests.unit.agent_world import VM, node
 from tests.unit.core_world import spec
 

@@ -18,13 +18,13 @@ from agent.hypervisor.disk_plan import WantedDisk
 from agent.simulated.driver import SimulatedDriver
 from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
 from agent.workqueue import WorkQueue
-from shared.attachments import DiskState, PoolFile
-from shared.backup_orders import BackupWork, EndSending, SendDisks
-from shared.codec import pack, unpack
 from shared.errors import HypervisorUnavailable, PoolAtWork, Unavailable
+from shared.messages.backup_orders import BackupWork, EndSending, SendDisks
+from shared.messages.protocol import Query, QueryKind
+from shared.messages.vault import Stage, VaultPlace
 from shared.model import DiskSpec, ObservedPower, VmSpec
-from shared.protocol import Query, QueryKind
-from shared.vault import Stage, VaultPlace
+from shared.parts.attachments import DiskState, PoolFile
+from shared.runtime.codec import pack, unpack
 from tests.contract.test_hypervisor import NAME, definition, run_guest
 from tests.unit.agent_world import Node
 

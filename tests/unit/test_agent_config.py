@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from agent.config import AgentConfig, DevicesConfig, HypervisorConfig, check_pools
-from shared.config import load_config
 from shared.errors import ConfigInvalid
+from shared.runtime.config import load_config
 
 
 def test_a_shared_pool_has_to_be_one_of_the_nodes() -> None:

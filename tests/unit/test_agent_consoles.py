@@ -7,10 +7,16 @@ import asyncio
 import pytest
 
 from agent.simulated.guest_agents import SimulatedGuestAgents
-from shared.codec import pack, unpack
-from shared.consoles import ConsoleData, ConsoleHello, ConsoleKind, ConsoleOrder, ConsoleOver
-from shared.guests import GuestAnswer, GuestFacts
-from shared.protocol import Answer, Query, QueryKind, VmReport
+from shared.messages.consoles import (
+    ConsoleData,
+    ConsoleHello,
+    ConsoleKind,
+    ConsoleOrder,
+    ConsoleOver,
+)
+from shared.messages.protocol import Answer, Query, QueryKind, VmReport
+from shared.parts.guests import GuestAnswer, GuestFacts
+from shared.runtime.codec import pack, unpack
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.core_world import desired
 from tests.unit.pipes import PipeEnd

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from agent.hypervisor.disk_plan import AttachedDisk
-from shared.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
+from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorError
+from shared.messages.protocol import Intent
 from shared.model import DiskSpec, ObservedPower
-from shared.protocol import Intent
-from shared.vm_properties import volume_name
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
 from tests.unit.agent_world import VM, node
 from tests.unit.core_world import BORN, desired, spec
 

@@ -13,8 +13,8 @@ import pytest
 
 from agent import doctor
 from agent.enrolment.identity_files import QEMU_TLS_FILES, Validity
-from shared.findings import Verdict
-from shared.virtualization import KVM, KvmCause, KvmFinding
+from shared.derived.findings import Verdict
+from shared.parts.virtualization import KVM, KvmCause, KvmFinding
 
 BORN = datetime(2026, 11, 1, tzinfo=UTC)
 VALIDITY = Validity(BORN, BORN + timedelta(days=7))

@@ -7,8 +7,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from agent.telemetry import prometheus
 from agent.telemetry.figures import AgentFigures, DomainFigures
 from agent.telemetry.prometheus import AgentExporter
+from shared.messages.samples import Sample
 from shared.model import ObservedPower
-from shared.samples import Sample
 
 AGENT = AgentFigures(
     version="0.1.0",

@@ -12,11 +12,11 @@ from agent.hypervisor.image_pool import KEPT_FREE_BYTES, PoolContent
 from agent.storage import image_state
 from agent.storage.image_cache import UNUSED_LIMIT_FULL_S, UNUSED_LIMIT_S
 from agent.storage.image_fetch import BLOCK_BYTES
-from shared.attachments import DiskOrigin
+from shared.derived.vm_properties import volume_name
+from shared.messages.protocol import Desired, Intent
 from shared.model import DiskSpec, ObservedPower, Problem
-from shared.protocol import Desired, Intent
-from shared.units import GIB
-from shared.vm_properties import volume_name
+from shared.parts.attachments import DiskOrigin
+from shared.text.units import GIB
 from tests.image_replicas import IMAGE, Replicas, StoredImage
 from tests.unit.agent_world import A_WHILE_S, VM, Node, node
 from tests.unit.core_world import desired, spec

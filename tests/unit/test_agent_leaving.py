@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from agent.relay.port import RelayTarget
-from shared.migration import EndState, MigrationStage
-from shared.protocol import Intent
+from shared.journals.migration import EndState, MigrationStage
+from shared.messages.protocol import Intent
 from tests.unit.agent_world import VM
 from tests.unit.migration_pair import (
     A_WHILE_S,

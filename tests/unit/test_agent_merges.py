@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import Merge
 from agent.storage.stopped_merges import RETRY_S, START_WAIT_S
-from shared.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
+from shared.derived.vm_properties import volume_name
 from shared.errors import DiskLocked, HypervisorError
+from shared.messages.protocol import Intent
 from shared.model import DiskSpec, ObservedPower
-from shared.protocol import Intent
-from shared.vm_properties import volume_name
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
 from tests.unit.agent_world import VM, Node, node
 from tests.unit.core_world import BORN, spec
 

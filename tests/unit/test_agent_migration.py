@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from agent.fence import Fence
 from agent.relay.port import RelayTarget
 from shared.errors import HypervisorError, Unavailable
-from shared.executor import inline
-from shared.migration import EndState, MigrationFigures, MigrationStage
+from shared.journals.migration import EndState, MigrationFigures, MigrationStage
+from shared.messages.protocol import Intent
 from shared.model import Term
-from shared.protocol import Intent
-from shared.units import MIB
+from shared.runtime.executor import inline
+from shared.text.units import MIB
 from tests.unit.agent_world import VM
 from tests.unit.migration_pair import (
     A_WHILE_S,

@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import AttachedDisk
 from agent.migration.migrations import MERGE_PATIENCE_S
-from shared.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
 from shared.errors import HypervisorError
-from shared.migration import EndState, MigrationStage
-from shared.protocol import FilesOffer
-from shared.units import GIB
+from shared.journals.migration import EndState, MigrationStage
+from shared.messages.protocol import FilesOffer
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
+from shared.text.units import GIB
 from tests.unit.agent_world import VM
 from tests.unit.core_world import BORN
 from tests.unit.migration_pair import (

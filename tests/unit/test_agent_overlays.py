@@ -15,13 +15,13 @@ from agent.hypervisor.ovn_faults import OvnFault
 from agent.simulated.facts import simulated_ovn
 from agent.simulated.node import SimulatedNodeState
 from agent.vm.workers import WORKERS
-from shared.attachments import Port
-from shared.cloud_init import Seed
 from shared.errors import SwitchUnavailable
-from shared.migration import MigrationStage
+from shared.journals.migration import MigrationStage
+from shared.messages.protocol import Intent, InventoryReport
 from shared.model import NicSpec, ObservedPower
-from shared.ovn import INTEGRATION_BRIDGE, OvnPort
-from shared.protocol import Intent, InventoryReport
+from shared.parts.attachments import Port
+from shared.parts.ovn import INTEGRATION_BRIDGE, OvnPort
+from shared.records.cloud_init import Seed
 from tests.unit.agent_world import A_WHILE_S, VM, node
 from tests.unit.core_world import desired, spec
 from tests.unit.migration_pair import DESTINATION, pair

@@ -10,13 +10,13 @@ import pytest
 from agent.definition import definition_of
 from agent.hypervisor.port import DomainDefinition
 from agent.vm.reconciler import RESUME_PERIOD_S
-from shared.attachments import PoolFile
+from shared.derived.problems import problem_of
+from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorError, PoolSilent
-from shared.guest_requests import GuestRequest, RequestKind
+from shared.messages.protocol import Desired, Intent
 from shared.model import BootSpec, DiskSpec, ObservedPower, Term
-from shared.problems import problem_of
-from shared.protocol import Desired, Intent
-from shared.vm_properties import volume_name
+from shared.parts.attachments import PoolFile
+from shared.parts.guest_requests import GuestRequest, RequestKind
 from tests.unit.agent_world import A_WHILE_S, VM, node
 from tests.unit.core_world import desired, spec
 

@@ -28,13 +28,9 @@ from agent.simulated.node import SimulatedNodeState
 from agent.simulated.restores import SimulatedExports
 from agent.storage.image_fetch import ImagePorts
 from agent.storage.image_state import MemoryDownloadStates
-from shared.codec import pack, unpack
+from shared.derived.problems import problem_of
 from shared.errors import Disconnected, NodeUnreachable
-from shared.executor import inline
-from shared.model import DiskSpec, ObservedPower, Term
-from shared.node_faults import NodeFaultKind
-from shared.problems import problem_of
-from shared.protocol import (
+from shared.messages.protocol import (
     Answer,
     DesiredTogether,
     DestinationCheck,
@@ -55,6 +51,10 @@ from shared.protocol import (
     VmReport,
     Welcome,
 )
+from shared.model import DiskSpec, ObservedPower, Term
+from shared.parts.node_faults import NodeFaultKind
+from shared.runtime.codec import pack, unpack
+from shared.runtime.executor import inline
 from tests.image_replicas import Replicas, StoredImage
 from tests.unit.agent_world import StillClock
 from tests.unit.core_world import desired, spec

@@ -26,10 +26,10 @@ from controlplane.sessions.agent_sessions import (
     AgentSessionSettings,
 )
 from controlplane.store.applier import Applier
+from shared.derived.problems import problem_of
+from shared.derived.states import VmAction
 from shared.errors import IllegalTransition, LeadershipLost, NodeUnreachable, Overloaded
-from shared.model import Cluster, NodeState, ObservedPower, Term
-from shared.problems import problem_of
-from shared.protocol import (
+from shared.messages.protocol import (
     PROTOCOL_LEVEL,
     Answer,
     Desired,
@@ -49,9 +49,9 @@ from shared.protocol import (
     VmReport,
     Welcome,
 )
-from shared.restores import Restored
-from shared.states import VmAction
-from shared.tls import Identity, ProcessRole
+from shared.model import Cluster, NodeState, ObservedPower, Term
+from shared.parts.restores import Restored
+from shared.transport.tls import Identity, ProcessRole
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.core_world import BORN, CELL, INVENTORY, LEADER, USER, no_check, spec
 from tests.unit.pipes import PipeEnd, pipe

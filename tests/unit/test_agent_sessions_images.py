@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from shared.attachments import DiskOrigin
-from shared.images import Image, ImageFormat, ImageState
-from shared.protocol import Desired, InSync
+from shared.messages.protocol import Desired, InSync
+from shared.parts.attachments import DiskOrigin
+from shared.records.images import Image, ImageFormat, ImageState
 from tests.unit.core_world import BORN
 from tests.unit.pipes import PipeEnd
 from tests.unit.test_agent_sessions import Site, site

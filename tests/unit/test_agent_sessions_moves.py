@@ -18,9 +18,8 @@ from controlplane.commands.vm.migrations import (
     to_stage,
 )
 from controlplane.sagas.migrate import MIGRATION
-from shared.migration import EndState, Leftover, MigrationStage
-from shared.model import ObservedPower
-from shared.protocol import (
+from shared.journals.migration import EndState, Leftover, MigrationStage
+from shared.messages.protocol import (
     Desired,
     DestinationLayout,
     FilesOffer,
@@ -30,6 +29,7 @@ from shared.protocol import (
     MigrationTarget,
     VmReport,
 )
+from shared.model import ObservedPower
 from tests.unit.core_world import USER, no_check
 from tests.unit.pipes import PipeEnd
 from tests.unit.test_agent_sessions import A_WHILE_S, Site, a_report, greeted, site

@@ -12,15 +12,15 @@ from agent.disk_precedence import INTERRUPT_LIMIT_S
 from agent.hypervisor.disk_plan import WantedDisk, chain_of_disk
 from agent.hypervisor.standbys import checkpoint_of
 from agent.standby.captures import UNASKED_LIMIT_S
-from shared.attachments import DiskFiles, DiskState
 from shared.errors import HypervisorError, HypervisorUnavailable
-from shared.migration import MigrationStage
-from shared.model import DiskSpec, ObservedPower
-from shared.protocol import Intent
-from shared.standby_orders import (
+from shared.journals.migration import MigrationStage
+from shared.messages.protocol import Intent
+from shared.messages.standby_orders import (
     SalvageDisk,
 )
-from shared.vault import Stage
+from shared.messages.vault import Stage
+from shared.model import DiskSpec, ObservedPower
+from shared.parts.attachments import DiskFiles, DiskState
 from tests.unit.agent_world import VM, Node
 from tests.unit.core_world import desired, spec
 from tests.unit.standby_pair import (

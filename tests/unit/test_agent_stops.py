@@ -9,8 +9,8 @@ import pytest
 from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from shared.errors import Disconnected
+from shared.messages.protocol import InSync, Stopping
 from shared.model import Cluster, NodeState
-from shared.protocol import InSync, Stopping
 from tests.unit.core_world import BORN, CELL
 from tests.unit.pipes import PipeEnd
 from tests.unit.term_parts import term_parts

@@ -9,11 +9,11 @@ import pytest
 
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.uploader import RECONNECT_BACKOFF, SampleUploader
+from shared.derived.problems import problem_of
 from shared.errors import Disconnected, Forbidden
-from shared.problems import problem_of
-from shared.protocol import Batch, BatchSeen, TelemetryHello, TelemetryRefused
-from shared.rendezvous import in_order
-from shared.samples import Sample
+from shared.messages.protocol import Batch, BatchSeen, TelemetryHello, TelemetryRefused
+from shared.messages.samples import Sample
+from shared.runtime.rendezvous import in_order
 from tests.unit.agent_world import StillClock
 from tests.unit.pipes import PipeEnd, pipe
 

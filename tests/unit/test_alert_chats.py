@@ -12,9 +12,9 @@ from controlplane.features.alerts.messages import Message, MessageType, chat_lin
 from controlplane.features.alerts.route_secret import key_of
 from controlplane.features.alerts.services.alert_routes import NewAlertRoute
 from controlplane.reconcilers.identity.resealing import ResealSecrets
-from shared.alerts import Alert, AlertRoute, Severity
-from shared.codec import to_json
-from shared.idempotency import IdempotencyRecord
+from shared.records.alerts import Alert, AlertRoute, Severity
+from shared.records.idempotency import IdempotencyRecord
+from shared.runtime.codec import to_json
 from tests.unit.alert_receivers import hook
 from tests.unit.core_world import BORN
 from tests.unit.term_parts import term_parts

@@ -24,8 +24,8 @@ from controlplane.features.alerts.route_secret import with_key
 from controlplane.features.alerts.settings import AlertSettings, MailSettings
 from controlplane.features.alerts.webhook import secret_text, signature, signing_key
 from controlplane.http_client import is_usable
-from shared.alerts import Alert, AlertRoute, Severity
 from shared.errors import ConfigInvalid
+from shared.records.alerts import Alert, AlertRoute, Severity
 from tests.closed_port import closed_port
 from tests.unit.alert_receivers import certificates, hook, mailbox
 from tests.unit.api_world import BORN, SteppedClock

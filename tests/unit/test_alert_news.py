@@ -18,8 +18,8 @@ from controlplane.features.alerts.port import DeliveryFailed
 from controlplane.features.alerts.reconcilers.alert_sending import RecordedNews
 from controlplane.features.alerts.sender import GROUP_S, Sender
 from controlplane.store.applier import Applier
-from shared.alerts import Alert, AlertRoute, Severity, Silence
-from shared.history_entries import Event
+from shared.records.alerts import Alert, AlertRoute, Severity, Silence
+from shared.records.history_entries import Event
 from tests.unit.alert_receivers import HandReceivers
 from tests.unit.api_world import BORN, SYSTEM, World
 from tests.unit.term_parts import term_parts

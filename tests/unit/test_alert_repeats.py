@@ -14,7 +14,7 @@ from controlplane.features.alerts.mail import Mailer, composed
 from controlplane.features.alerts.messages import Message
 from controlplane.features.alerts.port import DeliveredInPart, DeliveryFailed
 from controlplane.features.alerts.settings import MailSettings
-from shared.alerts import AlertRoute
+from shared.records.alerts import AlertRoute
 from tests.unit.alert_receivers import HandReceivers, certificates, mailbox
 from tests.unit.api_world import BORN, SYSTEM
 from tests.unit.test_alert_news import SOON_S, Alerts, Term

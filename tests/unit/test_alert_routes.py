@@ -15,7 +15,7 @@ from controlplane.features.alerts.route_secret import key_of
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.store.applier import Applier
-from shared.alerts import ROUTES_MAX, AlertRoute
+from shared.records.alerts import ROUTES_MAX, AlertRoute
 from tests.source_tree import ROOT
 from tests.unit.alert_receivers import Posted, hook
 from tests.unit.api_world import World

@@ -18,7 +18,7 @@ from controlplane.features.alerts.rules import (
     hiding,
 )
 from controlplane.telemetry.figure_table import FigureTable
-from shared.units import GIB
+from shared.text.units import GIB
 from tests.reference.alert_rules import render_inhibition, render_rules
 from tests.source_tree import ROOT
 from tests.unit.alert_series import (

@@ -15,8 +15,8 @@ from controlplane.features.alerts.messages import MessageType, message_id
 from controlplane.features.alerts.notifications import PAUSES_S, Composer, Notice
 from controlplane.features.alerts.port import DeliveryFailed
 from controlplane.features.alerts.sender import GROUP_S, LOOK_S, Sender
-from shared.alerts import Alert, AlertRoute, Severity
 from shared.errors import StoreUnavailable
+from shared.records.alerts import Alert, AlertRoute, Severity
 from tests.unit.alert_receivers import HandReceivers
 from tests.unit.core_world import BORN, HandClock
 

@@ -19,10 +19,10 @@ from controlplane.features.alerts.reconcilers.alerts import (
 from controlplane.features.alerts.rules import HOUR_S, MINUTE_S
 from controlplane.features.alerts.watch import AlertWatch
 from controlplane.telemetry.figure_table import FigureTable
-from shared.alerts import ALERTS_OF_RULE_MAX, GIVEN_UP, Alert, AlertRoute, Silence, alert_id
-from shared.executor import inline
-from shared.history_entries import Event
 from shared.model import Cluster
+from shared.records.alerts import ALERTS_OF_RULE_MAX, GIVEN_UP, Alert, AlertRoute, Silence, alert_id
+from shared.records.history_entries import Event
+from shared.runtime.executor import inline
 from tests.unit.core_world import BORN, CELL, USER, CoreWorld
 from tests.unit.term_parts import term_parts
 

@@ -12,8 +12,8 @@ from controlplane.features.recommendations.schemas import RecommendationQuery
 from controlplane.features.recommendations.services.recommendations import list_recommendations
 from controlplane.services.context import Permission, Principal, Scope
 from controlplane.telemetry.vm_days import day_rows
+from shared.messages.vm_day_rows import GatheredRows
 from shared.model import Power
-from shared.vm_day_rows import GatheredRows
 from tests.unit.advised_world import quarters
 from tests.unit.api_world import World
 from tests.unit.core_world import USER

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from controlplane.features.alerts.commands.alerts import FireAlerts
-from shared.alerts import SILENCES_MAX, Alert, Severity
+from shared.records.alerts import SILENCES_MAX, Alert, Severity
 from tests.unit.api_world import BORN, SYSTEM, World
 from tests.unit.tenant_world import ALERT
 

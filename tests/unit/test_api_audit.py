@@ -17,12 +17,12 @@ from controlplane.services.history.audit import verify_audit_records
 from controlplane.services.roles import IN_TENANT
 from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.history import History
-from shared.audit import ChainEnd
-from shared.codec import pack
 from shared.errors import Forbidden
-from shared.executor import inline
-from shared.history_entries import AuditRecord
-from shared.identity import Role
+from shared.parts.audit import ChainEnd
+from shared.records.history_entries import AuditRecord
+from shared.records.identity import Role
+from shared.runtime.codec import pack
+from shared.runtime.executor import inline
 from tests.unit.api_world import BORN, SYSTEM, World, new_vm
 from tests.unit.test_upgrade import of_level
 

@@ -14,8 +14,8 @@ from controlplane.commands.transaction import Command
 from controlplane.services.context import ROLES, Execute, Permission
 from controlplane.store import keys
 from controlplane.store.port import KeyValue, Listing, Store
-from shared.codec import pack
 from shared.errors import Compacted, NoLeader, StoreUnavailable
+from shared.runtime.codec import pack
 from tests.unit.api_world import World
 from tests.unit.backed_up import read
 

@@ -15,9 +15,9 @@ from controlplane.features.alerts.evaluator import Judge
 from controlplane.features.forecast.reconcilers import DueOrders
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from controlplane.telemetry.points import FIGURES, PEAKS, Points
-from shared.alerts import Alert, Severity
 from shared.errors import Unavailable
-from shared.ledger import ONE_DAY, NodeRoom, PoolRoom, Room
+from shared.records.alerts import Alert, Severity
+from shared.records.ledger import ONE_DAY, NodeRoom, PoolRoom, Room
 from tests.unit.api_world import BORN, World
 from tests.unit.cli_fake_api import Cli, problem
 from tests.unit.cli_fixtures import api, cell, cli

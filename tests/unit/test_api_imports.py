@@ -11,14 +11,14 @@ from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.backups.commands.backup_index import Source
 from controlplane.features.backups.commands.restores import Course, RestoreAsVm
 from controlplane.features.backups.retention import surplus
-from shared.backups import BackupSeries
-from shared.boot_entries import KNOWN_LOADERS
 from shared.errors import StateConflict
-from shared.hardware import DiskBus
-from shared.imports import Import
+from shared.firmware.boot_entries import KNOWN_LOADERS
+from shared.messages.source_vms import Obstacle
 from shared.model import Vm
-from shared.source_vms import Obstacle
-from shared.spec_parts import Firmware
+from shared.parts.hardware import DiskBus
+from shared.parts.spec_parts import Firmware
+from shared.records.backups import BackupSeries
+from shared.records.imports import Import
 from tests.unit.api_world import SYSTEM, new_vm
 from tests.unit.archived import archive
 from tests.unit.import_samples import COPIED, FOUND

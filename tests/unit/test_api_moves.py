@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from controlplane.commands.sagas import FinishStep, unchanged
 from controlplane.sagas.drain import DRAINING
 from controlplane.sagas.migrate import MIGRATION
-from shared.codec import pack
 from shared.errors import FieldError
-from shared.identity import Role
-from shared.inventory import MigrationFacts
+from shared.messages.protocol import DestinationCheck, Query, QueryKind, SourceCheck
 from shared.model import DiskSpec, StepState
-from shared.protocol import DestinationCheck, Query, QueryKind, SourceCheck
+from shared.parts.inventory import MigrationFacts
+from shared.records.identity import Role
+from shared.runtime.codec import pack
 from tests.unit.api_world import World, new_vm
 from tests.unit.tenant_world import make_user, token_of
 

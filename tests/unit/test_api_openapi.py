@@ -15,10 +15,10 @@ from controlplane.api.route import Route
 from controlplane.api.routes import ROUTES
 from controlplane.features.alerts.commands.alerts import FireAlerts
 from controlplane.services.schemas.requests import NoBody, NoQuery
-from shared.attachments import DiskState, VmSnapshot
-from shared.backups import BackupSeries, BackupTarget
-from shared.codec import to_json
 from shared.model import Vm
+from shared.parts.attachments import DiskState, VmSnapshot
+from shared.records.backups import BackupSeries, BackupTarget
+from shared.runtime.codec import to_json
 from tests.sign_on.own_provider import COMPANY
 from tests.unit.api_world import BORN, SYSTEM, World, new_vm
 from tests.unit.backup_samples import BACKUP

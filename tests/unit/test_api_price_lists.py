@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from shared.inventory import DeviceFacts, PoolFacts
-from shared.ledger_head import LedgerHead
+from shared.parts.inventory import DeviceFacts, PoolFacts
+from shared.records.ledger_head import LedgerHead
 from tests.unit.api_world import World, new_vm
 from tests.unit.test_access_warnings import Team
 

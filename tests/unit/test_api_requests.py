@@ -11,7 +11,7 @@ import pytest
 from controlplane.api.access import SECURITY_HEADERS
 from controlplane.services import revisions
 from controlplane.services.context import Leadership
-from shared.samples import Sample
+from shared.messages.samples import Sample
 from tests.unit.api_world import World, new_vm
 
 

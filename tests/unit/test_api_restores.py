@@ -17,15 +17,15 @@ from controlplane.features.backups.commands.backup_index import Source, put_veri
 from controlplane.features.backups.commands.restore_over import RestoreOver
 from controlplane.features.backups.commands.restores import Course
 from controlplane.features.backups.sagas.verify import PICTURES
-from shared.backups import BackupPlan, BackupSeries, BackupTarget, Verification
-from shared.cloud_init import SealedSeed
+from shared.derived.states import VmAction
 from shared.errors import StateConflict
+from shared.messages.protocol import VmReport
+from shared.messages.vault import KeepFile
 from shared.model import DEFAULT_TENANT, ObservedPower, Vm
-from shared.protocol import VmReport
-from shared.spec_parts import Cdrom, DeviceSpec
-from shared.states import VmAction
-from shared.vault import KeepFile
-from shared.volumes import Volume
+from shared.parts.spec_parts import Cdrom, DeviceSpec
+from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Verification
+from shared.records.cloud_init import SealedSeed
+from shared.records.volumes import Volume
 from tests.unit.api_world import BORN, SYSTEM, World, new_vm
 from tests.unit.archived import TARGET, VAULT, archive
 

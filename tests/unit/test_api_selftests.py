@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.selftest.services import plan
-from shared.images import Image
+from shared.records.images import Image
 from tests.unit.test_api_moves import V1, Cell, cell
 
 __all__ = ["cell"]

@@ -16,7 +16,7 @@ from controlplane.api import server as server_module
 from controlplane.api.server import HEAD_BYTES_MAX, ApiServer, ApiServerSettings
 from controlplane.pki import issue, key_pem, make_authority, new_key
 from shared.errors import ConfigInvalid
-from shared.tls import Identity, ProcessRole
+from shared.transport.tls import Identity, ProcessRole
 from tests.unit.api_world import CELL, World
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]

@@ -14,12 +14,12 @@ from controlplane.features.standbys.commands import standbys
 from controlplane.services.object_changes import ObjectChanges
 from controlplane.services.schemas.requests import ObjectKind
 from controlplane.telemetry.standby_coverage import PERIOD, StandbyWatch
-from shared.identity import Role, Tenant
+from shared.derived.sharing import pool_id
+from shared.journals.standby_starts import StandbyJournal
 from shared.model import DEFAULT_TENANT
-from shared.node_power import NodeLoss, NodePower, PowerDevice
-from shared.sharing import pool_id
-from shared.standby_starts import StandbyJournal
-from shared.standby_words import span, stamp
+from shared.parts.node_power import NodeLoss, NodePower, PowerDevice
+from shared.records.identity import Role, Tenant
+from shared.text.standby_text import span, stamp
 from tests.unit.api_world import BORN, SYSTEM, World, new_vm
 from tests.unit.kept_copies import add_standby, keep_copies, node_id, salvage, silence, vm_named
 from tests.unit.tenant_world import make_user, token_of

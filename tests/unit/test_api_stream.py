@@ -13,8 +13,8 @@ from controlplane.commands.identity.accounts import DeleteAccount, SetRole
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.services.context import ROLES, Permission
 from controlplane.services.events import FOLLOW_STEP
-from shared.identity import Role
 from shared.model import BootSpec, VmSpec
+from shared.records.identity import Role
 from tests.unit.api_world import BORN, SYSTEM, World
 from tests.unit.stream_reader import Reader
 from tests.unit.tenant_world import make_user, token_of

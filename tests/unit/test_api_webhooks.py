@@ -22,12 +22,11 @@ from controlplane.features.webhooks.secrets import secret_of
 from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.store.applier import Applier
 from controlplane.tokens import Token
-from shared.codec import pack
 from shared.errors import Unavailable
-from shared.history_entries import HistoryEntry
-from shared.identity import WHOLE_CLUSTER, Role, Tenant
 from shared.model import Cluster
-from shared.webhooks import (
+from shared.records.history_entries import HistoryEntry
+from shared.records.identity import WHOLE_CLUSTER, Role, Tenant
+from shared.records.webhooks import (
     REFUSED_MAX,
     WEBHOOKS_MAX,
     WEBHOOKS_OF_TENANT_MAX,
@@ -37,6 +36,7 @@ from shared.webhooks import (
     Trouble,
     Webhook,
 )
+from shared.runtime.codec import pack
 from tests.unit.api_world import BORN, SECRET, SteppedClock, World
 from tests.unit.tenant_world import add_webhook, make_user, token_of
 from tests.unit.term_parts import term_parts

@@ -23,8 +23,6 @@ from controlplane.store.applier import (
 from controlplane.store.informer import Informer
 from controlplane.store.model_etcd import ModelEtcd
 from controlplane.store.port import CommitGuard, KeyValue, Put, Store
-from shared.codec import pack, unpack
-from shared.coordination import Applied
 from shared.errors import (
     ChangeTooLarge,
     LeadershipLost,
@@ -35,8 +33,10 @@ from shared.errors import (
     StoreFull,
     StoreUnavailable,
 )
-from shared.ids import IdSource
 from shared.model import ApiKey, Term
+from shared.records.coordination import Applied
+from shared.runtime.codec import pack, unpack
+from shared.runtime.ids import IdSource
 from tests.contract.store_worlds import ModelCluster, World, model_world
 from tests.unit.core_world import BORN, LEADER, CoreWorld
 

@@ -16,11 +16,11 @@ from controlplane.store import audit_archive
 from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.history import History
 from controlplane.store.history_filter import EntryFilter, EntryType, Owners
-from shared.cluster_settings import AuditSettings
 from shared.errors import Unavailable
-from shared.executor import inline
-from shared.history_entries import AuditRecord, HistoryEntry
 from shared.model import Cluster
+from shared.parts.cluster_settings import AuditSettings
+from shared.records.history_entries import AuditRecord, HistoryEntry
+from shared.runtime.executor import inline
 from tests.unit.core_world import BORN, CELL, HandClock
 from tests.unit.test_audit_chain import chain
 from tests.unit.test_history import event

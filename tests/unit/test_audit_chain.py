@@ -24,13 +24,13 @@ from controlplane.store import keys
 from controlplane.store.applier import Applier
 from controlplane.store.informer import Informer
 from controlplane.store.port import KeyValue, Store
-from shared.audit import ChainEnd, FieldChange
-from shared.codec import pack, unpack
-from shared.coordination import Applied
 from shared.errors import StateConflict
-from shared.history_entries import AuditRecord
-from shared.ids import IdSource
 from shared.model import Cluster, Term
+from shared.parts.audit import ChainEnd, FieldChange
+from shared.records.coordination import Applied
+from shared.records.history_entries import AuditRecord
+from shared.runtime.codec import pack, unpack
+from shared.runtime.ids import IdSource
 from tests.contract.store_worlds import model_world
 from tests.unit.core_world import BORN, CELL, HandClock
 

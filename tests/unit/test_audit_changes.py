@@ -24,12 +24,12 @@ from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.state import ClusterState
-from shared.admission import Admission, JoinToken
-from shared.audit import FieldChange
-from shared.codec import to_json
-from shared.history_entries import AuditRecord
-from shared.identity import LoginLink, ServiceAccount, Session, SigningKey, User
 from shared.model import ApiKey, Cluster, Record
+from shared.parts.audit import FieldChange
+from shared.records.admission import Admission, JoinToken
+from shared.records.history_entries import AuditRecord
+from shared.records.identity import LoginLink, ServiceAccount, Session, SigningKey, User
+from shared.runtime.codec import to_json
 from tests.unit.core_world import BORN, CELL, CoreWorld, spec
 from tests.unit.samples import SAMPLES, VM
 

@@ -23,10 +23,10 @@ from controlplane.commands.identity.accounts import DeleteAccount
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.services.schemas.requests import PageQuery
+from shared.derived.problems import problem
 from shared.errors import FieldError
-from shared.identity import WHOLE_CLUSTER, Role, Tenant
 from shared.model import BootSpec, Operation, VmSpec
-from shared.problems import problem
+from shared.records.identity import WHOLE_CLUSTER, Role, Tenant
 from tests.unit.api_world import BORN, SYSTEM, World, new_vm
 from tests.unit.authorization_rules import (
     BODIES,

@@ -12,11 +12,11 @@ from controlplane.features.rebalance.commands.requests import RequestRebalance
 from controlplane.features.rebalance.reconcilers.automatic import RELIEF_PLANS_MAX
 from controlplane.features.rebalance.sagas.rebalance import REBALANCING
 from shared.errors import StateConflict
-from shared.rebalance_settings import RebalanceMode, Relief
-from shared.rebalancing import RebalanceOrder
-from shared.restores import Restored
-from shared.schedules import Weekday
-from shared.spec_parts import MigrationSpec
+from shared.journals.rebalancing import RebalanceOrder
+from shared.parts.rebalance_settings import RebalanceMode, Relief
+from shared.parts.restores import Restored
+from shared.parts.schedules import Weekday
+from shared.parts.spec_parts import MigrationSpec
 from tests.unit.api_world import BORN, SYSTEM
 from tests.unit.balancer_world import BalancerWorld
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import libvirt
 
-from agent.libvirt.autostarts import turn_off
-from agent.libvirt.domains import write_metadata
+from agent.libvirt.domains.autostarts import turn_off
+from agent.libvirt.domains.lifecycle import write_metadata
 
 
 def test_libvirt_starts_domains_of_others_alone() -> None:

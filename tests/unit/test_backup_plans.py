@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shared import schedules
+from shared.parts import schedules
 from tests.unit.api_world import World, new_vm
 from tests.unit.backup_world import world_with_vault
 

@@ -14,11 +14,11 @@ from controlplane.commands.vm.migrations import RequestMigration
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from controlplane.features.backups.commands.backup_index import ForgetBackup, Source
 from controlplane.sagas.migrate import MIGRATION
-from shared.backups import BackupMode, checkpoint_name
-from shared.cluster_settings import BackupSlots
+from shared.derived.states import VmAction
 from shared.errors import StateConflict
 from shared.model import Cluster, ObservedPower, OperationState
-from shared.states import VmAction
+from shared.parts.cluster_settings import BackupSlots
+from shared.records.backups import BackupMode, checkpoint_name
 from tests.unit.backup_saga_world import OTHER_TARGET, ROOT, TARGET, BackupWorld
 from tests.unit.core_world import BORN, CELL, USER
 

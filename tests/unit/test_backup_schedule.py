@@ -10,9 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.features.backups.retention import kept_ones, surplus
-from controlplane.vaults.schedule import begins_after, last_due, next_due
-from shared.backups import Backup, BackupMode, BackupPlan, BackupSeries, Keep, Verification
-from shared.schedules import Schedule, Weekday, known_zone
+from shared.derived.backup_schedule import begins_after, last_due, next_due
+from shared.parts.schedules import Schedule, Weekday, known_zone
+from shared.records.backups import Backup, BackupMode, BackupPlan, BackupSeries, Keep, Verification
 
 BERLIN = "Europe/Berlin"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, cast
 
-from agent.libvirt.backups import LibvirtBackups
+from agent.libvirt.disks.backups import LibvirtBackups
 from agent.libvirt.settings import LibvirtSettings
 
 

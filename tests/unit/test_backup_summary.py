@@ -8,8 +8,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from controlplane.features.backups.services import backup_summary
-from shared.adoption import Adoption, AdoptionStage
-from shared.backups import (
+from shared.model import Vm
+from shared.parts.adoption import Adoption, AdoptionStage
+from shared.records.backups import (
     Backup,
     BackupFailure,
     BackupMode,
@@ -19,8 +20,7 @@ from shared.backups import (
     Vault,
     Verification,
 )
-from shared.identity import Tenant
-from shared.model import Vm
+from shared.records.identity import Tenant
 from tests.running_vms import running_vm
 from tests.unit.api_world import BORN, World
 

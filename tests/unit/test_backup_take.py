@@ -12,10 +12,10 @@ from controlplane.store import keys
 from controlplane.store.history import History
 from controlplane.store.history_query import PAGE_MAX
 from controlplane.store.port import CommitGuard, Put
-from shared.codec import pack, unpack
 from shared.errors import Unavailable
-from shared.executor import inline
-from shared.history_entries import Event
+from shared.records.history_entries import Event
+from shared.runtime.codec import pack, unpack
+from shared.runtime.executor import inline
 from tests.unit.backed_up import CLUSTER, live, read, taken
 from tests.unit.core_world import BORN, CELL, CoreWorld
 

@@ -12,9 +12,9 @@ from controlplane.features.backups.commands.backup_targets import (
     DropLostSeries,
 )
 from controlplane.features.backups.services.backup_adoption import AdoptedBackupTarget
-from shared.backups import Backup, BackupMode, BackupSeries, BackupTarget, Verification
+from shared.messages.vault import AdoptTarget, ForgetTarget, FoundSeries, MakeTarget
 from shared.model import DEFAULT_TENANT
-from shared.vault import AdoptTarget, ForgetTarget, FoundSeries, MakeTarget
+from shared.records.backups import Backup, BackupMode, BackupSeries, BackupTarget, Verification
 from tests.unit.api_world import BORN
 from tests.unit.backup_world import PASSPHRASE, is_away, world_with_vault
 

@@ -16,12 +16,12 @@ from controlplane.commands.transaction import Command
 from controlplane.features.backups.reconcilers.backup_plans import BackUpByPlans, VerifyByPlans
 from controlplane.features.backups.reconcilers.backup_retention import DeleteSurplusBackups
 from controlplane.features.backups.reconcilers.vaults import SILENT_LOOKS, WatchVaults
-from controlplane.vaults.coverage import is_overdue
-from shared.backup_work import BackupJournal, VerifyJournal
-from shared.backups import BackupPlan, BackupSeries, BackupTarget, Keep, Vault, Verification
-from shared.ids import IdSource
+from shared.derived.backup_coverage import is_overdue
+from shared.journals.backups import BackupJournal, VerifyJournal
 from shared.model import Operation
-from shared.schedules import Schedule
+from shared.parts.schedules import Schedule
+from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Keep, Vault, Verification
+from shared.runtime.ids import IdSource
 from tests.unit.backup_saga_world import OTHER_TARGET, ROOT, TARGET, BackupWorld
 from tests.unit.core_world import CELL
 from tests.unit.term_parts import term_parts

@@ -7,7 +7,8 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from controlplane.scheduler.balance.evening import SMALL_VMS_MAX
+from controlplane.scheduler.balance.exclusions import WORDS, why_stays
+from controlplane.scheduler.balance.leveling import SMALL_VMS_MAX
 from controlplane.scheduler.balance.plan import (
     KEEPS_SPARE_ROOM,
     ONLY_MEMORY,
@@ -16,12 +17,17 @@ from controlplane.scheduler.balance.plan import (
 )
 from controlplane.scheduler.balance.plans import BalancePlan, Situation, StayReason
 from controlplane.scheduler.balance.recheck import why_dropped
-from controlplane.scheduler.balance.stays import WORDS, why_stays
 from controlplane.scheduler.request import PlacementRequest, RuleMask
+from shared.journals.rebalancing import (
+    MOVES_MAX,
+    TOO_BUSY,
+    MovePurpose,
+    PlannedMove,
+    RebalanceOrder,
+)
 from shared.model import Condition, Node, Vm
-from shared.node_power import NodeLoss
-from shared.rebalancing import MOVES_MAX, TOO_BUSY, MovePurpose, PlannedMove, RebalanceOrder
-from shared.spec_parts import MigrationSpec
+from shared.parts.node_power import NodeLoss
+from shared.parts.spec_parts import MigrationSpec
 from tests.bench.rebalance_empty_node import nearly_full, plain_search, prices_of, score
 from tests.unit.balance_cases import (
     NOW,

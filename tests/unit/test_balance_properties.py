@@ -9,17 +9,17 @@ from collections.abc import Iterator
 
 import pytest
 
+from controlplane.scheduler.balance.exclusions import takes_part, why_stays
 from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import BalancePlan, Situation
 from controlplane.scheduler.balance.recheck import why_dropped
-from controlplane.scheduler.balance.stays import takes_part, why_stays
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.reasons import ReasonCode
 from controlplane.scheduler.request import memberships_of
-from shared.busy_moments import MOMENTS
+from shared.derived.busy_moments import MOMENTS
+from shared.journals.rebalancing import MovePurpose, PlannedMove, RebalanceOrder
 from shared.model import Node, Vm
-from shared.rebalancing import MovePurpose, PlannedMove, RebalanceOrder
 from tests.unit.balance_cases import (
     cannot_lose,
     carried_out,

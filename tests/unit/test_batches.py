@@ -18,11 +18,11 @@ from controlplane.services.vm import vms
 from controlplane.store import keys
 from controlplane.store.applier import Applier
 from controlplane.store.port import CommitGuard, Committed, KeyValue, Put
-from shared.codec import pack
-from shared.coordination import Applied
 from shared.errors import NoLeader, OutcomeUnknown
-from shared.identity import Role, Tenant
 from shared.model import Power, Term
+from shared.records.coordination import Applied
+from shared.records.identity import Role, Tenant
+from shared.runtime.codec import pack
 from tests.contract.store_worlds import model_world
 from tests.unit.api_world import BORN, SYSTEM, World, new_vm
 from tests.unit.tenant_world import make_user, token_of

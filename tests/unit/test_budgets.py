@@ -14,9 +14,9 @@ from controlplane.features.costs.prices import HOUR_S, Tariff
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from shared.errors import Unavailable
-from shared.identity import Tenant
-from shared.ledger import Day, Gap, Holding, Line, days_from, start_of
 from shared.model import Cluster
+from shared.records.identity import Tenant
+from shared.records.ledger import Day, Gap, Holding, Line, days_from, start_of
 from tests.unit.core_world import BORN, CELL, CoreWorld
 from tests.unit.ledger_days import GivenLedger, whole_day
 from tests.unit.test_access_warnings import Team

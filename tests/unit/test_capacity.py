@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.services.placement.headroom import HEADROOM_KEPT_S
 from shared.model import Node, NodeState, Power, Vm
-from shared.node_power import NodeOff, OffProof
-from shared.spec_parts import HaSpec
+from shared.parts.node_power import NodeOff, OffProof
+from shared.parts.spec_parts import HaSpec
 from tests.unit.api_world import BORN, World, new_vm
 from tests.unit.test_summary import add_vm, world
 

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from controlplane.commands.resources.images import DeleteImage
 from controlplane.commands.vm.disks import EjectCd, InsertCd
 from controlplane.sessions.image_orders import image_orders
-from shared.attachments import DiskState
+from shared.derived.problems import problem
 from shared.errors import InUse, StateConflict, ValidationFailed
-from shared.images import Image, ImageFormat
 from shared.model import BootSpec, DiskSpec, ObservedPower, OperationState
-from shared.problems import problem
-from shared.spec_parts import Cdrom
+from shared.parts.attachments import DiskState
+from shared.parts.spec_parts import Cdrom
+from shared.records.images import Image, ImageFormat
 from tests.image_replicas import IMAGE
 from tests.unit.agent_world import VM, node
 from tests.unit.api_world import World, new_vm

@@ -11,9 +11,9 @@ from controlplane.features.alerts.chat import TEXT_CHARS_MAX, chat_body
 from controlplane.features.webhooks.digest import Digest
 from controlplane.features.webhooks.event_text import page_of
 from controlplane.features.webhooks.reconcilers.feed import gap_event
-from shared.chat_urls import without_path
-from shared.history_entries import Event
-from shared.webhooks import Form
+from shared.records.history_entries import Event
+from shared.records.webhooks import Form
+from shared.text.chat_urls import without_path
 from tests.source_tree import ROOT
 
 AT = datetime(2026, 3, 2, 10, 0, tzinfo=UTC)

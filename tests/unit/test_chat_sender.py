@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.features.webhooks.secrets import secret_of, with_secret
-from shared.webhooks import POSITIONS, Backlog, Form, Positions, Webhook
+from shared.records.webhooks import POSITIONS, Backlog, Form, Positions, Webhook
 from tests.sim.encryptor import PlainEncryptor
 from tests.unit.core_world import USER
 from tests.unit.test_courier import AWAY, HOOK, Do, World, now_s, status

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from shared.alerts import alert_id
+from shared.records.alerts import alert_id
 from tests.unit.cli_fake_api import Cli, FakeApi, listing
 from tests.unit.cli_fixtures import api, cell, cli
 

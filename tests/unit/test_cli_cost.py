@@ -12,11 +12,11 @@ from decimal import Decimal
 import pytest
 from msgspec.structs import replace
 
-from controlplane.services.report_turns import REPORTS_MAX, REPORTS_OF_ONE_MAX, ReportTurns
+from controlplane.services.report_limiter import REPORTS_MAX, REPORTS_OF_ONE_MAX, ReportTurns
 from shared.errors import Overloaded
-from shared.identity import Tenant
-from shared.ledger import Holding, NodeRoom, PoolRoom, days_from
-from shared.ledger_head import LedgerHead
+from shared.records.identity import Tenant
+from shared.records.ledger import Holding, NodeRoom, PoolRoom, days_from
+from shared.records.ledger_head import LedgerHead
 from tests.unit.cli_fake_api import problem, served
 from tests.unit.cli_fixtures import cell
 from tests.unit.cli_real_api import Person, RealApi

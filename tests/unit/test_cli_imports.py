@@ -21,11 +21,11 @@ from controlplane.commands.transaction import Transaction
 from controlplane.features.backups.simulated_sources import AUTHORIZED_LINE
 from controlplane.features.imports.commands.copies import add_copy
 from controlplane.features.imports.commands.status import COPY
-from shared.backup_work import BackupJournal
-from shared.backups import Backup, BackupMode
-from shared.imports import Import, ImportSource
+from shared.journals.backups import BackupJournal
+from shared.messages.source_vms import FoundVm, Loss, Obstacle
 from shared.model import Operation, OperationState
-from shared.source_vms import FoundVm, Loss, Obstacle
+from shared.records.backups import Backup, BackupMode
+from shared.records.imports import Import, ImportSource
 from tests.unit.api_world import BORN
 from tests.unit.archived import VAULT
 from tests.unit.cli_fake_api import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from shared.node_rules import NodeRule, selector
+from shared.parts.node_rules import NodeRule, selector
 from tests.unit.cli_fake_api import Cli, FakeApi, Reply, a_node, a_vm, an_operation, listing
 from tests.unit.cli_fixtures import api, cell, cli
 

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from controlplane.sessions.peer_vm_days import ClusterVmDays
 from controlplane.telemetry import metrics_history
 from controlplane.telemetry.windows import Windows
-from shared.guest_requests import RequestKind
+from shared.messages.samples import Sample
 from shared.model import Power
-from shared.samples import Sample
-from shared.units import MIB
+from shared.parts.guest_requests import RequestKind
+from shared.text.units import MIB
 from tests.unit.advised_world import NOW, Advised
 from tests.unit.api_world import REPLICA
 from tests.unit.cli_fake_api import served

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from controlplane.commands.node.nodes import SetCordon, SetNodeState
 from controlplane.commands.vm.migrations import RequestMigration
 from controlplane.sagas.migrate import MIGRATION
-from shared.adoption import Adoption, AdoptionStage
 from shared.model import Node, NodeState, Vm
-from shared.node_power import NodeOff, NodePower, OffProof, PowerDevice, PowerFault
+from shared.parts.adoption import Adoption, AdoptionStage
+from shared.parts.node_power import NodeOff, NodePower, OffProof, PowerDevice, PowerFault
 from tests.running_vms import running_vm
 from tests.unit.api_world import BORN, SYSTEM, World
 from tests.unit.cli_fake_api import Cli, FakeApi, problem

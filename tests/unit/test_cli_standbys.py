@@ -8,8 +8,8 @@ from typing import Any
 import click
 import pytest
 
-from shared.node_power import NodeLoss
-from shared.standby_words import stamp
+from shared.parts.node_power import NodeLoss
+from shared.text.standby_text import stamp
 from tests.unit.api_world import World
 from tests.unit.cli_fake_api import Cli, FakeApi, FakeTerminal, Reply, Request, problem
 from tests.unit.cli_fixtures import api, cell, cli

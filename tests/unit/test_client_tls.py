@@ -15,9 +15,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from controlplane.pki import issue, make_authority, new_key
-from shared import client_tls
-from shared.clock import SystemClock
-from shared.tls import Identity, ProcessRole
+from shared.runtime.clock import SystemClock
+from shared.transport import client_tls
+from shared.transport.tls import Identity, ProcessRole
 from tests.source_tree import ROOT
 
 HOST = "mail.example.com"

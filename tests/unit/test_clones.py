@@ -13,12 +13,12 @@ from controlplane.commands.clone.clones import hold_original
 from controlplane.commands.sagas import Effect, UpdateJournal
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL
-from shared.adoption import Adoption, AdoptionStage
-from shared.attachments import DiskOrigin
-from shared.identity import default_tenant
+from shared.derived.quotas import MEASURES, amounts_of
 from shared.model import ObservedPower, Record, Vm
-from shared.quota_limits import Quota
-from shared.quotas import MEASURES, amounts_of
+from shared.parts.adoption import Adoption, AdoptionStage
+from shared.parts.attachments import DiskOrigin
+from shared.parts.quota_limits import Quota
+from shared.records.identity import default_tenant
 from tests.unit.api_world import BORN
 from tests.unit.test_api_restores import V1, Cell, faults
 

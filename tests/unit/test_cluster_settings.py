@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from controlplane.commands.cluster.settings import migration_limits
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
-from shared.cluster_settings import PlacementLimits
-from shared.placement_policies import POLICY_NAMES, PlacementPolicy
+from shared.parts.cluster_settings import PlacementLimits
+from shared.parts.placement_policies import POLICY_NAMES, PlacementPolicy
 from tests.unit.api_world import World, inventory, new_vm
 from tests.unit.cli_fake_api import Cli, FakeApi
 from tests.unit.cli_fixtures import api, cell, cli

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shared.codec import pack, to_json, unpack
 from shared.errors import RecordUnreadable
-from shared.history_entries import HistoryEntry
+from shared.messages.protocol import AgentMessage, LeaderMessage, VmReport
 from shared.model import Node, ObservedPower, Operation, Power, Term, Vm
-from shared.protocol import AgentMessage, LeaderMessage, VmReport
+from shared.records.history_entries import HistoryEntry
+from shared.runtime.codec import pack, to_json, unpack
 from tests.unit.core_world import CoreWorld, desired
 
 

@@ -19,8 +19,8 @@ from controlplane.commands.node.admission import (
     refusal_of,
 )
 from controlplane.commands.node.nodes import RemoveNode
-from shared.admission import Admission
 from shared.errors import Conflict, Forbidden, NotFound, StateConflict, Unauthenticated
+from shared.records.admission import Admission
 from tests.unit.core_world import BORN, USER, CoreWorld
 
 UNTIL = BORN + timedelta(days=7)

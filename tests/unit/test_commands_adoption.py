@@ -17,11 +17,11 @@ from controlplane.commands.vm.releases import ReleaseVm
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from controlplane.scheduler.snapshot import loads_of
-from shared.adoption import AdoptionStage
-from shared.attachments import DiskFiles
-from shared.consoles import ConsoleKind
+from shared.derived.problems import problem
+from shared.derived.states import VmAction, vm_phase
 from shared.errors import StateConflict
-from shared.foreign_domains import ForeignDomain, ForeignNic
+from shared.messages.consoles import ConsoleKind
+from shared.messages.foreign_domains import ForeignDomain, ForeignNic
 from shared.model import (
     Cluster,
     DiskSpec,
@@ -32,9 +32,9 @@ from shared.model import (
     Vm,
     VmPhase,
 )
-from shared.networks import Network
-from shared.problems import problem
-from shared.states import VmAction, vm_phase
+from shared.parts.adoption import AdoptionStage
+from shared.parts.attachments import DiskFiles
+from shared.records.networks import Network
 from tests.unit.core_world import BORN, LEADER, USER, CoreWorld, spec
 
 UUID = "0f0f0f0f-1111-4222-8333-444444444444"

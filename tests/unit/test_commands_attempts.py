@@ -18,6 +18,9 @@ from controlplane.commands.vm.attempts import (
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.scheduler.moves import runs_under
 from controlplane.sessions.desired import desired_of
+from shared.derived.problems import problem
+from shared.derived.states import RUNNING_POWERS, VmAction, vm_phase
+from shared.derived.vm_properties import PLACED, condition, may_have_run
 from shared.errors import StateConflict
 from shared.model import (
     AttemptState,
@@ -29,11 +32,8 @@ from shared.model import (
     Vm,
     VmPhase,
 )
-from shared.problems import problem
-from shared.spec_parts import HaSpec
-from shared.states import RUNNING_POWERS, VmAction, vm_phase
-from shared.virtualization import EMULATION
-from shared.vm_properties import PLACED, condition, may_have_run
+from shared.parts.spec_parts import HaSpec
+from shared.parts.virtualization import EMULATION
 from tests.unit.core_world import LEADER, USER, CoreWorld, no_check
 
 

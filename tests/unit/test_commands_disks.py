@@ -20,12 +20,12 @@ from controlplane.commands.vm.disks import (
     TakeSnapshot,
 )
 from controlplane.commands.vm.vms import DeleteVm
-from shared.attachments import PoolFile
+from shared.derived.problems import problem
+from shared.derived.vm_properties import files_of
 from shared.errors import NameTaken, NotFound, StateConflict, ValidationFailed
 from shared.model import DiskSpec, ObservedPower, OperationState, Problem
-from shared.problems import problem
-from shared.vm_properties import files_of
-from shared.volumes import Volume
+from shared.parts.attachments import PoolFile
+from shared.records.volumes import Volume
 from tests.unit.core_world import USER, CoreWorld
 
 ROOT = DiskSpec(name="root", size_gib=10)

@@ -9,12 +9,12 @@ from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.commands.vm.attempts import EndAttempt, ObserveVm, PermitStart
 from controlplane.commands.vm.displaced import LocateVm
 from controlplane.services.checks.vms import check_vm
-from shared.adoption import Adoption, AdoptionStage
+from shared.derived.states import vm_phase
 from shared.errors import UpgradeUnfinished
-from shared.migration import Leftover
+from shared.journals.migration import Leftover
+from shared.messages.protocol import VmReport
 from shared.model import AttemptState, Cluster, NodeState, ObservedPower, Power, VmPhase
-from shared.protocol import VmReport
-from shared.states import vm_phase
+from shared.parts.adoption import Adoption, AdoptionStage
 from tests.unit.core_world import BORN, LEADER, USER, CoreWorld, no_check
 
 RUNNING, PAUSED = ObservedPower.RUNNING, ObservedPower.PAUSED

@@ -22,10 +22,10 @@ from controlplane.commands.sagas import CancelOperation, FinishStep, UpdateJourn
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.sagas.migrate import MIGRATION
+from shared.derived.states import VmAction
 from shared.errors import NotFound, StateConflict
-from shared.migration import Leftover, VmLeft
+from shared.journals.migration import Leftover, VmLeft
 from shared.model import DiskSpec, ObservedPower, OperationState
-from shared.states import VmAction
 from tests.unit.core_world import USER
 from tests.unit.move_world import MoveWorld
 

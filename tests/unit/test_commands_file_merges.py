@@ -10,11 +10,11 @@ from controlplane.commands.vm.disks import TakeSnapshot
 from controlplane.commands.vm.file_merges import MergeFiles
 from controlplane.features.backups.commands.backups import backup_blocker
 from controlplane.scheduler.moves import loss_blocker
+from shared.derived.problems import problem
+from shared.derived.states import VmAction
 from shared.errors import DiskElsewhere, FieldError
-from shared.guest_requests import RequestKind
 from shared.model import DiskSpec, ObservedPower, OperationState
-from shared.problems import problem
-from shared.states import VmAction
+from shared.parts.guest_requests import RequestKind
 from tests.unit.core_world import INVENTORY, USER, CoreWorld
 
 RUNNING = ObservedPower.RUNNING

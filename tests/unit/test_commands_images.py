@@ -16,7 +16,7 @@ from controlplane.commands.resources.images import (
     StoreContent,
 )
 from controlplane.reconcilers.resources.image_tasks import ImageTask, next_image_task
-from shared.attachments import DiskOrigin
+from shared.derived.problems import problem
 from shared.errors import (
     ChecksumMismatch,
     InUse,
@@ -25,9 +25,9 @@ from shared.errors import (
     StateConflict,
     UpgradeUnfinished,
 )
-from shared.images import Image, ImageFormat, ImageState
 from shared.model import Cluster, OperationState
-from shared.problems import problem
+from shared.parts.attachments import DiskOrigin
+from shared.records.images import Image, ImageFormat, ImageState
 from tests.unit.core_world import BORN, CELL, LEADER, USER, CoreWorld
 
 WHOLE, SEGMENTS = "aa" * 32, "bb" * 32

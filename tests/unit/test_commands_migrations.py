@@ -22,13 +22,13 @@ from controlplane.commands.vm.migrations import (
 )
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from controlplane.sagas.migrate import MIGRATION
-from shared.attachments import DiskFiles
+from shared.derived.states import VmAction
 from shared.errors import NotFound, StateConflict
-from shared.migration import Leftover, MigrationClaim, MigrationJournal, MigrationStage
+from shared.journals.migration import Leftover, MigrationClaim, MigrationJournal, MigrationStage
+from shared.messages.protocol import VmReport
 from shared.model import AttemptState, DiskSpec, ObservedPower, OperationState, Power, Vm
-from shared.protocol import VmReport
-from shared.spec_parts import DiskSource, HaSpec
-from shared.states import VmAction
+from shared.parts.attachments import DiskFiles
+from shared.parts.spec_parts import DiskSource, HaSpec
 from tests.unit.core_world import LEADER, USER, no_check
 from tests.unit.move_world import MoveWorld
 

@@ -8,9 +8,9 @@ from controlplane.commands.node.node_off import ConfirmOff, LetVmGo
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.vm.attempts import EndAttempt
 from shared.errors import StateConflict
-from shared.migration import Leftover
+from shared.journals.migration import Leftover
 from shared.model import AttemptState, NodeState, ObservedPower
-from shared.node_power import OffProof
+from shared.parts.node_power import OffProof
 from tests.unit.core_world import LEADER, USER, CoreWorld, no_check
 
 

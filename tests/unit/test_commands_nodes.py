@@ -10,8 +10,8 @@ from controlplane.commands.node.nodes import RemoveNode, ReportInventory, SetCor
 from controlplane.commands.node.taints import SetTaint
 from shared.errors import NotFound, StateConflict
 from shared.model import ApiKey, Cluster, NodeState
-from shared.node_faults import NodeFaultKind, ReportedFault
-from shared.taints import TAINTS_MAX, Taint
+from shared.parts.node_faults import NodeFaultKind, ReportedFault
+from shared.parts.taints import TAINTS_MAX, Taint
 from tests.unit.core_world import BORN, INVENTORY, LEADER, USER, CoreWorld
 
 

@@ -13,14 +13,14 @@ from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.scheduler.snapshot import loads_of
 from controlplane.sessions.desired import desired_of
-from shared.attachments import DiskFiles
+from shared.derived.states import VmAction, vm_phase
+from shared.derived.vm_properties import condition, volume_name
 from shared.errors import StateConflict
-from shared.history_entries import AuditRecord
-from shared.migration import EndState, Leftover, MigrationClaim, MigrationStage
+from shared.journals.migration import EndState, Leftover, MigrationClaim, MigrationStage
+from shared.messages.protocol import Intent, VmReport
 from shared.model import AttemptState, DiskSpec, NodeState, ObservedPower, Power, Term, Vm, VmPhase
-from shared.protocol import Intent, VmReport
-from shared.states import VmAction, vm_phase
-from shared.vm_properties import condition, volume_name
+from shared.parts.attachments import DiskFiles
+from shared.records.history_entries import AuditRecord
 from tests.unit.core_world import LEADER, USER, no_check
 from tests.unit.restored_world import DOWN, EPOCH, FLOOR, HELD, RUNNING, RestoredWorld
 from tests.unit.test_commands_disks import attach, made, make_volume, volume

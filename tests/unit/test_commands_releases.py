@@ -13,8 +13,10 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.releases import ReleaseVm, release_notes
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.sessions.desired import desired_of
-from shared.attachments import DiskFiles
+from shared.derived.problems import problem
+from shared.derived.states import VmAction, vm_phase
 from shared.errors import StateConflict
+from shared.messages.protocol import Desired, Intent
 from shared.model import (
     DiskSpec,
     NicSpec,
@@ -25,11 +27,9 @@ from shared.model import (
     Term,
     VmPhase,
 )
-from shared.networks import Network
-from shared.problems import problem
-from shared.protocol import Desired, Intent
-from shared.states import VmAction, vm_phase
-from shared.volumes import Volume
+from shared.parts.attachments import DiskFiles
+from shared.records.networks import Network
+from shared.records.volumes import Volume
 from tests.unit.core_world import BORN, INVENTORY, LEADER, USER, CoreWorld
 from tests.unit.test_commands_disks import attach, id_of, made, make_volume, snapshot, volume
 

@@ -7,12 +7,12 @@ import pytest
 from controlplane.commands.operations import ExpireOperation
 from controlplane.commands.vm.attempts import BindVm, ObserveVm
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
+from shared.derived.problems import problem
+from shared.derived.states import VmAction, vm_phase
 from shared.errors import NameTaken, NotFound, StateConflict
-from shared.guest_requests import RequestKind
+from shared.messages.protocol import VmReport
 from shared.model import ObservedPower, OperationState, Power, StepState, VmPhase
-from shared.problems import problem
-from shared.protocol import VmReport
-from shared.states import VmAction, vm_phase
+from shared.parts.guest_requests import RequestKind
 from tests.unit.core_world import LEADER, USER, CoreWorld, no_check, spec
 
 

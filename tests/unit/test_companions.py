@@ -13,7 +13,7 @@ from controlplane.scheduler.place import explain
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import build_snapshot
-from shared.migration import MigrationClaim, MigrationStage
+from shared.journals.migration import MigrationClaim, MigrationStage
 from shared.model import Node, Vm
 from tests.unit.cluster_text import make_node, make_vm
 

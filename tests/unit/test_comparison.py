@@ -12,8 +12,8 @@ from controlplane.store.comparison import PERIOD_S, SETTLE_S, Comparison
 from controlplane.store.informer import DIFFERENCES_LOGGED_MAX
 from controlplane.store.port import Delete, Put, Store
 from controlplane.store.reading import Reading
-from shared.codec import pack
 from shared.model import ApiKey
+from shared.runtime.codec import pack
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.informer_world import (
     A_WHILE_S,

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from msgspec import Struct
 
-from shared.config import Address, Url, load_config
 from shared.errors import ConfigInvalid
+from shared.runtime.config import Address, Url, load_config
 
 
 class Section(Struct, frozen=True, kw_only=True):

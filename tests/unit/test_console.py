@@ -12,8 +12,8 @@ from controlplane.services.context import Permission, Principal, Scope
 from controlplane.services.schemas.requests import ConsoleQuery
 from controlplane.services.vm.console import console_log
 from shared.errors import NodeUnreachable
+from shared.messages.protocol import Query, QueryKind
 from shared.model import NodeState, ObservedPower, VmStatus
-from shared.protocol import Query, QueryKind
 from tests.unit.api_world import World
 from tests.unit.core_world import USER, CoreWorld, spec
 

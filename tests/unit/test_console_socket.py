@@ -18,10 +18,10 @@ from controlplane.services.context import Permission, Principal, Scope
 from controlplane.services.public_urls import AskedName
 from controlplane.services.schemas.requests import NewConsole
 from controlplane.services.vm.consoles import open_console
-from shared.consoles import ConsoleClose, ConsoleKind, ConsolePass
 from shared.errors import NodeUnreachable
-from shared.identity import Role
+from shared.messages.consoles import ConsoleClose, ConsoleKind, ConsolePass
 from shared.model import Vm
+from shared.records.identity import Role
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.api_world import World
 from tests.unit.core_world import USER, spec

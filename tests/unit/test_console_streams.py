@@ -7,11 +7,17 @@ import asyncio
 import pytest
 
 from controlplane.sessions.console_streams import SIGN_OF_LIFE_S, ConsoleLine, ConsoleStreams
-from shared.codec import unpack
-from shared.consoles import ConsoleData, ConsoleHello, ConsoleKind, ConsoleOrder, ConsoleOver
 from shared.errors import Forbidden, NodeUnreachable
-from shared.protocol import Query
-from shared.tls import Identity, ProcessRole
+from shared.messages.consoles import (
+    ConsoleData,
+    ConsoleHello,
+    ConsoleKind,
+    ConsoleOrder,
+    ConsoleOver,
+)
+from shared.messages.protocol import Query
+from shared.runtime.codec import unpack
+from shared.transport.tls import Identity, ProcessRole
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.api_world import CELL, World
 from tests.unit.pipes import PipeEnd, pipe

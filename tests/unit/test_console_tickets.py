@@ -9,8 +9,8 @@ from controlplane.services.console_tickets import (
     TICKETS_MAX,
     ConsoleTickets,
 )
-from shared.consoles import ConsoleKind, ConsolePass
 from shared.errors import Overloaded, Unauthenticated
+from shared.messages.consoles import ConsoleKind, ConsolePass
 
 ALLOWED = ConsolePass(
     kind=ConsoleKind.SERIAL,

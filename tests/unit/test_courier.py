@@ -20,9 +20,8 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.store.history import History
 from controlplane.store.history_reader import HistoryReader
 from shared.errors import StoreUnavailable
-from shared.executor import inline
 from shared.model import Cluster
-from shared.webhooks import (
+from shared.records.webhooks import (
     POSITIONS,
     REFUSED_MAX,
     Backlog,
@@ -32,6 +31,7 @@ from shared.webhooks import (
     Positions,
     Webhook,
 )
+from shared.runtime.executor import inline
 from tests.sim.encryptor import PlainEncryptor
 from tests.unit.core_world import BORN, CELL, USER, CoreWorld
 

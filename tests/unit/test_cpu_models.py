@@ -6,13 +6,15 @@ import pytest
 from lxml import etree
 from msgspec.structs import replace
 
-from agent.libvirt.domain_xml import build_domain_xml
+from agent.libvirt.xml.domain import build_domain_xml
 from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.place import explain
 from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
-from shared.cpu_models import (
+from shared.errors import UpgradeUnfinished, ValidationFailed
+from shared.model import Cluster, Node, ObservedPower, Vm
+from shared.parts.cpu_models import (
     LEVELS,
     PASSTHROUGH,
     QEMU64,
@@ -23,10 +25,8 @@ from shared.cpu_models import (
     levels_of,
     lowering,
 )
-from shared.errors import UpgradeUnfinished, ValidationFailed
-from shared.inventory import CpuFacts
-from shared.model import Cluster, Node, ObservedPower, Vm
-from shared.virtualization import EMULATION, KVM
+from shared.parts.inventory import CpuFacts
+from shared.parts.virtualization import EMULATION, KVM
 from tests.unit.core_world import BORN, USER, CoreWorld
 from tests.unit.test_domain_xml import definition, layout
 

@@ -8,17 +8,17 @@ import pytest
 from lxml import etree
 from msgspec.structs import replace
 
-from agent.libvirt.domain_xml import build_domain_xml
+from agent.libvirt.xml.domain import build_domain_xml
 from controlplane.cli.answers.plan import PlannedSpec
 from controlplane.cli.answers.vm import VmSpec as ShownSpec
 from controlplane.cli.vm.fields import spec_fields
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.services.checks.vms import check_vm
 from controlplane.services.spec.vm_copies import copied_spec
-from shared.cpu_models import PASSTHROUGH, QEMU64
-from shared.hardware import HardwareSpec
 from shared.model import VmSpec
-from shared.next_size import NextSize
+from shared.parts.cpu_models import PASSTHROUGH, QEMU64
+from shared.parts.hardware import HardwareSpec
+from shared.parts.next_size import NextSize
 from tests.unit.cli_fake_api import Cli, FakeApi, a_vm, an_operation
 from tests.unit.cli_fixtures import api, cell, cli
 from tests.unit.test_domain_xml import definition, layout

@@ -27,12 +27,12 @@ from controlplane.telemetry.quarter_hours import (
     keys_of,
 )
 from controlplane.telemetry.windows import OBJECTS_MAX
-from shared import coordination
-from shared.codec import pack
 from shared.errors import OutcomeUnknown
-from shared.executor import inline
-from shared.protocol import MESSAGE_BYTES_MAX
-from shared.samples import Sample
+from shared.messages.protocol import MESSAGE_BYTES_MAX
+from shared.messages.samples import Sample
+from shared.records import coordination
+from shared.runtime.codec import pack
+from shared.runtime.executor import inline
 from shared.version import VERSION
 from tests.unit.cluster_text import make_vm
 from tests.unit.core_world import BORN

@@ -9,10 +9,10 @@ from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.webhooks.commands.deliveries import NoteFailedTest, NotePositions
 from controlplane.features.webhooks.port import NotTaken
 from controlplane.features.webhooks.reconcilers.http_sender import PROBE_AFTER_S
-from shared.chat_urls import without_chat_path
-from shared.codec import pack
 from shared.errors import UpgradeUnfinished
-from shared.webhooks import Position, Webhook
+from shared.records.webhooks import Position, Webhook
+from shared.runtime.codec import pack
+from shared.text.chat_urls import without_chat_path
 from tests.unit.test_api_webhooks import Cell
 from tests.unit.test_chat_sender import Chat
 from tests.unit.test_courier import AWAY, HOOK, World

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.sessions.desired import desired_of
+from shared.derived.states import VmAction
+from shared.messages.protocol import Desired, Intent
 from shared.model import ObservedPower, Power, Term
-from shared.protocol import Desired, Intent
-from shared.states import VmAction
 from tests.unit.core_world import USER, CoreWorld
 
 TERM = Term(1, 7)

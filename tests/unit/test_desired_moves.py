@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sessions.desired import TIMEOUT_MIN_S, desired_of
-from shared.migration import MigrationStage
+from shared.derived.states import VmAction
+from shared.journals.migration import MigrationStage
+from shared.messages.protocol import Desired, Intent, MigrationRole
 from shared.model import DiskSpec, Power, Term
-from shared.protocol import Desired, Intent, MigrationRole
-from shared.states import VmAction
 from tests.unit.move_world import MoveWorld
 
 TERM = Term(1, 7)

@@ -8,10 +8,10 @@ import pytest
 from lxml import etree
 from msgspec.structs import replace
 
-from agent.libvirt.direct_io import file_system_of, takes_direct_io
-from agent.libvirt.domain_xml import build_domain_xml
-from agent.libvirt.migration_xml import destination_xml
-from shared.hardware import HardwareSpec, NicModel
+from agent.libvirt.storage.direct_io import file_system_of, takes_direct_io
+from agent.libvirt.xml.domain import build_domain_xml
+from agent.libvirt.xml.migration import destination_xml
+from shared.parts.hardware import HardwareSpec, NicModel
 from tests.unit.test_domain_xml import definition, layout
 from tests.unit.test_migration_xml import ARRIVING, DEFINITION, HERE, THERE
 

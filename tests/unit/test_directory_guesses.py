@@ -15,9 +15,9 @@ from controlplane.features.sign_on.commands.password_attempts import (
     CountGuess,
     SettleGuess,
 )
-from shared.codec import pack
 from shared.errors import OutcomeUnknown
-from shared.sign_on import Guesses
+from shared.records.sign_on import Guesses
+from shared.runtime.codec import pack
 from tests.sign_on.directory_contract import DirectoryContract
 from tests.sign_on.office import ELSEWHERE, HOME, Office, refusal
 from tests.sign_on.own_provider import OFFICE

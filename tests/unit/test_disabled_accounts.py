@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.identity import accounts
-from shared.identity import Session
+from shared.records.identity import Session
 from tests.unit.sign_on_world import Company, refusal, secret_in
 from tests.unit.test_logins import PASSWORD
 

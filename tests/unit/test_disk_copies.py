@@ -10,12 +10,12 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.disks import CopyNeedsStop
-from agent.libvirt import active_merges, checkpoints, disk_copies
+from agent.libvirt.disks import active_merges, checkpoints, disk_copies
 from controlplane.services.checks.nodes import check_nodes
 from controlplane.services.schemas.finding_views import FindingCode
+from shared.derived.qemu_bugs import loses_writes
 from shared.errors import HypervisorError
-from shared.qemu_faults import loses_writes
-from shared.units import GIB
+from shared.text.units import GIB
 from tests.unit.move_world import MoveWorld
 
 XML = """

@@ -13,16 +13,16 @@ from msgspec.structs import replace
 from agent.backup.fetch import DiskFetches
 from agent.hypervisor.restores import short_name
 from agent.storage import disk_copy
-from shared.attachments import DiskFiles, DiskState, PoolFile
-from shared.backup_orders import BackupWork, EndFetching, FetchDisks, FollowDisks
-from shared.backup_work import RestoredDisk
+from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorError, Unauthenticated, Unavailable
-from shared.guest_requests import GuestRequest, RequestKind
+from shared.journals.backups import RestoredDisk
+from shared.messages.backup_orders import BackupWork, EndFetching, FetchDisks, FollowDisks
+from shared.messages.protocol import Intent
+from shared.messages.vault import Stage, VaultPlace
 from shared.model import DiskSpec, ObservedPower
-from shared.protocol import Intent
-from shared.units import GIB
-from shared.vault import Stage, VaultPlace
-from shared.vm_properties import volume_name
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.guest_requests import GuestRequest, RequestKind
+from shared.text.units import GIB
 from tests.unit.agent_world import VM, Node, node
 from tests.unit.core_world import desired, spec
 

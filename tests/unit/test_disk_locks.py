@@ -6,11 +6,11 @@ import libvirt
 import pytest
 
 from agent.libvirt.connection import hypervisor_error
+from shared.derived.problems import problem_of
+from shared.derived.states import VmAction
 from shared.errors import DiskLocked, HypervisorError
 from shared.model import AttemptState, ObservedPower, Power
-from shared.problems import problem_of
-from shared.spec_parts import HaSpec
-from shared.states import VmAction
+from shared.parts.spec_parts import HaSpec
 from tests.unit.agent_world import node
 from tests.unit.core_world import CoreWorld
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.commands.vm.disk_removal import RemoveDisk
 from controlplane.commands.vm.disks import DeleteSnapshot
+from shared.derived.states import VmAction
 from shared.errors import NotFound, UpgradeUnfinished
 from shared.model import Cluster, DiskSpec, ObservedPower, OperationState, Power
-from shared.states import VmAction
 from tests.unit.api_world import BORN
 from tests.unit.cli_fake_api import Cli, FakeApi, an_operation
 from tests.unit.cli_fixtures import api, cell, cli

@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from agent.vm.reconciler import DOMAIN_REPORT_LIMIT_S
+from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorUnavailable
-from shared.migration import EndState, MigrationStage
+from shared.journals.migration import EndState, MigrationStage
+from shared.messages.protocol import Intent, Sighting
 from shared.model import ObservedPower, Term
-from shared.protocol import Intent, Sighting
-from shared.vm_properties import volume_name
 from tests.unit.agent_world import VM, Node, node
 from tests.unit.core_world import desired
 from tests.unit.migration_pair import (

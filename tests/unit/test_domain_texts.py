@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from agent.libvirt.connection import LibvirtLink
-from agent.libvirt.domain_texts import LibvirtDomainTexts
+from agent.libvirt.storage.domain_scan import LibvirtDomainTexts
 from shared.errors import DomainNotFound
 
 PATIENCE_S = 10

@@ -9,7 +9,7 @@ from lxml import etree
 from msgspec.structs import replace
 
 from agent.hypervisor.port import DomainDefinition
-from agent.libvirt.domain_xml import (
+from agent.libvirt.xml.domain import (
     METADATA_NAMESPACE,
     METADATA_TAG,
     DomainLayout,
@@ -18,12 +18,12 @@ from agent.libvirt.domain_xml import (
     given_size,
     read_metadata,
 )
-from shared.attachments import DiskState
+from shared.derived.vm_properties import ports_of
 from shared.errors import HypervisorError
-from shared.ids import mac_address
 from shared.model import BootSpec, DiskSpec, NicSpec, VmSpec
-from shared.spec_parts import GuestSpec, Watchdog
-from shared.vm_properties import ports_of
+from shared.parts.attachments import DiskState
+from shared.parts.spec_parts import GuestSpec, Watchdog
+from shared.runtime.ids import mac_address
 
 VM_ID = "vm-abcdef00000000000000000001"
 

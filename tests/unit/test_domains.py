@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.vm.attempts import BindVm
 from controlplane.reconcilers.placement.capacity import DoesNotFit
-from shared.spec_parts import GroupRule, PlacementSpec
+from shared.parts.spec_parts import GroupRule, PlacementSpec
 from tests.unit.core_world import LEADER
 from tests.unit.test_reconcilers import Term
 

@@ -20,10 +20,10 @@ from controlplane.sagas.drain import (
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import build_snapshot
-from shared.inventory import MigrationFacts
+from shared.derived.problems import problem
+from shared.derived.states import VmAction
 from shared.model import DiskSpec, Node, ObservedPower, Power
-from shared.problems import problem
-from shared.states import VmAction
+from shared.parts.inventory import MigrationFacts
 from tests.unit.core_world import INVENTORY, CoreWorld
 
 ABLE = replace(INVENTORY, migration=MigrationFacts(address="a", relay="a:1", tls=True))

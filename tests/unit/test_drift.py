@@ -22,14 +22,14 @@ from agent.hypervisor.definitions import (
     read_definition,
 )
 from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes, WantedDisk, merged_files
-from agent.libvirt.domain_xml import parse_xml
+from agent.libvirt.xml.domain import parse_xml
 from agent.storage.disk_changes import DETACH_TIMEOUT_S
 from agent.vm.reconciler import RESYNC_PERIOD_S
-from shared.attachments import DiskFiles, DiskState, NatFacts, PoolFile, Port
+from shared.derived.vm_properties import volume_name
+from shared.messages.protocol import Intent, VmReport
 from shared.model import DiskSpec, ObservedPower
-from shared.protocol import Intent, VmReport
-from shared.units import GIB
-from shared.vm_properties import volume_name
+from shared.parts.attachments import DiskFiles, DiskState, NatFacts, PoolFile, Port
+from shared.text.units import GIB
 from tests.unit.agent_world import VM, Node, node
 from tests.unit.core_world import desired, spec
 

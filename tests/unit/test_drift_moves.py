@@ -17,9 +17,9 @@ from agent.hypervisor.definitions import (
     ForeignFile,
 )
 from agent.hypervisor.disk_plan import WantedDisk
-from shared.attachments import DiskFiles, DiskState, PoolFile, Port
+from shared.messages.protocol import Intent
 from shared.model import DiskSpec
-from shared.protocol import Intent
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile, Port
 from tests.unit.agent_world import VM, node
 from tests.unit.core_world import spec
 

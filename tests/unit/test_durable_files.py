@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from shared import durable_files
+from shared.runtime import durable_files
 
 
 def names(directory: Path) -> list[str]:

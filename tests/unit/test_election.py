@@ -16,9 +16,9 @@ from controlplane.election import HOLD_BACK_S, ElectedTerm, Election, ElectionSe
 from controlplane.state import Changes
 from controlplane.store import keys
 from controlplane.store.port import Store
-from shared.codec import pack, unpack
-from shared.coordination import LeaderKey
 from shared.errors import LeadershipLost, OutcomeUnknown, ReleaseTooNew, ReleaseTooOld
+from shared.records.coordination import LeaderKey
+from shared.runtime.codec import pack, unpack
 from tests.contract.store_worlds import ModelCluster, World, model_world
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.core_world import BORN

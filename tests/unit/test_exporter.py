@@ -14,8 +14,8 @@ from controlplane.telemetry.cluster_metrics import NodeFigures, VmFigures, clust
 from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.windows import Windows
+from shared.messages.samples import Sample
 from shared.model import OperationState
-from shared.samples import Sample
 
 Labels = frozenset[tuple[str, str]]
 

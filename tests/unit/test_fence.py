@@ -14,8 +14,8 @@ import pytest
 from agent.append_log import FileLog, MemoryLog
 from agent.fence import REWRITE_RECORDS_MIN, Fence, OutgoingMigration
 from shared.errors import HypervisorUnavailable, RecordUnreadable, StaleRevision, StaleTerm
-from shared.executor import inline
 from shared.model import Term
+from shared.runtime.executor import inline
 
 T = TypeVar("T")
 VM = "vm-1"

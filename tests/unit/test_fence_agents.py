@@ -23,8 +23,8 @@ from controlplane.power.device_groups import Action
 from controlplane.power.fence_agents import FenceAgents, agent_input, reason_in
 from controlplane.power.port import PowerFailed
 from shared.model import Node, NodeState
-from shared.node_power import PowerDevice
-from shared.tracing import bound
+from shared.parts.node_power import PowerDevice
+from shared.runtime.tracing import bound
 from tests.log_lines import collected
 from tests.unit.power_samples import (
     IPMI,

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from controlplane.commands.node.fencing import OFF_LIMIT, journal_of
 from controlplane.commands.vm.attempts import ObserveVm
 from controlplane.sagas.fence_facts import lets_a_vm_run
-from shared.fencing import Reached
-from shared.migration import Leftover, MigrationClaim, MigrationStage
+from shared.journals.fencing import Reached
+from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
+from shared.messages.protocol import VmReport
 from shared.model import ObservedPower, OperationState
-from shared.node_power import OffProof
-from shared.protocol import VmReport
+from shared.parts.node_power import OffProof
 from tests.unit.core_world import LEADER, USER
 from tests.unit.fence_world import POWER, FenceWorld
 from tests.unit.power_samples import heard

@@ -12,10 +12,10 @@ from controlplane.commands.node.nodes import SetCordon
 from controlplane.reconcilers.node.fencing import FenceSilentNodes
 from controlplane.sagas.fence_facts import lets_a_vm_run
 from controlplane.services.node.fencing import held_nodes, hold_on
+from shared.derived.states import VmAction
 from shared.errors import UpgradeUnfinished
-from shared.fencing import Hold
+from shared.journals.fencing import Hold
 from shared.model import Cluster, DiskSpec
-from shared.states import VmAction
 from tests.unit.core_world import BORN, CELL, USER
 from tests.unit.fence_world import FenceWorld
 from tests.unit.term_parts import term_parts

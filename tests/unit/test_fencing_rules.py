@@ -20,8 +20,8 @@ from controlplane.fencing.rules import (
     first_hold,
     same_machine,
 )
-from shared.fencing import Reached
-from shared.node_power import NodeLossSettings
+from shared.journals.fencing import Reached
+from shared.parts.node_power import NodeLossSettings
 from tests.unit.core_world import BORN
 
 LOST = RecordFacts(

@@ -8,9 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.files.offers import EXPIRY_PERIOD_S, OFFER_LIMIT_S
-from shared.attachments import PoolFile
-from shared.codec import pack, unpack
-from shared.file_orders import (
+from shared.messages.file_orders import (
     EndFileFetch,
     FetchFiles,
     FileCopy,
@@ -20,8 +18,10 @@ from shared.file_orders import (
     WithdrawFiles,
     same_copies,
 )
-from shared.protocol import Query, QueryKind
-from shared.vault import Stage
+from shared.messages.protocol import Query, QueryKind
+from shared.messages.vault import Stage
+from shared.parts.attachments import PoolFile
+from shared.runtime.codec import pack, unpack
 from tests.unit.agent_world import VM, Node
 from tests.unit.core_world import desired
 from tests.unit.migration_pair import VOLUME, Pair, pair

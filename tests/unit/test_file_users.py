@@ -13,14 +13,14 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from agent.libvirt import file_users as libvirt_file_users
-from agent.libvirt.domain_files import FileName, files_of_domain
-from agent.libvirt.file_claims import Claim, Doubt, FileOnNode, Use, judge
-from agent.libvirt.file_places import FilePlaces, ResolvedFile, place_of
-from agent.libvirt.layers import Layer, PoolPlace
 from agent.libvirt.settings import LibvirtSettings
-from shared.attachments import PoolFile
+from agent.libvirt.storage import file_users as libvirt_file_users
+from agent.libvirt.storage.file_claims import Claim, Doubt, FileOnNode, Use, judge
+from agent.libvirt.storage.file_paths import FilePlaces, ResolvedFile, place_of
+from agent.libvirt.storage.layers import Layer, PoolPlace
+from agent.libvirt.xml.domain_files import FileName, files_of_domain
 from shared.errors import PoolAtWork
+from shared.parts.attachments import PoolFile
 from tests.contract.disk_files import qemu_img
 
 ROOT = PoolFile(pool="default", name="root.qcow2")

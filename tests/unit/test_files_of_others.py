@@ -10,9 +10,9 @@ from agent.simulated.disks import SimulatedDisks
 from agent.storage.disk_changes import DISKS_PERIOD_S
 from agent.vm.reconciler import RESYNC_PERIOD_S
 from shared.errors import HypervisorError
-from shared.guest_requests import GuestRequest, RequestKind
+from shared.messages.protocol import Intent
 from shared.model import ObservedPower
-from shared.protocol import Intent
+from shared.parts.guest_requests import GuestRequest, RequestKind
 from tests.unit.agent_world import VM, node
 from tests.unit.test_drift import GIVEN, NEW, ROOT, create_overlay, made_of
 

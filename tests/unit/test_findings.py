@@ -15,10 +15,8 @@ from controlplane.services.checks import findings
 from controlplane.services.cluster.settings import SettingsView
 from controlplane.store.port import MemberStatus, Room, Store
 from controlplane.telemetry.windows import Rates
-from shared.admission import Admission
-from shared.backups import BackupPlan, BackupTarget, Vault
+from shared.derived.states import OperationEvent
 from shared.errors import Unavailable
-from shared.inventory import MigrationFacts, VersionFacts
 from shared.model import (
     Attempt,
     AttemptState,
@@ -31,12 +29,14 @@ from shared.model import (
     Problem,
     Vm,
 )
-from shared.node_faults import NodeFault, NodeFaultKind
-from shared.node_power import NodeOff, NodePower, OffProof, PowerDevice, PowerFault
-from shared.restores import NodeRecovery, Restored, Unproven
-from shared.schedules import Schedule
-from shared.spec_parts import HaSpec
-from shared.states import OperationEvent
+from shared.parts.inventory import MigrationFacts, VersionFacts
+from shared.parts.node_faults import NodeFault, NodeFaultKind
+from shared.parts.node_power import NodeOff, NodePower, OffProof, PowerDevice, PowerFault
+from shared.parts.restores import NodeRecovery, Restored, Unproven
+from shared.parts.schedules import Schedule
+from shared.parts.spec_parts import HaSpec
+from shared.records.admission import Admission
+from shared.records.backups import BackupPlan, BackupTarget, Vault
 from shared.version import VERSION
 from tests.running_vms import running_vm
 from tests.unit.api_world import BORN, REPLICA, World, new_vm

@@ -9,8 +9,8 @@ import pytest
 from controlplane.commands.read_barrier import ReadBarrier
 from controlplane.commands.resources.flavors import CreateFlavor, DeleteFlavor
 from controlplane.commands.vm.vms import CreateVm
-from shared.flavors import Flavor
 from shared.model import Vm
+from shared.records.flavors import Flavor
 from tests.unit.api_world import BORN, SYSTEM, World
 from tests.unit.core_world import ready_image
 from tests.unit.test_preconditions import Follower

@@ -18,7 +18,7 @@ from controlplane.features.forecast.amounts import (
 from controlplane.features.forecast.cpu_use import QUARTERS, NodeUse, cpu_use_of
 from controlplane.features.forecast.outlook import Step, drawn_dates, outlook_of, steady_dates
 from controlplane.features.forecast.simulation import Series, accuracy_of, draw_futures
-from shared.ledger import ONE_DAY, NodeRoom, PoolRoom
+from shared.records.ledger import ONE_DAY, NodeRoom, PoolRoom
 
 LAST = date(2026, 10, 31)
 MEMORY, POOL = ForecastResource.MEMORY, ForecastResource.POOL

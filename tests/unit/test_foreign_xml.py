@@ -7,14 +7,14 @@ import random
 import pytest
 from lxml import etree
 
-from agent.libvirt.domain_files import FileName
-from agent.libvirt.foreign_xml import Described, NodeResources, OtherUse, VolumeFacts, describe_xml
-from shared.attachments import DiskFiles
-from shared.codec import pack, unpack
-from shared.foreign_domains import ForeignNic
+from agent.libvirt.xml.domain_files import FileName
+from agent.libvirt.xml.foreign import Described, NodeResources, OtherUse, VolumeFacts, describe_xml
+from shared.messages.foreign_domains import ForeignNic
 from shared.model import VmSpec
-from shared.spec_parts import Firmware
-from shared.units import GIB
+from shared.parts.attachments import DiskFiles
+from shared.parts.spec_parts import Firmware
+from shared.runtime.codec import pack, unpack
+from shared.text.units import GIB
 
 IMAGES = "/var/lib/libvirt/images"
 PARTS = NodeResources(

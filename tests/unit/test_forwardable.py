@@ -17,7 +17,7 @@ from controlplane.commands.transaction import Command
 
 OF_EVERY_REPLICA = (
     "controlplane.reconcilers.resources.image_imports",
-    "controlplane.reconcilers.resources.image_keeping",
+    "controlplane.reconcilers.resources.image_sync",
     "controlplane.reconcilers.identity.key_uses",
     "controlplane.reconcilers.node.power_checks",
     "controlplane.reconcilers.identity.refusals",

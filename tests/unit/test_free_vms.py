@@ -15,28 +15,34 @@ from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Command, Transaction
 from controlplane.commands.vm.attempts import EndAttempt, PermitStart
 from controlplane.commands.vm.disks import GrowDisk
-from controlplane.commands.vm.free_vms import ForgetSilentNode, RebindVm
 from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.unpinned_vms import ForgetSilentNode, RebindVm
 from controlplane.reconcilers.placement.capacity import Capacity
-from controlplane.reconcilers.placement.free_vms import GIVEN_UP_FOR, SeekOtherNodes
 from controlplane.reconcilers.placement.starts import PermitStarts
+from controlplane.reconcilers.placement.unpinned_vms import GIVEN_UP_FOR, SeekOtherNodes
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.scheduler.request import SchedulerSettings
-from shared.attachments import DiskState
-from shared.backup_work import BackupClaim
-from shared.codec import pack
+from shared.derived.problems import problem
+from shared.derived.states import VmAction
+from shared.derived.unpinned_vms import NODES_TRIED_MAX, is_proven_stopped, tie_to_node
+from shared.derived.vm_properties import (
+    AS_RECORDED,
+    PLACED,
+    condition,
+    may_run_elsewhere,
+    stopped_move_of,
+)
 from shared.errors import DiskLocked, FieldError, StateConflict
-from shared.executor import inline
-from shared.free_vms import NODES_TRIED_MAX, is_proven_stopped, tie_to_node
-from shared.inventory import MigrationFacts
+from shared.journals.backups import BackupClaim
+from shared.messages.protocol import DestinationCheck, Query
 from shared.model import BootSpec, Condition, NodeState, ObservedPower, Vm
-from shared.node_faults import NodeFault, NodeFaultKind
-from shared.node_power import NodeLoss
-from shared.problems import problem
-from shared.protocol import DestinationCheck, Query
-from shared.spec_parts import Firmware, HaSpec
-from shared.states import VmAction
-from shared.vm_properties import AS_RECORDED, PLACED, condition, may_run_elsewhere, stopped_move_of
+from shared.parts.attachments import DiskState
+from shared.parts.inventory import MigrationFacts
+from shared.parts.node_faults import NodeFault, NodeFaultKind
+from shared.parts.node_power import NodeLoss
+from shared.parts.spec_parts import Firmware, HaSpec
+from shared.runtime.codec import pack
+from shared.runtime.executor import inline
 from tests.unit.core_world import BORN, INVENTORY, LEADER, USER, no_check
 from tests.unit.loss_world import DATA, POOLS, ROOT, LossWorld
 from tests.unit.term_parts import term_parts

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from lxml import etree
 
-from agent.libvirt.nwfilter_xml import BY_IPV4, BY_IPV6, BY_MAC, FILTERS, add_filters, filter_xml
-from shared.attachments import Port
+from agent.libvirt.xml.nwfilter import BY_IPV4, BY_IPV6, BY_MAC, FILTERS, add_filters, filter_xml
+from shared.parts.attachments import Port
 
 PORT = Port(network="lan", mac="52:54:00:00:00:01", guarded=True)
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from shared.attachments import Port
-from shared.guests import ADDRESSES_MAX, outer_addresses
+from shared.derived.vm_properties import addresses_of
 from shared.model import ObservedPower
-from shared.vm_properties import addresses_of
+from shared.parts.attachments import Port
+from shared.parts.guests import ADDRESSES_MAX, outer_addresses
 from tests.unit.core_world import CoreWorld
 
 RUNNING = ObservedPower.RUNNING

@@ -2,7 +2,7 @@
 
 import pytest
 
-from agent.libvirt.samples import GUEST_FIGURES_OLD_S, _sample
+from agent.libvirt.domains.samples import GUEST_FIGURES_OLD_S, _sample
 
 
 @pytest.mark.parametrize(("age_s", "expected"), [(7, 2048), (GUEST_FIGURES_OLD_S + 1, 0)])

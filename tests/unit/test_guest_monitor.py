@@ -14,11 +14,11 @@ from agent.hypervisor.guest_agents import THAW_PERIOD_MAX_S, frozen
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.guest_agents import SimulatedGuestAgents
 from agent.simulated.node import SimulatedNodeState
-from shared.codec import unpack
 from shared.errors import DomainNotFound, HypervisorError
-from shared.guests import GuestAnswer
+from shared.messages.protocol import Query, QueryKind, VmReport
 from shared.model import ObservedPower
-from shared.protocol import Query, QueryKind, VmReport
+from shared.parts.guests import GuestAnswer
+from shared.runtime.codec import unpack
 from tests.contract.test_hypervisor import NAME, definition, run_guest
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.agent_world import StillClock

@@ -8,12 +8,12 @@ import pytest
 from lxml import etree
 from msgspec.structs import replace
 
-from agent.libvirt.domain_xml import build_domain_xml
+from agent.libvirt.xml.domain import build_domain_xml
 from controlplane.commands.upgrade import HARDWARE_LEVEL
 from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.vm_copies import copied_spec
-from shared.hardware import DiskBus, HardwareSpec, NicModel
 from shared.model import NicSpec
+from shared.parts.hardware import DiskBus, HardwareSpec, NicModel
 from tests.unit.api_world import new_vm
 from tests.unit.cli_fake_api import Cli, FakeApi, a_vm, an_operation
 from tests.unit.cli_fixtures import api, cell, cli

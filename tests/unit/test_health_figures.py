@@ -18,16 +18,16 @@ from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.windows import Windows
-from shared.admission import Admission
-from shared.coordination import Replica
-from shared.inventory import PoolFacts
+from shared.messages.samples import Sample
 from shared.model import Cluster, NodeState, ObservedPower
-from shared.node_faults import NodeFault, NodeFaultKind
-from shared.node_power import NodePower, PowerDevice, PowerFault, as_off
-from shared.ovn import OvnFacts, OvnService, OvnState
-from shared.samples import Sample
-from shared.units import GIB
-from shared.virtualization import EMULATION, KVM
+from shared.parts.inventory import PoolFacts
+from shared.parts.node_faults import NodeFault, NodeFaultKind
+from shared.parts.node_power import NodePower, PowerDevice, PowerFault, as_off
+from shared.parts.ovn import OvnFacts, OvnService, OvnState
+from shared.parts.virtualization import EMULATION, KVM
+from shared.records.admission import Admission
+from shared.records.coordination import Replica
+from shared.text.units import GIB
 from tests.unit.core_world import BORN, CELL, INVENTORY, LEADER
 from tests.unit.move_world import MoveWorld
 from tests.unit.power_samples import heard

@@ -11,18 +11,18 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.attempts import EndAttempt
 from controlplane.reconcilers.node.lost_vms import RestartLostVms
 from controlplane.reconcilers.placement.capacity import Capacity, DoesNotFit
-from controlplane.reconcilers.placement.free_vms import SeekOtherNodes
 from controlplane.reconcilers.placement.placement import PlaceVms
 from controlplane.reconcilers.placement.starts import PermitStarts
+from controlplane.reconcilers.placement.unpinned_vms import SeekOtherNodes
 from controlplane.scheduler.evacuation import plan_restarts
-from controlplane.scheduler.held_room import room_for
 from controlplane.scheduler.request import SchedulerSettings
+from controlplane.scheduler.reserved_capacity import room_for
 from controlplane.scheduler.snapshot import build_snapshot
-from shared.executor import inline
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import keeps_reservation
+from shared.journals.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
 from shared.model import ObservedPower, Operation
-from shared.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
-from shared.states import VmAction
-from shared.vm_properties import keeps_reservation
+from shared.runtime.executor import inline
 from tests.unit import test_balance, test_free_vms
 from tests.unit.core_world import BORN, LEADER
 from tests.unit.loss_world import DATA

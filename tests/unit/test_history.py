@@ -21,11 +21,11 @@ from controlplane.store.history_filter import (
     owner_of,
 )
 from controlplane.store.history_query import PAGE_MAX
-from shared.codec import pack
-from shared.event_kinds import kind_matches
-from shared.executor import inline
-from shared.history_entries import AuditRecord, Event, FinishedOperation
+from shared.derived.event_kinds import kind_matches
 from shared.model import Operation
+from shared.records.history_entries import AuditRecord, Event, FinishedOperation
+from shared.runtime.codec import pack
+from shared.runtime.executor import inline
 from tests.unit.core_world import BORN
 
 DEFAULT = Owners(("default",))

@@ -19,7 +19,7 @@ from controlplane.store import history as store
 from controlplane.store.history import History
 from controlplane.store.history_filter import EntryFilter
 from shared.errors import Unavailable
-from shared.executor import inline
+from shared.runtime.executor import inline
 from tests.integration.replica_process import ROOT, Cell, ReplicaProcess, replica_command
 from tests.unit.api_world import World
 from tests.unit.lone_replica import NO_PEERS

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.store.history import History
 from controlplane.store.history_filter import EntryFilter, EntryType, OperationFilter, Owners
-from shared.executor import inline
+from shared.runtime.executor import inline
 from tests.unit.api_world import World, new_vm
 from tests.unit.core_world import BORN
 from tests.unit.test_history import event, finished

@@ -10,9 +10,9 @@ import pytest
 
 from agent import doctor
 from agent.hugepages import mounted_sizes_mib, read_hugepages
-from agent.libvirt.facts import hugepages_for_vms
-from shared.findings import Verdict
-from shared.inventory import HugePageFacts
+from agent.libvirt.node.facts import hugepages_for_vms
+from shared.derived.findings import Verdict
+from shared.parts.inventory import HugePageFacts
 
 
 def reserve(root: Path, size_mib: int, total: int, free: int, reserved: int = 0) -> None:

@@ -17,8 +17,8 @@ from controlplane.reconcilers.cluster.idempotency import ForgetOldKeys
 from controlplane.services.context import Permission, Principal, Scope
 from controlplane.state import ClusterState
 from shared.errors import OutcomeUnknown
-from shared.idempotency import IdempotencyRecord
 from shared.model import DEFAULT_TENANT, BootSpec, Power, VmSpec
+from shared.records.idempotency import IdempotencyRecord
 from tests.unit.api_world import BORN, SYSTEM, World, new_vm
 from tests.unit.term_parts import term_parts
 

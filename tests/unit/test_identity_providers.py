@@ -12,8 +12,8 @@ from controlplane.encryption import KeyRing
 from controlplane.features.sign_on.client_secret import client_secret
 from controlplane.features.sign_on.commands.providers import RULES_OF_TENANT_MAX
 from controlplane.reconcilers.identity.resealing import ALL
-from shared.codec import pack
-from shared.sign_on import IdentityProvider
+from shared.records.sign_on import IdentityProvider
+from shared.runtime.codec import pack
 from tests.sign_on.own_provider import CLIENT_SECRET, COMPANY, ISSUER, OFFICE
 from tests.unit.api_world import CELL
 from tests.unit.sign_on_world import PROVIDER, Company, refusal

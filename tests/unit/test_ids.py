@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from shared.ids import (
+from shared.runtime.ids import (
     CELL_LENGTH,
     IdSource,
     base32hex,

@@ -24,9 +24,9 @@ from shared.errors import (
     StateConflict,
     Unavailable,
 )
-from shared.executor import inline
-from shared.images import Image, ImageFormat
-from shared.units import GIB, KIB, MIB
+from shared.records.images import Image, ImageFormat
+from shared.runtime.executor import inline
+from shared.text.units import GIB, KIB, MIB
 from tests.sim.image_disk import ImageDisk
 from tests.unit.core_world import BORN
 

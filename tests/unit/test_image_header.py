@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 from controlplane.images.header import Disk, inspect
 from shared.errors import ImageUnfit
-from shared.images import ImageFormat
-from shared.units import GIB, KIB, MIB
+from shared.records.images import ImageFormat
+from shared.text.units import GIB, KIB, MIB
 from tests.unit.qcow2_builder import (
     CLUSTER,
     COPIED,

@@ -14,9 +14,9 @@ from controlplane.images.files import ImageFolder
 from controlplane.images.settings import ImageSettings
 from controlplane.images.sources import ImageSources
 from controlplane.reconcilers.resources.image_imports import ImageImports
-from shared.clock import SystemClock
-from shared.executor import inline
-from shared.images import Image, ImageState
+from shared.records.images import Image, ImageState
+from shared.runtime.clock import SystemClock
+from shared.runtime.executor import inline
 
 CUT_CD = bytes(32768) + b"\x01CD001" + bytes(20)
 

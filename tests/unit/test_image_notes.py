@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from agent.storage.image_state import DownloadState, DownloadStateFiles, segment_count, segment_size
-from shared.images import SEGMENT_BYTES
+from shared.records.images import SEGMENT_BYTES
 from tests.image_replicas import IMAGE
 
 SIZE_BYTES = 2 * SEGMENT_BYTES + 1

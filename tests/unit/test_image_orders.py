@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.sessions.image_orders import image_orders
-from shared.images import Image
+from shared.messages.protocol import ImageProgress
 from shared.model import DiskSpec, ObservedPower, Vm
-from shared.protocol import ImageProgress
-from shared.spec_parts import DiskSource
+from shared.parts.spec_parts import DiskSource
+from shared.records.images import Image
 from tests.unit.core_world import CoreWorld
 from tests.unit.move_world import MoveWorld
 from tests.unit.test_agent_sessions import A_WHILE_S, greeted, site

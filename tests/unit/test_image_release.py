@@ -7,8 +7,8 @@ from typing import Any, TypeVar, cast
 from controlplane.commands.transaction import Command
 from controlplane.reconcilers.cluster.deadlines import ExpireOperations
 from controlplane.reconcilers.resources.image_release import ReleaseImages
-from shared.images import ImageState
 from shared.model import Operation, OperationState
+from shared.records.images import ImageState
 from tests.unit.term_parts import term_parts
 from tests.unit.test_commands_images import Library
 

@@ -13,9 +13,8 @@ from controlplane.images.contents import ImageContents
 from controlplane.images.settings import ImageSettings
 from controlplane.sessions import image_streams
 from controlplane.sessions.image_streams import ImageStreams
-from shared.attachments import DiskOrigin
-from shared.executor import inline
-from shared.images import (
+from shared.parts.attachments import DiskOrigin
+from shared.records.images import (
     PIECE_BYTES,
     SEGMENT_BYTES,
     ImageHead,
@@ -23,7 +22,8 @@ from shared.images import (
     ImageRefused,
     ImageRequest,
 )
-from shared.units import MIB
+from shared.runtime.executor import inline
+from shared.text.units import MIB
 from tests.sim.image_disk import ImageDisk
 from tests.unit.core_world import CoreWorld
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from shared.source_vms import BARE_DISK, KEY_SEPARATOR
-from shared.spec_parts import Firmware
-from shared.units import MIB
+from shared.messages.source_vms import BARE_DISK, KEY_SEPARATOR
+from shared.parts.spec_parts import Firmware
+from shared.text.units import MIB
 from tests.unit.foreign_files import (
     EFI_SYSTEM,
     MICROSOFT_RESERVED,
@@ -26,8 +26,8 @@ from tests.unit.foreign_files import (
     patch,
     qemu_img,
 )
-from vault.visitor.files_host import FilesHost
-from vault.visitor.formats import bare_disks, files
+from vault.importer.files_host import FilesHost
+from vault.importer.formats import bare_disks, files
 
 CHILD = "Snapshots/{0f0e0d0c-0b0a-4908-8706-050403020100}"
 PARENT_LOCATOR = uuid.UUID("a8d35f2d-b30b-454d-abf7-d3d84834ab0c").bytes_le

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from agent.guest import uefi_variables
-from shared.boot_entries import KNOWN_LOADERS
-from shared.hardware import DiskBus, NicModel
-from shared.source_vms import FoundNic
-from shared.spec_parts import Firmware
-from shared.units import MIB
+from shared.firmware.boot_entries import KNOWN_LOADERS
+from shared.messages.source_vms import FoundNic
+from shared.parts.hardware import DiskBus, NicModel
+from shared.parts.spec_parts import Firmware
+from shared.text.units import MIB
 from tests.unit.foreign_files import (
     UUID,
     assert_reads_as,
@@ -27,9 +27,9 @@ from tests.unit.foreign_files import (
     proxmox_text,
     qemu_img,
 )
-from vault.visitor.formats import libvirt_xml, ovmf_variables, proxmox_conf
-from vault.visitor.formats.described import Described, Unfit
-from vault.visitor.formats.losses import DISK_IDS
+from vault.importer.formats import libvirt_xml, ovmf_variables, proxmox_conf
+from vault.importer.formats.described import Described, Unfit
+from vault.importer.formats.losses import DISK_IDS
 
 VARIABLES = zlib.decompress(KNOWN_LOADERS)
 

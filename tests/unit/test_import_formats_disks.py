@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from shared.units import GIB, MIB
+from shared.text.units import GIB, MIB
 from tests.unit.foreign_files import (
     DISK_KINDS,
     add_stream_footer,
@@ -20,15 +20,15 @@ from tests.unit.foreign_files import (
     patch,
     qemu_img,
 )
-from vault.visitor.formats.described import Unfit
-from vault.visitor.formats.disk_files import (
+from vault.importer.formats.described import Unfit
+from vault.importer.formats.disk_files import (
     START_BYTES,
     Disk,
     format_by_suffix,
     open_disk,
     rbd_disk,
 )
-from vault.visitor.formats.source_file import Place
+from vault.importer.formats.source_file import Place
 
 USUAL = ("raw", "qcow2", "vmdk-sparse", "vmdk-stream", "vmdk-flat", "vhd-dynamic", "vhdx", "vdi")
 KINDS = [pytest.param(k, marks=() if k in USUAL else pytest.mark.long) for k in DISK_KINDS]

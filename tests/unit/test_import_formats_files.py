@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from shared.boot_entries import KNOWN_LOADERS
-from shared.hardware import DiskBus, NicModel
-from shared.spec_parts import Firmware
-from shared.units import GIB
+from shared.firmware.boot_entries import KNOWN_LOADERS
+from shared.parts.hardware import DiskBus, NicModel
+from shared.parts.spec_parts import Firmware
+from shared.text.units import GIB
 from tests.unit.foreign_files import (
     DISK_KINDS,
     EFI_SYSTEM,
@@ -42,9 +42,9 @@ from tests.unit.foreign_files import (
     vmware_ovf,
     vmx_text,
 )
-from vault.visitor.formats import files
-from vault.visitor.formats.described import Described, Unfit
-from vault.visitor.formats.losses import DISK_IDS
+from vault.importer.formats import files
+from vault.importer.formats.described import Described, Unfit
+from vault.importer.formats.losses import DISK_IDS
 
 
 @pytest.fixture

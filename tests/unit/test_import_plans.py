@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from shared.hardware import DiskBus
-from shared.imports import Import
-from shared.source_vms import BARE_DISK, FoundDisk, FoundVm
-from shared.spec_parts import Firmware
-from shared.units import GIB
+from shared.messages.source_vms import BARE_DISK, FoundDisk, FoundVm
+from shared.parts.hardware import DiskBus
+from shared.parts.spec_parts import Firmware
+from shared.records.imports import Import
+from shared.text.units import GIB
 from tests.unit.import_samples import FOUND
 from tests.unit.import_world import ImportWorld
 

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.backups.checks import check_backups
 from controlplane.features.backups.retention import surplus
-from controlplane.vaults.coverage import newest_good
-from shared.backups import Backup, BackupMode, BackupPlan, BackupSeries, Keep
+from shared.derived.backup_coverage import newest_good
+from shared.derived.vm_properties import AS_RECORDED
 from shared.model import Cluster, Condition, OperationState
-from shared.vm_properties import AS_RECORDED
+from shared.records.backups import Backup, BackupMode, BackupPlan, BackupSeries, Keep
 from tests.unit.backup_saga_world import BackupWorld
 from tests.unit.backup_samples import BACKUPS
 from tests.unit.core_world import BORN, CELL

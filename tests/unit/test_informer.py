@@ -17,8 +17,8 @@ from controlplane.store.port import (
     Put,
     Store,
 )
-from shared.codec import pack
 from shared.model import ApiKey, Cluster
+from shared.runtime.codec import pack
 from tests.contract.store_worlds import model_world
 from tests.unit.core_world import BORN
 from tests.unit.informer_world import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shared.errors import Unauthenticated
-from shared.join_token import JoinTokenText, parse_join_token
+from shared.text.join_token import JoinTokenText, parse_join_token
 
 TOKEN = JoinTokenText("join-abc1230001", "s3cret", "ab" * 32)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from shared import journal
+from shared.runtime import journal
 
 
 @pytest.fixture

@@ -17,10 +17,10 @@ from controlplane.scheduler.reasons import Reason
 from controlplane.scheduler.request import request_of
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
 from controlplane.state import ClusterState
-from shared.clock import SystemClock
-from shared.ids import IdSource
-from shared.inventory import ForeignLoad
 from shared.model import Node, Record, Vm
+from shared.parts.inventory import ForeignLoad
+from shared.runtime.clock import SystemClock
+from shared.runtime.ids import IdSource
 from tests.unit.cluster_text import EPOCH, make_node, make_vm
 from tests.unit.test_scheduler_properties import DISKS, SETTINGS, nodes
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from controlplane.commands.node.nodes import SetNodeState
-from controlplane.services.vm import kept_views
-from controlplane.services.vm.kept_views import view_of
+from controlplane.services.vm import view_cache
+from controlplane.services.vm.view_cache import view_of
 from shared.model import NodeState
 from tests.running_vms import running_vm
 from tests.unit.api_world import BORN, SYSTEM, World
@@ -28,10 +28,10 @@ def test_a_view_is_kept_until_a_record_changes() -> None:
 
 
 def test_few_views_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kept_views._views, "_most", 2)
+    monkeypatch.setattr(view_cache._views, "_most", 2)
     world = World()
     for number in range(5):
         vm = running_vm(world.ids.new("vm"), number, "node-a", "boot", BORN)
         world.state.put(vm, 7)
         assert view_of(world.state, world.state.vms[vm.id], 1).name == vm.name
-        assert len(kept_views._views._kept) <= 2
+        assert len(view_cache._views._kept) <= 2

@@ -5,15 +5,16 @@ from __future__ import annotations
 import pytest
 
 from controlplane.store import keys
-from shared.admission import Admission, JoinToken
-from shared.alerts import Alert, AlertRoute, Silence
-from shared.backups import BackupPlan, BackupSeries, BackupTarget, Vault
-from shared.cloud_init import SealedSeed, SshKey
 from shared.errors import RecordUnreadable
-from shared.event_sinks import EventSink
-from shared.flavors import Flavor
-from shared.idempotency import IdempotencyRecord
-from shared.identity import (
+from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
+from shared.records.admission import Admission, JoinToken
+from shared.records.alerts import Alert, AlertRoute, Silence
+from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
+from shared.records.cloud_init import SealedSeed, SshKey
+from shared.records.event_sinks import EventSink
+from shared.records.flavors import Flavor
+from shared.records.idempotency import IdempotencyRecord
+from shared.records.identity import (
     LoginLink,
     Preferences,
     ServiceAccount,
@@ -23,19 +24,18 @@ from shared.identity import (
     Tenant,
     User,
 )
-from shared.images import Image
-from shared.imports import Import, ImportSource
-from shared.ledger_head import LedgerHead
-from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
-from shared.networks import Network
-from shared.placement_rules import PlacementRule
-from shared.price_lists import PriceList
-from shared.recommendations import Dismissals
-from shared.sign_on import Guesses, IdentityProvider, LogOut
-from shared.standbys import Standby, StandbySeries
-from shared.templates import Template
-from shared.volumes import Volume
-from shared.webhooks import Backlog, DeadLetters, Positions, Webhook
+from shared.records.images import Image
+from shared.records.imports import Import, ImportSource
+from shared.records.ledger_head import LedgerHead
+from shared.records.networks import Network
+from shared.records.placement_rules import PlacementRule
+from shared.records.price_lists import PriceList
+from shared.records.recommendations import Dismissals
+from shared.records.sign_on import Guesses, IdentityProvider, LogOut
+from shared.records.standbys import Standby, StandbySeries
+from shared.records.templates import Template
+from shared.records.volumes import Volume
+from shared.records.webhooks import Backlog, DeadLetters, Positions, Webhook
 
 
 @pytest.mark.parametrize(

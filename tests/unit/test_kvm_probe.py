@@ -20,9 +20,9 @@ from agent.libvirt.driver import LibvirtDriver
 from agent.libvirt.own_guests import OwnGuests
 from agent.libvirt.probe import ProbeRun, judge
 from agent.libvirt.settings import LibvirtSettings
-from shared.clock import SystemClock
 from shared.errors import HypervisorUnavailable
-from shared.virtualization import EMULATION, KVM, REMEDIES, KvmCause, KvmFinding
+from shared.parts.virtualization import EMULATION, KVM, REMEDIES, KvmCause, KvmFinding
+from shared.runtime.clock import SystemClock
 
 WORKS = KvmFinding(virtualization=KVM, cause=KvmCause.WORKS, detail="seen")
 HANGS = KvmFinding(cause=KvmCause.HANGS, detail="hung")

@@ -32,10 +32,10 @@ from controlplane.store.port import Store
 from controlplane.telemetry.exporter import unscraped_metrics
 from controlplane.telemetry.windows import Windows
 from shared.errors import LeadershipLost, NoLeader, NovacronError, ReleaseTooNew, ReleaseTooOld
-from shared.executor import inline
-from shared.ids import IdSource
+from shared.messages.protocol import Query, QueryKind
 from shared.model import SCHEMA_LEVEL, ApiKey, Cluster
-from shared.protocol import Query, QueryKind
+from shared.runtime.executor import inline
+from shared.runtime.ids import IdSource
 from tests.contract.store_worlds import World, model_world
 from tests.unit.core_world import BORN, USER, spec
 from tests.unit.test_election import LoopClock

@@ -24,7 +24,7 @@ from controlplane.sessions.peer_messages import (
     PeerRequest,
 )
 from controlplane.state import ClusterState
-from shared.codec import pack, unpack
+from shared.derived.problems import error_of, problem_of
 from shared.errors import (
     Disconnected,
     FieldError,
@@ -37,9 +37,9 @@ from shared.errors import (
     UpgradeBlocked,
     ValidationFailed,
 )
+from shared.messages.protocol import Query, QueryKind
 from shared.model import ApiKey
-from shared.problems import error_of, problem_of
-from shared.protocol import Query, QueryKind
+from shared.runtime.codec import pack, unpack
 from tests.unit.core_world import USER, spec
 
 pytestmark = pytest.mark.virtual_clock

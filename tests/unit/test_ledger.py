@@ -14,12 +14,12 @@ from controlplane.commands.vm.disks import AttachVolume
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.features.ledger.commands import HOLDINGS_AT_ONCE, BeginBalance
 from controlplane.features.ledger.day_file import decoded, file_of
+from shared.derived.states import VmAction
 from shared.errors import Unavailable
-from shared.history_entries import AuditRecord
-from shared.ledger import DAY_S, LedgerEntry
-from shared.ledger_head import LedgerHead
 from shared.model import DiskSpec, ObservedPower
-from shared.states import VmAction
+from shared.records.history_entries import AuditRecord
+from shared.records.ledger import DAY_S, LedgerEntry
+from shared.records.ledger_head import LedgerHead
 from tests.unit.core_world import LEADER, USER
 from tests.unit.ledger_world import HOUR, LedgerWorld, at, day
 

@@ -11,11 +11,11 @@ from controlplane.commands.transaction import Transaction
 from controlplane.features.ledger.checks import check_ledger
 from controlplane.features.ledger.files import LedgerFolder
 from controlplane.reconcilers.cluster.history import ForgetHistory
-from shared.cluster_settings import LedgerSettings
 from shared.errors import Unavailable
-from shared.history_entries import Event
-from shared.ledger import moment_of
-from shared.restores import Restored
+from shared.parts.cluster_settings import LedgerSettings
+from shared.parts.restores import Restored
+from shared.records.history_entries import Event
+from shared.records.ledger import moment_of
 from tests.unit.core_world import BORN
 from tests.unit.ledger_world import HOUR, LedgerWorld, Replica, at, day
 

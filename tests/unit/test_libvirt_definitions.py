@@ -12,7 +12,7 @@ from lxml import etree
 
 from agent.drift.comparison import foreign_files
 from agent.hypervisor.definitions import DefinedDisk, Definition, Definitions
-from agent.libvirt.definition_reader import resolved
+from agent.libvirt.definitions.reader import resolved
 from tests.unit.test_drift import DIRECTORIES, ROOT, WANTED, layer
 
 

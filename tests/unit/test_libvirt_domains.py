@@ -7,9 +7,9 @@ from unittest.mock import Mock
 import libvirt
 import pytest
 
-from agent.libvirt.domain_xml import METADATA_NAMESPACE
-from agent.libvirt.domains import describe, observed_power, undefine
-from agent.libvirt.hung import would_block
+from agent.libvirt.domains.hung import would_block
+from agent.libvirt.domains.lifecycle import describe, observed_power, undefine
+from agent.libvirt.xml.domain import METADATA_NAMESPACE
 from shared.errors import HypervisorError
 from shared.model import ObservedPower
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from agent.enrolment.identity_files import QEMU_TLS_FILES
-from agent.libvirt.facts import has_qemu_tls
+from agent.libvirt.node.facts import has_qemu_tls
 from agent.libvirt.settings import LibvirtSettings
 
 

@@ -11,7 +11,7 @@ import libvirt_qemu
 import pytest
 
 from agent.libvirt.connection import LibvirtLink
-from agent.libvirt.guest_agents import (
+from agent.libvirt.domains.guest_agents import (
     SILENCE_TRUSTED_S,
     LibvirtGuestAgents,
     _answer,
@@ -19,8 +19,8 @@ from agent.libvirt.guest_agents import (
     _read_addresses,
     _read_facts,
 )
-from shared.clock import SystemClock
 from shared.errors import GuestSilent, HypervisorError
+from shared.runtime.clock import SystemClock
 from tests.sim.virtual_loop import run_virtual
 
 UNRESPONSIVE, UNSYNCED, PAUSED, NO_CHANNEL, TIMEOUT = 86, 97, 55, 74, 112

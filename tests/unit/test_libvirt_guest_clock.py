@@ -10,8 +10,8 @@ import libvirt
 import libvirt_qemu
 import pytest
 
-from agent.libvirt.guest_agents import _set_clock
-from shared.clock import Clock
+from agent.libvirt.domains.guest_agents import _set_clock
+from shared.runtime.clock import Clock
 
 BEGIN = datetime(2026, 1, 1, tzinfo=UTC)
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import libvirt
 import pytest
 
-from agent.libvirt.incoming import IncomingDomains
-from shared.migration import EndState
+from agent.libvirt.migration.incoming import IncomingDomains
+from shared.journals.migration import EndState
 
 NAME = "vm-1"
 CAME = (libvirt.VIR_DOMAIN_EVENT_STARTED, libvirt.VIR_DOMAIN_EVENT_STARTED_MIGRATED)

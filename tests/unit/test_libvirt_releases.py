@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.definition import definition_of
-from agent.libvirt.releases import LibvirtReleases
+from agent.libvirt.adoption.releases import LibvirtReleases
 from shared.errors import HypervisorError, HypervisorUnavailable
 from tests.unit.core_world import desired
 

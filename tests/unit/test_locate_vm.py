@@ -13,9 +13,9 @@ from controlplane.commands.vm.locate_vm import (
     Undecided,
     locate,
 )
-from shared.migration import EndState
+from shared.journals.migration import EndState
+from shared.messages.protocol import Sighting
 from shared.model import ObservedPower
-from shared.protocol import Sighting
 
 E = EndState
 # No agent reports that its node is off.

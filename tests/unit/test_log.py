@@ -10,8 +10,8 @@ import zipfile
 from pathlib import Path
 from typing import Any
 
-from shared.log import JournalHandler, JsonFormatter, journal_entry, set_up_logging
-from shared.logger_names import EARLIER_LOGGERS
+from shared.runtime.log import JournalHandler, JsonFormatter, journal_entry, set_up_logging
+from shared.runtime.logger_names import EARLIER_LOGGERS
 from tests.previous_release import ARCHIVE, VERSION
 from tests.source_tree import PACKAGES, files, module_name, text
 

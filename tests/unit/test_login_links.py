@@ -13,9 +13,9 @@ from controlplane.commands.identity.login_links import LINKS_MAX
 from controlplane.reconcilers.identity.logins import ForgetOldLogins
 from controlplane.store.applier import Applier
 from controlplane.tokens import Token
-from shared.history_entries import AuditRecord
-from shared.identity import LoginLink, Role, Session
 from shared.model import ApiKey
+from shared.records.history_entries import AuditRecord
+from shared.records.identity import LoginLink, Role, Session
 from tests.unit.api_world import World
 from tests.unit.tenant_world import key_id_of, make_user, token_of
 from tests.unit.term_parts import term_parts

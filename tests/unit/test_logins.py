@@ -16,10 +16,10 @@ from controlplane.services.passwords import HASHES_MAX, PER_ADDRESS, Passwords
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
 from shared.errors import TooManyAttempts
-from shared.executor import inline
-from shared.idempotency import IdempotencyRecord
-from shared.identity import Session, SigningKey, User
 from shared.model import ApiKey
+from shared.records.idempotency import IdempotencyRecord
+from shared.records.identity import Session, SigningKey, User
+from shared.runtime.executor import inline
 from tests.unit.api_world import CELL, SteppedClock, World
 from tests.unit.term_parts import term_parts
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from controlplane.telemetry.points import FIGURES, MINUTE_S, PEAKS, Points
 from controlplane.telemetry.prometheus_query import PrometheusQuery, PrometheusSettings
 from shared.errors import Unavailable
-from shared.samples import Sample
+from shared.messages.samples import Sample
 from standalone.ports import free_ports
 from tests.unit.api_world import BORN, World, new_vm
 

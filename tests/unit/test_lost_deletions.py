@@ -9,9 +9,9 @@ from controlplane.commands.node.node_off import ConfirmOff, LetVmGo
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.vm.attempts import EndAttempt
 from controlplane.commands.vm.lost_deletions import FinishDeletion
-from shared.migration import Leftover
+from shared.journals.migration import Leftover
+from shared.messages.protocol import Desired
 from shared.model import NodeState, ObservedPower, OperationState, Vm
-from shared.protocol import Desired
 from tests.unit.agent_world import node
 from tests.unit.core_world import LEADER, USER, no_check
 from tests.unit.loss_world import DATA, ROOT, LossWorld

@@ -12,14 +12,14 @@ from controlplane.commands.vm.attempts import EndAttempt
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.store.applier import GROUP_WRITES_MAX
+from shared.derived.states import VmAction
 from shared.errors import DiskElsewhere, FieldError
-from shared.history_entries import Event
-from shared.migration import Leftover
+from shared.journals.migration import Leftover
 from shared.model import DisksBefore, DiskSpec, Node, NodeState, ObservedPower, Power
-from shared.node_power import NodeLoss
-from shared.spec_parts import HaSpec
-from shared.states import VmAction
-from shared.volumes import Volume
+from shared.parts.node_power import NodeLoss
+from shared.parts.spec_parts import HaSpec
+from shared.records.history_entries import Event
+from shared.records.volumes import Volume
 from tests.unit.core_world import BORN, LEADER, USER
 from tests.unit.loss_world import DATA, ROOT, LossWorld
 

@@ -12,12 +12,12 @@ from controlplane.commands.vm.attempts import EndAttempt
 from controlplane.reconcilers.node.lost_vms import RestartLostVms
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.scheduler.request import SchedulerSettings
-from shared.codec import pack
 from shared.errors import FieldError
-from shared.executor import inline
+from shared.messages.protocol import DestinationCheck, Query
 from shared.model import Cluster
-from shared.node_power import NodeLossSettings
-from shared.protocol import DestinationCheck, Query
+from shared.parts.node_power import NodeLossSettings
+from shared.runtime.codec import pack
+from shared.runtime.executor import inline
 from tests.unit.core_world import BORN, CELL, INVENTORY, LEADER
 from tests.unit.loss_world import DATA, POOLS, LossWorld
 from tests.unit.term_parts import term_parts

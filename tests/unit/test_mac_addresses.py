@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from controlplane.commands.upgrade import HARDWARE_LEVEL
-from shared.codec import pack, unpack
 from shared.model import NicSpec
+from shared.runtime.codec import pack, unpack
 from tests.unit.api_world import World, new_vm
 from tests.unit.test_upgrade import of_level
 

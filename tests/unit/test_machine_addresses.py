@@ -8,7 +8,7 @@ import pytest
 
 from agent.__main__ import _load
 from shared.errors import ConfigInvalid
-from shared.machine_addresses import (
+from shared.text.machine_addresses import (
     address_fault,
     dialled,
     in_url,

@@ -11,7 +11,7 @@ import pytest
 
 from controlplane.console.files import own_files
 from controlplane.console.manual import Manual
-from shared.manual_pages import with_addresses
+from shared.text.manual_pages import with_addresses
 from tests.release.parts import CONTROLPLANE, write_projects
 from tests.unit.api_world import World
 from tests.unit.test_console_pages import BROWSER, ask, policy

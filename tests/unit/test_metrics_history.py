@@ -29,8 +29,8 @@ from controlplane.telemetry.points import (
     of_rates,
 )
 from controlplane.telemetry.windows import PERIOD_S, Windows
-from shared.executor import inline
-from shared.samples import Sample
+from shared.messages.samples import Sample
+from shared.runtime.executor import inline
 from tests.unit.core_world import BORN, HandClock
 
 VM = f"vm-{0:026}"

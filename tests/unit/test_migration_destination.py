@@ -8,9 +8,9 @@ import pytest
 
 from agent.relay.port import RelayTarget
 from shared.errors import Unavailable
-from shared.migration import EndState, MigrationStage
+from shared.journals.migration import EndState, MigrationStage
 from shared.model import NicSpec, ObservedPower
-from shared.spec_parts import MigrationSpec
+from shared.parts.spec_parts import MigrationSpec
 from tests.unit.agent_world import VM
 from tests.unit.core_world import spec
 from tests.unit.migration_pair import (

@@ -14,7 +14,7 @@ from controlplane.sagas.migration_outcome import (
     Trace,
     verdict,
 )
-from shared.migration import EndState
+from shared.journals.migration import EndState
 
 PAIRS = list(product(EndState, EndState))
 # What a source, and what a destination, can be at all.

@@ -20,13 +20,13 @@ from controlplane.commands.vm.migration_queue import (
 )
 from controlplane.commands.vm.migrations import MigrationLimits, drop_claim
 from controlplane.scheduler.balance.draft import moved_to
-from shared.backup_work import BackupClaim
-from shared.migration import Leftover, MigrationJournal, StoppedMove
+from shared.derived.problems import problem
+from shared.derived.vm_properties import condition
+from shared.journals.backups import BackupClaim
+from shared.journals.migration import Leftover, MigrationJournal, StoppedMove
+from shared.journals.rebalancing import TOO_BUSY
 from shared.model import NodeState
-from shared.problems import problem
-from shared.rebalancing import TOO_BUSY
-from shared.spec_parts import MigrationSpec
-from shared.vm_properties import condition
+from shared.parts.spec_parts import MigrationSpec
 from tests.unit.move_world import MoveWorld
 
 ONE = MigrationLimits(cluster=1)

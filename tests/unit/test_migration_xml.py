@@ -7,13 +7,13 @@ from lxml import etree
 from msgspec.structs import replace
 
 from agent.hypervisor.port import DomainDefinition
-from agent.libvirt.domain_xml import DomainLayout, build_domain_xml, read_metadata
-from agent.libvirt.migration_xml import destination_xml, disk_targets, migration_needs
+from agent.libvirt.xml.domain import DomainLayout, build_domain_xml, read_metadata
+from agent.libvirt.xml.migration import destination_xml, disk_targets, migration_needs
+from shared.derived.vm_properties import ports_of
 from shared.errors import HypervisorError
+from shared.messages.protocol import DestinationLayout
 from shared.model import BootSpec, DiskSpec, NicSpec, VmSpec
-from shared.protocol import DestinationLayout
-from shared.spec_parts import GuestSpec, Watchdog
-from shared.vm_properties import ports_of
+from shared.parts.spec_parts import GuestSpec, Watchdog
 
 VM_ID = "vm-abcdef00000000000000000001"
 HERE = DomainLayout(

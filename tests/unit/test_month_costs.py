@@ -15,8 +15,8 @@ from controlplane.features.costs.coverage import Reason, last_day_of
 from controlplane.features.costs.month import month_costs
 from controlplane.features.costs.prices import Item, ItemKind, Tariff
 from controlplane.features.costs.shares import share_out
-from shared.ledger import DAY_S, Gap, Holding, Line, NodeRoom, PoolRoom, days_from, start_of
-from shared.price_lists import PriceList
+from shared.records.ledger import DAY_S, Gap, Holding, Line, NodeRoom, PoolRoom, days_from, start_of
+from shared.records.price_lists import PriceList
 from tests.unit.ledger_days import whole_day
 
 NOVEMBER = date(2026, 11, 1)

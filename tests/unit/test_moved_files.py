@@ -6,13 +6,13 @@ import pytest
 
 from agent.hypervisor.backing_files import backing_files
 from agent.hypervisor.disk_plan import PoolVolumes, kept_gib
-from agent.libvirt.qcow2_header import HEAD_BYTES, backing_name, with_backing
-from shared.attachments import DiskFiles, DiskOrigin, DiskState, VmSnapshot
+from agent.libvirt.storage.qcow2_header import HEAD_BYTES, backing_name, with_backing
+from shared.derived.vm_properties import moves_by_file
 from shared.errors import HypervisorError
-from shared.file_orders import same_copies
+from shared.messages.file_orders import same_copies
 from shared.model import DiskSpec
-from shared.units import GIB
-from shared.vm_properties import moves_by_file
+from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, VmSnapshot
+from shared.text.units import GIB
 from tests.unit.core_world import BORN, desired, spec
 from tests.unit.qcow2_builder import qcow2
 

@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from agent.simulated.images import SimulatedImages
 from controlplane.commands.sagas import unchanged
 from controlplane.commands.vm.migrations import begin_transfer
-from shared.attachments import DiskFiles, DiskOrigin, DiskState, PoolFile
+from shared.derived.vm_properties import over_images
 from shared.errors import HypervisorError
-from shared.inventory import MigrationFacts
-from shared.migration import EndState, MigrationStage
+from shared.journals.migration import EndState, MigrationStage
 from shared.model import DiskSpec, Vm
-from shared.spec_parts import DiskSource
-from shared.vm_properties import over_images
+from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, PoolFile
+from shared.parts.inventory import MigrationFacts
+from shared.parts.spec_parts import DiskSource
 from tests.image_replicas import IMAGE
 from tests.unit.migration_pair import A_WHILE_S, DESTINATION, SOURCE, VOLUME, Pair, pair
 from tests.unit.move_world import MoveWorld

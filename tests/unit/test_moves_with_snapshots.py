@@ -10,11 +10,11 @@ import pytest
 from controlplane.commands.vm.disks import TakeSnapshot
 from controlplane.scheduler.moves import move_request
 from controlplane.sessions.image_orders import image_orders
-from shared.attachments import PoolFile
-from shared.migration import MigrationStage
+from shared.journals.migration import MigrationStage
+from shared.messages.protocol import FilesOffer, MigrationRole
 from shared.model import DiskSpec, ObservedPower, Vm
-from shared.protocol import FilesOffer, MigrationRole
-from shared.spec_parts import DiskSource
+from shared.parts.attachments import PoolFile
+from shared.parts.spec_parts import DiskSource
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.core_world import USER
 from tests.unit.move_world import MoveWorld

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from shared.adoption import Adoption
-from shared.attachments import BridgeFacts, UsedSubnet
 from shared.model import Vm
+from shared.parts.adoption import Adoption
+from shared.parts.attachments import BridgeFacts, UsedSubnet
 from tests.unit.api_world import World, new_vm
 
 LAN = {"name": "office", "bridge": "br0", "subnet": "10.0.4.0/29", "gateway": "10.0.4.1"}

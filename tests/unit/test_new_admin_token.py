@@ -12,8 +12,8 @@ from controlplane.config import BootstrapConfig
 from controlplane.new_admin_token import access_of_cell
 from controlplane.replica_files import read_bootstrap
 from shared.errors import ConfigInvalid, Unavailable
-from shared.history_entries import AuditRecord
 from shared.model import ApiKey
+from shared.records.history_entries import AuditRecord
 from tests.unit.cli_fake_api import make_cell
 from tests.unit.core_world import BORN, USER, CoreWorld
 

@@ -9,10 +9,10 @@ import pytest
 from agent.fence import VmFacts
 from agent.hypervisor.port import DomainInfo
 from agent.vm.next_action import Action, ShutdownState, next_action
-from shared.guest_requests import GuestRequest, RequestKind
+from shared.derived.states import RUNNING_POWERS
+from shared.messages.protocol import Desired, Intent
 from shared.model import ObservedPower
-from shared.protocol import Desired, Intent
-from shared.states import RUNNING_POWERS
+from shared.parts.guest_requests import GuestRequest, RequestKind
 from tests.unit.core_world import desired
 
 GENERATION = 5

@@ -21,16 +21,16 @@ from controlplane.commands.vm.vms import ActOnVm
 from controlplane.reconcilers.placement.capacity import Capacity, DoesNotFit
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import loads_of
-from shared.adoption import Adoption, AdoptionStage
+from shared.derived.problems import problem
+from shared.derived.quotas import MEASURES
+from shared.derived.states import VmAction
 from shared.errors import DiskLocked
-from shared.identity import Role
+from shared.messages.protocol import VmReport
 from shared.model import DEFAULT_TENANT, NodeState, ObservedPower, Power
-from shared.next_size import NextSize, Postponed
-from shared.problems import problem
-from shared.protocol import VmReport
-from shared.quota_limits import Quota
-from shared.quotas import MEASURES
-from shared.states import VmAction
+from shared.parts.adoption import Adoption, AdoptionStage
+from shared.parts.next_size import NextSize, Postponed
+from shared.parts.quota_limits import Quota
+from shared.records.identity import Role
 from tests.unit.api_world import SYSTEM, new_vm
 from tests.unit.balancer_world import EveryNode
 from tests.unit.tenant_world import make_user, token_of

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from agent.hypervisor.port import DomainDefinition
-from agent.libvirt.devices import NodeDevices
+from agent.libvirt.node.devices import NodeDevices
 from agent.libvirt.settings import LibvirtSettings
 from shared.errors import HypervisorError
-from shared.ids import domain_uuid
-from shared.inventory import DeviceFacts
 from shared.model import VmSpec
-from shared.spec_parts import DeviceSpec
+from shared.parts.inventory import DeviceFacts
+from shared.parts.spec_parts import DeviceSpec
+from shared.runtime.ids import domain_uuid
 from tests.unit.pci_files import add_device
 
 GPUS = tuple(f"0000:{bus}:00.0" for bus in ("3b", "5e", "86"))

@@ -12,7 +12,7 @@ from agent.node_health import TEST_PERIOD_S, NodeHealth
 from agent.simulated.driver import TEST_GUEST, SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
 from shared.errors import HypervisorError
-from shared.node_faults import NodeFaultKind
+from shared.parts.node_faults import NodeFaultKind
 from tests.unit.agent_world import StillClock
 
 pytestmark = pytest.mark.virtual_clock

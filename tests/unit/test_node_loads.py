@@ -11,8 +11,8 @@ from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.telemetry.node_loads import PASSES_KEPT, NodeLoads
 from controlplane.telemetry.windows import Windows
-from shared.placement_policies import PlacementPolicy
-from shared.samples import Sample
+from shared.messages.samples import Sample
+from shared.parts.placement_policies import PlacementPolicy
 from tests.unit.cluster_text import make_node, make_vm
 
 

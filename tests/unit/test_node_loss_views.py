@@ -9,7 +9,7 @@ from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.vm.attempts import EndAttempt, NotePlacement
 from controlplane.services.schemas.node_loss import node_loss
 from shared.model import NodeState
-from shared.node_power import NodePower, PowerDevice
+from shared.parts.node_power import NodePower, PowerDevice
 from tests.unit.api_world import SYSTEM, World, new_vm
 from tests.unit.cli_fake_api import Cli, FakeApi, a_vm, an_operation, listing
 from tests.unit.cli_fixtures import api, cell, cli

@@ -16,7 +16,7 @@ from controlplane.power.passwords import password_of
 from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.store.applier import Applier
 from shared.model import Cluster, Node
-from shared.node_power import NodePower
+from shared.parts.node_power import NodePower
 from tests.unit.api_world import BORN, World
 from tests.unit.power_samples import heard
 from tests.unit.term_parts import term_parts

@@ -10,10 +10,10 @@ from controlplane.commands.node.admission import APPROVED, Enrol, RevokeNode
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.node.nodes import SetNodeState
 from shared.errors import Conflict, FieldError, ValidationFailed
-from shared.executor import inline
-from shared.migration import Leftover
+from shared.journals.migration import Leftover
 from shared.model import Cluster, NodeState, ObservedPower
-from shared.restores import Restored, Unproven
+from shared.parts.restores import Restored, Unproven
+from shared.runtime.executor import inline
 from tests.unit.core_world import BORN, LEADER, USER, CoreWorld
 from tests.unit.test_commands_admission import UNTIL, made
 

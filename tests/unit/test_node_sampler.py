@@ -18,9 +18,9 @@ from agent.telemetry.node_sampler import (
     pressure_percent,
     uplinks,
 )
-from shared.clock import SystemClock
-from shared.executor import inline
-from shared.samples import Sample
+from shared.messages.samples import Sample
+from shared.runtime.clock import SystemClock
+from shared.runtime.executor import inline
 
 
 def sampler(tmp_path: Path | None = None) -> NodeSampler:

@@ -19,10 +19,10 @@ from controlplane.commands.resources.shares import SetShare
 from controlplane.commands.vm.attempts import NotePlacement, ObserveVm
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.services import revisions
-from shared.flavors import Flavor
-from shared.identity import Role, Tenant
+from shared.messages.protocol import VmReport
 from shared.model import BootSpec, NodeState, ObservedPower, VmSpec
-from shared.protocol import VmReport
+from shared.records.flavors import Flavor
+from shared.records.identity import Role, Tenant
 from tests.running_vms import running_vm
 from tests.unit.api_world import BORN, SYSTEM, World
 from tests.unit.object_mirror import FollowingReplica

@@ -24,13 +24,13 @@ from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
 from controlplane.features.alerts.commands.alerts import FireAlerts, ResolveAlerts
 from controlplane.features.alerts.commands.silences import AddSilence, EndSilence
 from controlplane.services.roles import IN_TENANT
-from shared.alerts import Silence
+from shared.derived.states import VmAction
 from shared.errors import NovacronError
-from shared.flavors import Flavor
-from shared.identity import Role, Tenant
 from shared.model import BootSpec, NicSpec, NodeState, VmSpec
-from shared.networks import Network
-from shared.states import VmAction
+from shared.records.alerts import Silence
+from shared.records.flavors import Flavor
+from shared.records.identity import Role, Tenant
+from shared.records.networks import Network
 from tests.unit.api_world import BORN, SYSTEM, World, inventory
 from tests.unit.object_mirror import Caller, FollowingReplica, Mirror
 from tests.unit.tenant_world import ALERT, make_user, token_of

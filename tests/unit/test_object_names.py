@@ -12,7 +12,7 @@ from controlplane.commands.object_names import object_kind
 from controlplane.commands.upgrade import HARDWARE_LEVEL
 from controlplane.record_kinds import RESOURCES
 from controlplane.services.history import operations
-from shared.history_entries import AuditRecord, Event, FinishedOperation
+from shared.records.history_entries import AuditRecord, Event, FinishedOperation
 from tests.unit.api_world import BORN, World, new_vm
 
 LISTS = ("events", "audit-records", "operations")

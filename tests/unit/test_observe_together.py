@@ -17,8 +17,8 @@ from controlplane.commands.vm.attempts import (
 )
 from controlplane.store.applier import GROUP_WRITES_MAX
 from shared.errors import IllegalTransition
+from shared.messages.protocol import VmReport
 from shared.model import ObservedPower
-from shared.protocol import VmReport
 from tests.unit.core_world import CoreWorld
 
 AGENT = Author("agent:n1")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from controlplane.commands.identity.accounts import SetRole
-from shared.identity import Role, User
+from shared.records.identity import Role, User
 from tests.unit.api_world import SYSTEM
 from tests.unit.tenant_world import Cluster
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from shared.derived.problems import problem
+from shared.derived.vm_properties import AS_RECORDED, condition
 from shared.errors import FieldError
 from shared.model import DiskSpec, ObservedPower, OperationState
-from shared.problems import problem
-from shared.vm_properties import AS_RECORDED, condition
 from tests.unit.core_world import CoreWorld
 from tests.unit.test_commands_disks import attach, files, made, make_volume, snapshot, volume
 

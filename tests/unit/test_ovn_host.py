@@ -18,12 +18,12 @@ from msgspec.structs import replace
 from agent import doctor, ovn_host
 from agent.config import AgentConfig, OvnConfig, check_identity
 from agent.hypervisor.ovn_faults import OvnFault
-from agent.libvirt.open_vswitch import OpenVswitch
+from agent.libvirt.node.open_vswitch import OpenVswitch
 from agent.libvirt.settings import LibvirtSettings
 from agent.ovn_host import OvnHost
-from shared.config import load_config
+from shared.derived.findings import Verdict, unchecked
 from shared.errors import ConfigInvalid, HypervisorError, SwitchUnavailable
-from shared.findings import Verdict, unchecked
+from shared.runtime.config import load_config
 from tests.unit.test_agent_config import NODE
 
 DAEMONS = ("ovsdb-server", "ovs-vswitchd", "ovn-controller")

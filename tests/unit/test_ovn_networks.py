@@ -16,10 +16,10 @@ from controlplane.commands.resources.tunnel_keys import TUNNEL_KEY_MAX, tunnel_k
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm import vm_allocation
 from controlplane.commands.vm.nics import AddNic
-from shared.attachments import UsedSubnet
 from shared.errors import StateConflict, UpgradeUnfinished, ValidationFailed
-from shared.identity import WHOLE_CLUSTER, Role
 from shared.model import NicSpec
+from shared.parts.attachments import UsedSubnet
+from shared.records.identity import WHOLE_CLUSTER, Role
 from tests.unit.api_world import SYSTEM, inventory, new_vm
 from tests.unit.ovn_api_world import OvnApiWorld
 from tests.unit.stream_reader import Reader

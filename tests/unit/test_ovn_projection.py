@@ -18,14 +18,14 @@ from controlplane.scheduler.place import explain
 from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.checks.vms import check_vm
-from shared.admission import Admission
-from shared.coordination import Replica
-from shared.migration import Leftover, MigrationClaim, MigrationStage
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import CONNECTED, condition
+from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import Cluster, NicSpec, ObservedPower
-from shared.ovn import OvnFacts, OvnState, is_older
-from shared.restores import Unproven
-from shared.states import VmAction
-from shared.vm_properties import CONNECTED, condition
+from shared.parts.ovn import OvnFacts, OvnState, is_older
+from shared.parts.restores import Unproven
+from shared.records.admission import Admission
+from shared.records.coordination import Replica
 from tests.unit.core_world import BORN, CELL, INVENTORY, USER, CoreWorld
 
 OVN = OvnFacts(release="23.03.1", address="192.0.2.1", mtu=1442)

@@ -13,10 +13,10 @@ from controlplane.cluster_backup.file import BackupFile
 from controlplane.cluster_backup.take import take
 from controlplane.features.backups.reconcilers.own_backups import KeepOwnBackups, OwnBackup
 from controlplane.store.applier import Applier
-from shared.backups import BackupTarget
-from shared.executor import inline
+from shared.messages.vault import KeepFile
 from shared.model import Cluster
-from shared.vault import KeepFile
+from shared.records.backups import BackupTarget
+from shared.runtime.executor import inline
 from tests.unit.api_world import World
 from tests.unit.backup_world import ScriptedVault, is_away, world_with_vault
 from tests.unit.term_parts import term_parts

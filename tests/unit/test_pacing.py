@@ -11,12 +11,12 @@ import httpx2
 import pytest
 from msgspec.structs import replace
 
-from controlplane.api import pacing
-from controlplane.api.pacing import ROWS_PER_REQUEST, WAIT_S, WAITING_MAX
+from controlplane.api import rate_limits
+from controlplane.api.rate_limits import ROWS_PER_REQUEST, WAIT_S, WAITING_MAX
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from shared.cluster_settings import RequestLimits
-from shared.identity import Role
 from shared.model import DEFAULT_TENANT, ApiKey
+from shared.parts.cluster_settings import RequestLimits
+from shared.records.identity import Role
 from tests.running_vms import running_vm
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.api_world import BORN, World
@@ -273,7 +273,7 @@ async def test_nothing_is_paced_until_the_upgrade_lets_admins_set_the_limits() -
 def test_many_addresses_push_out_only_the_allowances_with_most_left(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(pacing, "NAMES_MAX", 4)
+    monkeypatch.setattr(rate_limits, "NAMES_MAX", 4)
 
     async def run() -> None:
         replica = Replica()

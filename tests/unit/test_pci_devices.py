@@ -9,8 +9,8 @@ import pytest
 from agent import doctor
 from agent.config import DevicesConfig, check_devices
 from agent.pci_devices import find_faults
+from shared.derived.findings import Verdict
 from shared.errors import ConfigInvalid
-from shared.findings import Verdict
 from tests.unit.pci_files import BRIDGE, SOUND, add_device
 
 GPU, SOUND_OF_GPU, OTHER = "0000:3b:00.0", "0000:3b:00.1", "0000:5e:00.0"

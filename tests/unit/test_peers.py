@@ -48,11 +48,11 @@ from shared.errors import (
     Unauthenticated,
     Unavailable,
 )
-from shared.executor import inline
-from shared.history_entries import Event
-from shared.protocol import Query
-from shared.samples import Sample
-from shared.tls import Identity, ProcessRole
+from shared.messages.protocol import Query
+from shared.messages.samples import Sample
+from shared.records.history_entries import Event
+from shared.runtime.executor import inline
+from shared.transport.tls import Identity, ProcessRole
 from tests.sim.image_disk import ImageDisk
 from tests.unit.core_world import BORN, CELL, USER, CoreWorld, HandClock
 from tests.unit.test_console_tickets import ALLOWED

@@ -17,10 +17,10 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from controlplane import pki, tokens
 from controlplane.cell_files import CellFiles, ClusterFile
-from shared.clock import SystemClock
 from shared.errors import ValidationFailed
 from shared.model import ApiKey
-from shared.tls import Identity, ProcessRole, load_material, parse_identity
+from shared.runtime.clock import SystemClock
+from shared.transport.tls import Identity, ProcessRole, load_material, parse_identity
 
 NOW = datetime(2026, 11, 20, tzinfo=UTC)
 REPLICA = Identity("k3f9q2", ProcessRole.REPLICA, "r1")

@@ -24,10 +24,10 @@ from controlplane.rules.facts import (
     read_facts,
 )
 from shared.errors import ValidationFailed
-from shared.inventory import CpuFacts, PoolFacts
 from shared.model import Node, Vm
-from shared.placement_rules import EXPRESSION_MAX
-from shared.spec_parts import DiskSource
+from shared.parts.inventory import CpuFacts, PoolFacts
+from shared.parts.spec_parts import DiskSource
+from shared.records.placement_rules import EXPRESSION_MAX
 from tests.unit.api_world import inventory
 from tests.unit.cluster_text import make_node, make_vm
 

@@ -13,9 +13,9 @@ from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.policies import policy_of, with_sizes
 from controlplane.scheduler.request import PlacementRequest, SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
+from shared.derived.vm_sizes import SizeCounts, VmSize
 from shared.model import Vm
-from shared.placement_policies import PlacementPolicy
-from shared.vm_sizes import SizeCounts, VmSize
+from shared.parts.placement_policies import PlacementPolicy
 from tests.unit.api_world import World, new_vm
 from tests.unit.cluster_text import make_node, make_vm
 

@@ -12,10 +12,10 @@ from controlplane.rules.expression import Expression
 from controlplane.rules.masks import PlacementRules, applied_to_node
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.request import request_of
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import PLACED, condition
 from shared.model import Node, ObservedPower
-from shared.placement_rules import RULES_MAX, PlacementRule
-from shared.states import VmAction
-from shared.vm_properties import PLACED, condition
+from shared.records.placement_rules import RULES_MAX, PlacementRule
 from tests.unit.api_world import BORN, SYSTEM, World, new_vm
 from tests.unit.cluster_text import make_node, make_vm
 from tests.unit.test_reconcilers import Term

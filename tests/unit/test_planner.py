@@ -10,10 +10,10 @@ from controlplane.scheduler.moves import restart_request
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import RuleMask, request_of
 from controlplane.scheduler.snapshot import build_snapshot
-from shared.cpu_models import CpuSettings
-from shared.identity import Share
+from shared.derived.vm_sizes import SizeCounts
 from shared.model import Node, Vm
-from shared.vm_sizes import SizeCounts
+from shared.parts.cpu_models import CpuSettings
+from shared.records.identity import Share
 from tests.unit import slow_placement
 from tests.unit.cluster_text import make_node, make_vm
 from tests.unit.test_scheduler_properties import SETTINGS, _bound, many_nodes, many_vms, nodes

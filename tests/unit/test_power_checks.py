@@ -17,9 +17,9 @@ from controlplane.power.port import NoPowerDevices, PowerFailed
 from controlplane.reconcilers.node import power_checks
 from controlplane.reconcilers.node.power_checks import CheckPowerDevices
 from shared.errors import HypervisorError, NodeUnreachable
+from shared.messages.protocol import Query
 from shared.model import Node, NodeState
-from shared.node_power import NodePower
-from shared.protocol import Query
+from shared.parts.node_power import NodePower
 from tests.unit.core_world import LEADER, USER, CoreWorld
 from tests.unit.power_samples import IPMI, heard
 

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.node.nodes import SetCordon
-from controlplane.commands.node.power_test import RequestPowerTest
+from controlplane.commands.node.power_trial import RequestPowerTest
 from controlplane.power.port import NoteSwitched, note_nothing
-from controlplane.sagas.power_test import POWER_TESTING
+from controlplane.sagas.power_trial import POWER_TESTING
 from shared.errors import StateConflict
 from shared.model import Node, Operation, OperationState
 from tests.unit.core_world import USER

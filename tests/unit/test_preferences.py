@@ -9,8 +9,8 @@ import pytest
 from controlplane.reconcilers.identity.logins import ForgetOldLogins
 from controlplane.services.identity.preferences import BYTES_MAX
 from controlplane.store.applier import Applier
-from shared.history_entries import AuditRecord
-from shared.identity import Preferences, Role
+from shared.records.history_entries import AuditRecord
+from shared.records.identity import Preferences, Role
 from tests.unit.api_world import World
 from tests.unit.tenant_world import make_user, token_of
 from tests.unit.term_parts import term_parts

@@ -5,8 +5,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.sagas.preflight import blockers_of
-from shared.codec import pack, unpack
-from shared.protocol import DestinationCheck, DestinationQuestion, Query, QueryKind, SourceCheck
+from shared.messages.protocol import (
+    DestinationCheck,
+    DestinationQuestion,
+    Query,
+    QueryKind,
+    SourceCheck,
+)
+from shared.runtime.codec import pack, unpack
 from tests.unit.cluster_text import make_node, make_vm
 
 

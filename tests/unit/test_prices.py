@@ -8,8 +8,8 @@ from fractions import Fraction
 import pytest
 
 from controlplane.features.costs.prices import HOUR_S, Tariff, item_name, list_in
-from shared.ledger import Holding
-from shared.price_lists import PriceList, decimals_of
+from shared.records.ledger import Holding
+from shared.records.price_lists import PriceList, decimals_of
 from tests.unit.api_world import BORN
 
 NOVEMBER = date(2026, 11, 1)

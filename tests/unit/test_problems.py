@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from shared.derived.problems import TYPE_PREFIX, problem, problem_of
 from shared.errors import (
     ConfigInvalid,
     FieldError,
@@ -16,7 +17,6 @@ from shared.errors import (
     Unavailable,
     ValidationFailed,
 )
-from shared.problems import TYPE_PREFIX, problem, problem_of
 
 
 def tree(kind: type[NovacronError] = NovacronError) -> Iterator[type[NovacronError]]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shared.identity import Session
 from shared.model import ApiKey
-from shared.sign_on import LogOut
+from shared.records.identity import Session
+from shared.records.sign_on import LogOut
 from tests.unit.sign_on_world import PROVIDER, Company, refusal, secret_in
 from tests.unit.test_logins import PASSWORD
 

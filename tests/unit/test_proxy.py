@@ -15,9 +15,9 @@ from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.services.public_urls import AskedName, url_for_client
 from controlplane.services.untrusted_proxies import ADDRESSES_MAX, KEPT
 from controlplane.tokens import Token
-from shared.cluster_settings import ProxyPatch, ProxySettings
 from shared.errors import UpgradeUnfinished
-from shared.identity import WHOLE_CLUSTER, Role
+from shared.parts.cluster_settings import ProxyPatch, ProxySettings
+from shared.records.identity import WHOLE_CLUSTER, Role
 from tests.unit.api_world import SECRET, SYSTEM, World
 from tests.unit.cli_fake_api import Cli, FakeApi
 from tests.unit.cli_fixtures import api, cell, cli

@@ -23,12 +23,12 @@ from controlplane.commands.vm.disks import (
 )
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.state import ClusterState
+from shared.derived.quotas import COUNTED, MEASURES, NOTHING, added, amounts_of
 from shared.errors import NovacronError, QuotaExceeded
-from shared.identity import default_tenant
 from shared.model import DEFAULT_TENANT, ApiKey, DiskSpec, NicSpec, ObservedPower
-from shared.networks import Network
-from shared.quota_limits import Quota
-from shared.quotas import COUNTED, MEASURES, NOTHING, added, amounts_of
+from shared.parts.quota_limits import Quota
+from shared.records.identity import default_tenant
+from shared.records.networks import Network
 from tests.unit.api_world import World, new_vm
 from tests.unit.core_world import BORN, LEADER, USER, CoreWorld, spec
 from tests.unit.test_commands_adoption import adopt

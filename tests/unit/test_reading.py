@@ -15,9 +15,9 @@ from controlplane.state import ClusterState
 from controlplane.store import keys, reading
 from controlplane.store.informer import RETRY_S, Informer
 from controlplane.store.port import Delete, Put, Store, Write
-from shared.codec import pack
-from shared.idempotency import IdempotencyRecord
 from shared.model import ApiKey
+from shared.records.idempotency import IdempotencyRecord
+from shared.runtime.codec import pack
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.core_world import BORN
 from tests.unit.informer_world import (

@@ -14,10 +14,10 @@ from controlplane.features.rebalance.sagas.rebalance import REBALANCING
 from controlplane.services.checks.findings import CELL, KEPT_S, list_findings
 from controlplane.services.context import ROLES, Permission, Principal, Scope
 from controlplane.services.schemas.finding_views import FindingView
-from shared.rebalance_settings import RebalanceMode
-from shared.rebalancing import RebalanceOrder
-from shared.spec_parts import MigrationSpec, PlacementSpec
-from shared.states import OperationEvent
+from shared.derived.states import OperationEvent
+from shared.journals.rebalancing import RebalanceOrder
+from shared.parts.rebalance_settings import RebalanceMode
+from shared.parts.spec_parts import MigrationSpec, PlacementSpec
 from tests.unit.api_world import BORN, SYSTEM
 from tests.unit.balancer_world import BalancerWorld
 

@@ -20,12 +20,18 @@ from controlplane.features.rebalance.commands.moves import (
 from controlplane.features.rebalance.commands.requests import RequestRebalance
 from controlplane.features.rebalance.sagas.order import AFTER_ALL, AFTER_NEIGHBOURS, due_moves
 from controlplane.sagas.migrate import MIGRATION
+from shared.derived.states import VmAction
 from shared.errors import StateConflict
-from shared.history_entries import FinishedOperation
+from shared.journals.rebalancing import (
+    REBALANCE,
+    MovePurpose,
+    MoveState,
+    PlannedMove,
+    RebalanceOrder,
+)
 from shared.model import Cluster
-from shared.rebalance_settings import RebalanceMode, RebalanceSettings
-from shared.rebalancing import REBALANCE, MovePurpose, MoveState, PlannedMove, RebalanceOrder
-from shared.states import VmAction
+from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings
+from shared.records.history_entries import FinishedOperation
 from tests.unit.core_world import USER
 from tests.unit.move_world import MoveWorld
 from tests.unit.test_restoration import history_of, items_of, made

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from shared.model import Cluster
-from shared.rebalance_settings import RebalanceSettings
-from shared.schedules import Schedule, Weekday
+from shared.parts.rebalance_settings import RebalanceSettings
+from shared.parts.schedules import Schedule, Weekday
 from tests.unit.api_world import World
 from tests.unit.cli_fake_api import Cli, FakeApi
 from tests.unit.cli_fixtures import api, cell, cli

@@ -13,15 +13,15 @@ from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import ActOnVm
 from controlplane.features.recommendations.commands import ApplyRecommendation
 from controlplane.features.recommendations.services import survey
-from shared.adoption import Adoption
-from shared.attachments import DiskState, VmSnapshot
+from shared.derived.states import VmAction
 from shared.errors import StateConflict
-from shared.history_entries import AuditRecord
-from shared.identity import Role, Tenant
 from shared.model import Power
-from shared.recommendations import Dismissals, RecommendationKind, premise_of
-from shared.spec_parts import DeviceSpec
-from shared.states import VmAction
+from shared.parts.adoption import Adoption
+from shared.parts.attachments import DiskState, VmSnapshot
+from shared.parts.spec_parts import DeviceSpec
+from shared.records.history_entries import AuditRecord
+from shared.records.identity import Role, Tenant
+from shared.records.recommendations import Dismissals, RecommendationKind, premise_of
 from tests.unit.advised_world import NOW, Advised
 from tests.unit.api_world import BORN, SYSTEM, World
 from tests.unit.tenant_world import make_user, token_of

@@ -26,20 +26,19 @@ from controlplane.reconcilers.cluster.history import (
 from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
 from controlplane.reconcilers.node.node_reboots import EndLostAttempts
 from controlplane.reconcilers.placement.capacity import Capacity
-from controlplane.reconcilers.placement.free_vms import SeekOtherNodes
 from controlplane.reconcilers.placement.placement import PLACEMENTS_PER_PASS_MAX, PlaceVms
 from controlplane.reconcilers.placement.starts import PermitStarts
+from controlplane.reconcilers.placement.unpinned_vms import SeekOtherNodes
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.state import Changes, ClusterState
 from controlplane.store.history import FORGET_MAX, History, Reach
 from controlplane.telemetry.exporter import unscraped_metrics
 from controlplane.telemetry.windows import Windows
+from shared.derived.states import VmAction, vm_phase
+from shared.derived.vm_properties import HELD_UP, PLACED, condition
 from shared.errors import LeadershipLost, OutcomeUnknown, StateConflict
-from shared.executor import inline
-from shared.history_entries import Event
-from shared.inventory import ForeignLoad, PoolFacts
-from shared.migration import Leftover
+from shared.journals.migration import Leftover
 from shared.model import (
     AttemptState,
     DiskSpec,
@@ -49,8 +48,9 @@ from shared.model import (
     Vm,
     VmPhase,
 )
-from shared.states import VmAction, vm_phase
-from shared.vm_properties import HELD_UP, PLACED, condition
+from shared.parts.inventory import ForeignLoad, PoolFacts
+from shared.records.history_entries import Event
+from shared.runtime.executor import inline
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.core_world import BORN, INVENTORY, LEADER, CoreWorld, HandClock
 from tests.unit.lone_replica import NO_PEERS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from controlplane.services.schemas.record_views import view_from
-from shared.templates import Template
+from shared.records.templates import Template
 from tests.unit.api_world import BORN, World
 
 

@@ -15,14 +15,14 @@ from controlplane.reconcilers.cluster.recovery import AGAIN_S, SELDOM_S, WAIT_MI
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.placement import PlaceVms
 from controlplane.scheduler.request import SchedulerSettings
-from shared.codec import pack
+from shared.derived.states import vm_phase
+from shared.derived.vm_properties import condition
 from shared.errors import NodeUnreachable, StateConflict
-from shared.executor import inline
-from shared.migration import EndState
+from shared.journals.migration import EndState
+from shared.messages.protocol import OtherDomain, Query, QueryKind, Sighting, Survey
 from shared.model import NodeState, ObservedPower, VmPhase
-from shared.protocol import OtherDomain, Query, QueryKind, Sighting, Survey
-from shared.states import vm_phase
-from shared.vm_properties import condition
+from shared.runtime.codec import pack
+from shared.runtime.executor import inline
 from tests.sim.virtual_loop import run_virtual
 from tests.unit.core_world import USER
 from tests.unit.restored_world import EPOCH, POWERS, RestoredWorld

@@ -13,9 +13,9 @@ from controlplane.reconcilers.identity.refusals import WriteRefusals
 from controlplane.services.refusals import KINDS_MAX, OTHERS, Refusals, Sender
 from controlplane.tokens import Token
 from shared.errors import NovacronError, StoreFull, Unavailable
-from shared.history_entries import AuditRecord
-from shared.identity import Role, Tenant, User
 from shared.model import Cluster
+from shared.records.history_entries import AuditRecord
+from shared.records.identity import Role, Tenant, User
 from tests.unit.api_world import BORN, SECRET, SYSTEM, World
 from tests.unit.core_world import spec
 

@@ -20,8 +20,8 @@ from agent.relay.files import dial_file, holder, lives, used_file
 from agent.relay.node import NodeRelays
 from agent.relay.port import RelayTarget
 from shared.errors import StateConflict, Unavailable
-from shared.tls import ProcessRole
-from shared.tracing import bound
+from shared.runtime.tracing import bound
+from shared.transport.tls import ProcessRole
 from tests.unit.relay_world import (
     DESTINATION,
     NAME,

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from shared.errors import StateConflict, Unavailable
-from shared.tls import ProcessRole
+from shared.transport.tls import ProcessRole
 from tests.unit.relay_world import NAME, SOURCE, FakeLibvirtd, RelayWorld, short_directory, until
 from tests.unit.test_vault_exports import TOKEN, FakeVault
 

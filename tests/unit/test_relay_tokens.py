@@ -22,11 +22,11 @@ from agent.relay import files as relay_files
 from agent.relay import listener as relay_listener
 from agent.relay.files import ProcessKey, claim, holder, key_of, lives, used_file
 from agent.relay.node import NodeRelays, own_identity
-from shared import tls
 from shared.errors import ConfigInvalid, Overloaded, StateConflict
 from shared.relay import link as relay_link
 from shared.relay.credentials import SCHEME, TlsFiles
-from shared.tls import Identity, ProcessRole
+from shared.transport import tls
+from shared.transport.tls import Identity, ProcessRole
 from tests.unit.relay_world import (
     CELL,
     DESTINATION,

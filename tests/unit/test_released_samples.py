@@ -14,19 +14,18 @@ from msgspec.structs import fields
 
 from controlplane.record_kinds import OTHERS, RESOURCES
 from controlplane.sessions import peer_messages
-from shared import (
-    consoles,
+from shared import model
+from shared.messages import consoles, protocol
+from shared.parts import guests
+from shared.records import (
     coordination,
-    guests,
     history_entries,
     idempotency,
     ledger,
     ledger_head,
-    model,
-    protocol,
     recommendations,
 )
-from shared.codec import pack, unpack
+from shared.runtime.codec import pack, unpack
 from tests.unit.samples import SAMPLES
 
 RELEASES = Path(__file__).parent.parent / "data" / "samples"

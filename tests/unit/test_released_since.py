@@ -9,11 +9,11 @@ from controlplane.commands.cluster.recovery import EndRecovery, RecordNodeReport
 from controlplane.commands.vm.adoption import ManageVm
 from controlplane.commands.vm.locate_vm import ReleasedDomain
 from controlplane.commands.vm.releases import ReleaseVm
-from shared.adoption import AdoptionStage
+from shared.derived.states import vm_phase
+from shared.messages.protocol import OtherDomain
 from shared.model import ObservedPower, Vm, VmPhase
-from shared.next_size import NextSize
-from shared.protocol import OtherDomain
-from shared.states import vm_phase
+from shared.parts.adoption import AdoptionStage
+from shared.parts.next_size import NextSize
 from tests.unit.core_world import LEADER, USER
 from tests.unit.restored_world import DOWN, RUNNING, RestoredWorld
 from tests.unit.test_recovery import Site, play

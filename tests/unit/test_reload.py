@@ -8,7 +8,7 @@ import pytest
 from msgspec import Struct
 
 from shared.errors import ConfigInvalid, FieldError
-from shared.reload import Reload
+from shared.runtime.reload import Reload
 
 
 class Config(Struct, frozen=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from shared.rendezvous import in_order
+from shared.runtime.rendezvous import in_order
 
 THINGS = [f"node-{n}" for n in range(3000)]
 PLACES = ("r1:8444", "r2:8444", "r3:8444")

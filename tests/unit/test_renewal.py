@@ -12,10 +12,10 @@ import pytest
 
 from agent.enrolment.identity_files import IdentityFiles, Validity
 from agent.enrolment.renewal import LOOK_S, RETRY_MAX_S, CertificateRenewal
-from shared.admission import Issued, Renewal, RenewalAnswer, RenewalRefused
+from shared.derived.problems import problem_of
 from shared.errors import ConfigInvalid, Disconnected, FieldError, Unauthenticated
-from shared.executor import inline
-from shared.problems import problem_of
+from shared.records.admission import Issued, Renewal, RenewalAnswer, RenewalRefused
+from shared.runtime.executor import inline
 from tests.sim.virtual_loop import run_virtual
 
 BORN = datetime(2026, 11, 1, tzinfo=UTC)

@@ -21,18 +21,10 @@ from controlplane.commands.node.drains import RequestDrain
 from controlplane.commands.vm.migrations import RequestMigration
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.store import keys
-from shared.admission import Admission, JoinToken
-from shared.audit import ChainEnd
-from shared.backup_work import BackupClaim
-from shared.backups import BackupSeries
-from shared.codec import pack, unpack
-from shared.coordination import Applied
+from shared.derived.states import VmAction
 from shared.errors import RecordUnreadable
-from shared.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
-from shared.idempotency import IdempotencyRecord
-from shared.identity import LoginLink, Session
-from shared.ids import IdSource
-from shared.migration import Leftover, MigrationClaim, MigrationStage
+from shared.journals.backups import BackupClaim
+from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import (
     SCHEMA_LEVEL,
     AttemptState,
@@ -43,8 +35,16 @@ from shared.model import (
     Record,
     Vm,
 )
-from shared.restores import ENTRIES_PER_S
-from shared.states import VmAction
+from shared.parts.audit import ChainEnd
+from shared.parts.restores import ENTRIES_PER_S
+from shared.records.admission import Admission, JoinToken
+from shared.records.backups import BackupSeries
+from shared.records.coordination import Applied
+from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
+from shared.records.idempotency import IdempotencyRecord
+from shared.records.identity import LoginLink, Session
+from shared.runtime.codec import pack, unpack
+from shared.runtime.ids import IdSource
 from tests.unit.backed_up import CLUSTER
 from tests.unit.core_world import BORN, CELL, USER, CoreWorld, HandClock
 

@@ -26,12 +26,12 @@ from controlplane.services.context import Leadership
 from controlplane.store import keys
 from controlplane.store.history import History
 from controlplane.store.port import CommitGuard, Committed, NotCommitted, Put, Store, Write
-from shared.codec import pack
-from shared.coordination import LeaderKey, Replica
 from shared.errors import LeadershipLost, OutcomeUnknown, StoreError, StoreFull, StoreUnavailable
-from shared.executor import inline
-from shared.ids import IdSource
 from shared.model import SCHEMA_LEVEL, Cluster
+from shared.records.coordination import LeaderKey, Replica
+from shared.runtime.codec import pack
+from shared.runtime.executor import inline
+from shared.runtime.ids import IdSource
 from tests.unit.api_world import World as ApiWorld
 from tests.unit.backed_up import CLUSTER, Live, live, read, taken
 from tests.unit.core_world import BORN, CELL, CoreWorld, HandClock

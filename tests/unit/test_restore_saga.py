@@ -13,12 +13,12 @@ from controlplane.commands.vm.vms import DeleteVm
 from controlplane.features.backups.commands.backups import base_of
 from controlplane.features.backups.commands.restore_over import ForgetReplacedDisks
 from controlplane.features.backups.reconcilers.replaced_disks import KEPT_FOR, unneeded
-from shared.backups import Backup, BackupMode, BackupSeries
+from shared.derived.problems import problem
+from shared.derived.states import VmAction, vm_phase
 from shared.errors import StateConflict
 from shared.model import ObservedPower, Operation, OperationState, Power, Vm, VmPhase
-from shared.problems import problem
-from shared.states import VmAction, vm_phase
-from shared.volumes import Volume
+from shared.records.backups import Backup, BackupMode, BackupSeries
+from shared.records.volumes import Volume
 from tests.unit.archived import VAULT
 from tests.unit.core_world import BORN, LEADER, USER
 from tests.unit.restore_world import RestoreWorld

@@ -13,16 +13,16 @@ from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.vm.locate_vm import ReportedDomain
 from controlplane.state import ClusterState
 from controlplane.store import keys
-from shared.attachments import DiskFiles, DiskState
-from shared.backup_work import RestoreJournal
-from shared.backups import BackupSeries
-from shared.codec import pack, unpack
-from shared.coordination import Applied
-from shared.migration import EndState
+from shared.derived.states import VmAction, vm_phase
+from shared.derived.vm_properties import attempt_generation, written_files
+from shared.journals.backups import RestoreJournal
+from shared.journals.migration import EndState
+from shared.messages.protocol import Sighting
 from shared.model import NodeState, ObservedPower, OperationState, Term, VmPhase
-from shared.protocol import Sighting
-from shared.states import VmAction, vm_phase
-from shared.vm_properties import attempt_generation, written_files
+from shared.parts.attachments import DiskFiles, DiskState
+from shared.records.backups import BackupSeries
+from shared.records.coordination import Applied
+from shared.runtime.codec import pack, unpack
 from tests.unit.agent_world import VM, node
 from tests.unit.archived import TARGET, VAULT
 from tests.unit.backed_up import CLUSTER

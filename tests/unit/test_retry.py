@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from itertools import islice
 
-from shared.retry import Backoff
+from shared.runtime.retry import Backoff
 
 
 def test_delays_double_up_to_the_cap() -> None:

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from controlplane.features.recommendations.sizes import Size, is_quiet, right_size, with_flavor
 from controlplane.features.recommendations.usage_history import first_day, past_of
 from controlplane.telemetry.vm_days import day_rows, usage_in, usage_of
-from shared.flavors import Flavor
-from shared.ledger import DAY_S, Gap, Holding, days_from, seconds_of
-from shared.units import MIB
+from shared.records.flavors import Flavor
+from shared.records.ledger import DAY_S, Gap, Holding, days_from, seconds_of
+from shared.text.units import MIB
 from tests.unit.advised_world import MONTH, NOW, quarters
 from tests.unit.ledger_days import whole_day
 

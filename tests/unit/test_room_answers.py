@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.commands.vm.attempts import NotePlacement
-from controlplane.services.placement.room import PLANS_MAX
-from shared.identity import Role
-from shared.inventory import MigrationFacts
+from controlplane.services.placement.capacity_moves import PLANS_MAX
 from shared.model import DEFAULT_TENANT, Cluster
+from shared.parts.inventory import MigrationFacts
+from shared.records.identity import Role
 from tests.unit.api_world import World, new_vm
 from tests.unit.cli_fake_api import Cli, FakeApi, a_vm
 from tests.unit.cli_fixtures import api, cell, cli

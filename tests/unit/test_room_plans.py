@@ -10,19 +10,19 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from controlplane.scheduler.balance.make_capacity import MOVE_PRICE_GIB, RoomPlan, plan_room
 from controlplane.scheduler.balance.plans import Situation
-from controlplane.scheduler.balance.room import MOVE_PRICE_GIB, RoomPlan, plan_room
-from controlplane.scheduler.held_room import room_for
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import SchedulerSettings, request_of
+from controlplane.scheduler.reserved_capacity import room_for
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.scheduler.spare import RULE, SpareRoom
+from shared.journals.rebalancing import RebalanceOrder
 from shared.model import Node, Power, Vm
-from shared.placement_policies import SpareNodes
-from shared.rebalancing import RebalanceOrder
-from shared.spec_parts import HaSpec
+from shared.parts.placement_policies import SpareNodes
+from shared.parts.spec_parts import HaSpec
 from tests.unit.cluster_text import EPOCH, make_node, make_vm
 
 SETTINGS = SchedulerSettings(memory_reserve_mib=0)

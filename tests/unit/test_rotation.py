@@ -11,8 +11,8 @@ from cryptography.exceptions import InvalidSignature
 
 from controlplane import pki
 from controlplane.cell_files import CellFiles, Rotation
-from shared.clock import SystemClock
 from shared.errors import ValidationFailed
+from shared.runtime.clock import SystemClock
 
 REPLICA, MEMBER = "replicas/r1/controlplane", "members/m1/etcd"
 AUTHORITIES = {REPLICA: "ca", MEMBER: "etcd-ca"}

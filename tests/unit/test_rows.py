@@ -13,11 +13,11 @@ from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.node import node_rows
 from controlplane.services.node.node_rows import allocated
-from shared.adoption import Adoption, AdoptionStage
-from shared.inventory import ForeignLoad
+from shared.derived.vm_properties import AS_RECORDED
 from shared.model import Condition, Node, NodeState, Problem, Vm
-from shared.node_power import NodeOff, OffProof
-from shared.vm_properties import AS_RECORDED
+from shared.parts.adoption import Adoption, AdoptionStage
+from shared.parts.inventory import ForeignLoad
+from shared.parts.node_power import NodeOff, OffProof
 from tests.running_vms import running_vm
 from tests.unit.api_world import BORN, SYSTEM, World, new_vm
 

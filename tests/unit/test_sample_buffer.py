@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from agent.telemetry import sample_buffer as module
 from agent.telemetry.sample_buffer import SampleBuffer
-from shared.samples import Sample
+from shared.messages.samples import Sample
 
 
 def samples(count: int, at: float = 0.0) -> list[Sample]:

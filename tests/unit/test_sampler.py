@@ -11,7 +11,7 @@ import pytest
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.sampler import NodeSource, Sampler, VmSource
 from shared.errors import HypervisorUnavailable
-from shared.samples import Sample
+from shared.messages.samples import Sample
 
 PERIOD_S = 5.0
 

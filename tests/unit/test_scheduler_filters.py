@@ -10,8 +10,8 @@ from controlplane.scheduler.place import explain
 from controlplane.scheduler.reasons import Reason, ReasonCode
 from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
-from shared.attachments import NatFacts, Port, UsedSubnet
 from shared.model import Vm
+from shared.parts.attachments import NatFacts, Port, UsedSubnet
 from tests.unit.cluster_text import make_node, make_vm
 
 SETTINGS = SchedulerSettings(cpu_overcommit=2.0, memory_reserve_mib=96)

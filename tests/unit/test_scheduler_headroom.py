@@ -16,8 +16,8 @@ from controlplane.scheduler.planner import Planner, place
 from controlplane.scheduler.request import PlacementRequest, SchedulerSettings
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot, loads_of
 from shared.model import Node, Power, Vm
-from shared.node_power import NodeLoss
-from shared.spec_parts import HaSpec
+from shared.parts.node_power import NodeLoss
+from shared.parts.spec_parts import HaSpec
 from tests.unit import slow_placement
 from tests.unit.cluster_text import make_node, make_vm
 from tests.unit.lost_node import ended, gone

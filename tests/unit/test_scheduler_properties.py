@@ -10,7 +10,7 @@ from controlplane.scheduler.planner import place
 from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.model import Node, Vm
-from shared.placement_policies import POLICY_NAMES
+from shared.parts.placement_policies import POLICY_NAMES
 from tests.unit.cluster_text import make_node, make_vm, rule_text
 
 SAN_GIB = 60

@@ -11,7 +11,7 @@ from controlplane.scheduler.place import Plan, plan
 from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.model import Vm
-from shared.taints import Taint, TaintEffect
+from shared.parts.taints import Taint, TaintEffect
 from tests.unit.cluster_text import make_node, make_vm
 
 SETTINGS = SchedulerSettings(cpu_overcommit=1.0, memory_reserve_mib=0)

@@ -11,7 +11,7 @@ from controlplane.scheduler.planner import place
 from controlplane.scheduler.reasons import ReasonCode
 from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
-from shared.migration import Leftover, MigrationClaim, MigrationStage
+from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import Node, Vm
 from tests.unit.cluster_text import make_node, make_vm
 

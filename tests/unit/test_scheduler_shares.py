@@ -12,8 +12,8 @@ from controlplane.scheduler.planner import place
 from controlplane.scheduler.reasons import ReasonCode
 from controlplane.scheduler.request import PlacementRequest, SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
-from shared.identity import Share
-from shared.sharing import pool_id
+from shared.derived.sharing import pool_id
+from shared.records.identity import Share
 from tests.unit.cluster_text import make_node, make_vm
 from tests.unit.core_world import LEADER
 from tests.unit.test_reconcilers import Term

@@ -10,10 +10,10 @@ from controlplane.scheduler.place import explain, plan
 from controlplane.scheduler.planner import place
 from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib, request_of
 from controlplane.scheduler.snapshot import NodeView, build_snapshot, loads_of
-from shared.adoption import Adoption
-from shared.inventory import ForeignLoad
+from shared.derived.vm_properties import PLACED
 from shared.model import Condition, Vm
-from shared.vm_properties import PLACED
+from shared.parts.adoption import Adoption
+from shared.parts.inventory import ForeignLoad
 from tests.unit.cluster_text import make_node, make_vm
 
 SETTINGS = SchedulerSettings(memory_reserve_mib=0)

@@ -16,9 +16,9 @@ from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.services.identity.second_factor import secret_of
 from controlplane.store.applier import Applier
-from shared.codec import pack
 from shared.errors import Unauthenticated
-from shared.identity import Session, SigningKey, User
+from shared.records.identity import Session, SigningKey, User
+from shared.runtime.codec import pack
 from tests.unit.api_world import SYSTEM
 from tests.unit.term_parts import term_parts
 from tests.unit.test_logins import API, PASSWORD, Logins

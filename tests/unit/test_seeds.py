@@ -17,12 +17,12 @@ from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.sessions.cloud_init import with_seed
 from controlplane.sessions.desired import desired_of
 from controlplane.store.applier import Applier
-from shared.attachments import Port
-from shared.cloud_init import Seed, owner_of
-from shared.codec import pack
-from shared.migration import MigrationStage
+from shared.journals.migration import MigrationStage
+from shared.messages.protocol import Desired, MigrationOrder, MigrationRole
 from shared.model import ObservedPower, Term
-from shared.protocol import Desired, MigrationOrder, MigrationRole
+from shared.parts.attachments import Port
+from shared.records.cloud_init import Seed, owner_of
+from shared.runtime.codec import pack
 from tests.unit.agent_world import VM, node
 from tests.unit.api_world import SYSTEM, World, new_vm
 from tests.unit.core_world import spec

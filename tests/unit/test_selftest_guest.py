@@ -6,7 +6,7 @@ import subprocess
 from itertools import combinations
 from pathlib import Path
 
-from shared.selftest_guest import BLOCKS, LISTING, checksum, disk_image
+from shared.firmware.selftest_guest import BLOCKS, LISTING, checksum, disk_image
 
 
 def test_the_boot_sector_is_what_its_assembly_says(tmp_path: Path) -> None:

@@ -12,9 +12,9 @@ from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.services.context import ROLES, Permission
 from controlplane.store.history_filter import EntryFilter
-from shared.history_entries import HistoryEntry
-from shared.identity import Tenant
 from shared.model import BootSpec, VmSpec
+from shared.records.history_entries import HistoryEntry
+from shared.records.identity import Tenant
 from tests.unit.api_world import BORN, SYSTEM, World
 
 

@@ -8,12 +8,12 @@ import httpx2
 import pytest
 from msgspec.structs import replace
 
-from shared.flavors import Flavor
-from shared.identity import WHOLE_CLUSTER, Role, Share, Tenant, User
-from shared.images import Image
+from shared.derived.sharing import may_use, pool_id
 from shared.model import DEFAULT_TENANT
-from shared.networks import Network
-from shared.sharing import may_use, pool_id
+from shared.records.flavors import Flavor
+from shared.records.identity import WHOLE_CLUSTER, Role, Share, Tenant, User
+from shared.records.images import Image
+from shared.records.networks import Network
 from tests.unit.api_world import BORN, SECRET, World, new_vm
 from tests.unit.core_world import ready_image
 

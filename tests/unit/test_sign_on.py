@@ -15,8 +15,8 @@ from controlplane.features.sign_on.breaker import FAILURES_MAX
 from controlplane.features.sign_on.issuer import DISCOVERY
 from controlplane.features.sign_on.providers import Providers
 from controlplane.features.sign_on.reconcilers import CheckProviders
-from shared.identity import Session
-from shared.sign_on import IdentityProvider
+from shared.records.identity import Session
+from shared.records.sign_on import IdentityProvider
 from tests.sign_on.own_provider import ISSUER
 from tests.unit.sign_on_world import PROVIDER, Company, refusal, secret_in
 

@@ -10,10 +10,10 @@ from agent.hypervisor.port import DomainDefinition
 from agent.simulated.driver import NoHooks, SimulatedDriver, simulated_facts
 from agent.simulated.guest import CONSOLE_BYTES_MAX
 from agent.simulated.node import SimulatedNodeState
-from shared.clock import SystemClock
 from shared.errors import HypervisorError, HypervisorUnavailable
-from shared.ids import domain_uuid
 from shared.model import BootSpec, ObservedPower, VmSpec
+from shared.runtime.clock import SystemClock
+from shared.runtime.ids import domain_uuid
 
 NAME = "vm-1"
 

@@ -19,9 +19,9 @@ from controlplane.features.webhooks.sink_port import StreamEnd
 from controlplane.features.webhooks.sink_secret import sink_password, with_sink_password
 from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.reconcilers.identity.resealing import ALL
-from shared.codec import pack, unpack
-from shared.event_sinks import SINKS_MAX, EventSink, SinkType
-from shared.webhooks import Position, Trouble
+from shared.records.event_sinks import SINKS_MAX, EventSink, SinkType
+from shared.records.webhooks import Position, Trouble
+from shared.runtime.codec import pack, unpack
 from tests.unit.api_world import BORN, World
 
 SINKS = "/api/v1/event-sinks"

@@ -13,7 +13,7 @@ from controlplane.store import keys
 from controlplane.store.port import CommitGuard, Committed, Delete, MemberStatus, Put, Room, Store
 from controlplane.store.space import SCARCE_SHARE, StoreSpace
 from shared.errors import StateConflict, StoreCorrupt, StoreFull, StoreUnavailable
-from shared.history_entries import AuditRecord, Event
+from shared.records.history_entries import AuditRecord, Event
 from tests.contract.store_worlds import ModelCluster, World, model_world
 from tests.unit.api_world import World as ApiWorld
 from tests.unit.api_world import new_vm

@@ -15,12 +15,12 @@ from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import unruled
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.scheduler.spare import RULE, SpareRoom
-from shared.cluster_settings import PlacementLimits
-from shared.cpu_models import CpuSettings
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import HELD_BACK, PLACED, condition
 from shared.model import Node, ObservedPower, Vm
-from shared.placement_policies import SpareNodes
-from shared.states import VmAction
-from shared.vm_properties import HELD_BACK, PLACED, condition
+from shared.parts.cluster_settings import PlacementLimits
+from shared.parts.cpu_models import CpuSettings
+from shared.parts.placement_policies import SpareNodes
 from tests.unit.cluster_text import make_vm
 from tests.unit.library_samples import CLUSTER
 from tests.unit.lost_node import bound

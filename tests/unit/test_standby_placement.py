@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.scheduler.balance.make_capacity import plan_room
 from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import StayReason
 from controlplane.scheduler.balance.recheck import why_dropped
-from controlplane.scheduler.balance.room import plan_room
-from shared.rebalancing import RebalanceOrder
+from shared.journals.rebalancing import RebalanceOrder
 from tests.unit.balance_cases import situation_of
 from tests.unit.test_balance import destinations, many, move, node, staying
 from tests.unit.test_room_plans import a_node, a_vm, moves, pinned, situation_for

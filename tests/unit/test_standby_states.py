@@ -15,13 +15,13 @@ from controlplane.commands.vm.attempts import ObserveVm
 from controlplane.features.standbys.commands.series import NoteStandbyNode
 from controlplane.features.standbys.services import start_checks
 from controlplane.telemetry.standby_coverage import StandbyWatch
-from shared.identity import Tenant
-from shared.inventory import PoolFacts
+from shared.messages.protocol import VmReport
 from shared.model import DiskSpec, Node, ObservedPower
-from shared.node_power import NodeLoss
-from shared.placement_rules import PlacementRule
-from shared.protocol import VmReport
-from shared.taints import Taint
+from shared.parts.inventory import PoolFacts
+from shared.parts.node_power import NodeLoss
+from shared.parts.taints import Taint
+from shared.records.identity import Tenant
+from shared.records.placement_rules import PlacementRule
 from tests.unit.api_world import BORN, SYSTEM, World, inventory, new_vm
 from tests.unit.kept_copies import add_standby, keep_copies, node_id, put_record, silence, vm_named
 from tests.unit.test_api_standbys import GOLD, START, call, member, world_with

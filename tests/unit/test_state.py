@@ -14,10 +14,10 @@ from msgspec.structs import astuple, replace
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.scheduler.request import Load
 from controlplane.state import Changes, ClusterState, Versioned
-from shared.history_entries import AuditRecord, Event, FinishedOperation
+from shared.derived.states import VmAction
+from shared.messages.protocol import Desired, MigrationReport, VmReport
 from shared.model import ObservedPower, Record, Vm
-from shared.protocol import Desired, MigrationReport, VmReport
-from shared.states import VmAction
+from shared.records.history_entries import AuditRecord, Event, FinishedOperation
 from tests.unit.core_world import USER, CoreWorld
 from tests.unit.samples import SAMPLES
 

@@ -8,19 +8,7 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from shared.errors import IllegalTransition, StateConflict
-from shared.model import (
-    Attempt,
-    AttemptState,
-    ObservedPower,
-    OperationState,
-    Power,
-    StepState,
-    Vm,
-    VmPhase,
-    VmStatus,
-)
-from shared.states import (
+from shared.derived.states import (
     ACTION_PHASES,
     ATTEMPT_TRANSITIONS,
     OPERATION_ENDS,
@@ -33,6 +21,18 @@ from shared.states import (
     advance,
     check_action,
     vm_phase,
+)
+from shared.errors import IllegalTransition, StateConflict
+from shared.model import (
+    Attempt,
+    AttemptState,
+    ObservedPower,
+    OperationState,
+    Power,
+    StepState,
+    Vm,
+    VmPhase,
+    VmStatus,
 )
 from tests.unit.core_world import spec
 

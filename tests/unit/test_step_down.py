@@ -11,7 +11,7 @@ from controlplane.commands.cluster.cluster import StepDown
 from controlplane.election import SteppedDown
 from controlplane.services.context import Leadership
 from shared.errors import LeadershipLost, NoLeader, StateConflict
-from shared.history_entries import AuditRecord, Event, HistoryEntry
+from shared.records.history_entries import AuditRecord, Event, HistoryEntry
 from tests.unit.api_world import World
 from tests.unit.core_world import USER
 from tests.unit.test_leader import LIMIT_S, Replica, replica

@@ -12,9 +12,9 @@ from controlplane.services.cluster import summary
 from controlplane.services.context import ROLES, Permission
 from controlplane.services.placement import headroom
 from shared.errors import Unavailable
-from shared.inventory import PoolFacts
 from shared.model import Node, NodeState, Power, Vm
-from shared.node_power import NodeOff, OffProof
+from shared.parts.inventory import PoolFacts
+from shared.parts.node_power import NodeOff, OffProof
 from tests.running_vms import running_vm
 from tests.unit.api_world import BORN, World, new_vm
 

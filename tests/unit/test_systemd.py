@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from shared.systemd import Systemd
+from shared.runtime.systemd import Systemd
 
 
 @pytest.fixture

@@ -10,9 +10,9 @@ import pytest
 from controlplane.sessions.telemetry import ACKNOWLEDGED_TOGETHER, TelemetryServer
 from controlplane.telemetry.windows import Windows
 from shared.errors import Disconnected, Forbidden
-from shared.protocol import Batch, BatchSeen, TelemetryHello, TelemetryRefused
-from shared.samples import Sample
-from shared.tls import Identity, ProcessRole
+from shared.messages.protocol import Batch, BatchSeen, TelemetryHello, TelemetryRefused
+from shared.messages.samples import Sample
+from shared.transport.tls import Identity, ProcessRole
 from tests.unit.core_world import CoreWorld
 from tests.unit.pipes import PipeEnd, pipe
 

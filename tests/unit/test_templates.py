@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import fields
 
 from controlplane.api.schema import Schema, input_schema
-from shared.hardware import HardwareSpec
 from shared.model import BootSpec, DiskSpec, VmSpec
-from shared.spec_parts import GuestSpec, HaSpec, MigrationSpec, PlacementSpec
-from shared.spec_patch import (
+from shared.parts.hardware import HardwareSpec
+from shared.parts.spec_parts import GuestSpec, HaSpec, MigrationSpec, PlacementSpec
+from shared.records.spec_patch import (
     BootPatch,
     GuestPatch,
     HaPatch,

@@ -13,9 +13,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from shared.documents import parse_json, parse_toml
 from shared.errors import TextUnreadable
-from shared.text_files import (
+from shared.text.documents import parse_json, parse_toml
+from shared.text.text_files import (
     TEXT_BYTES_MAX,
     decode_text,
     read_given,
@@ -69,7 +69,7 @@ def test_undecodable_text_is_refused_with_its_place(data: bytes, reason: str) ->
 def test_unreadable_file_is_refused_with_its_reason_without_blocking(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("shared.text_files._WRITER_LIMIT_MS", 1)
+    monkeypatch.setattr("shared.text.text_files._WRITER_LIMIT_MS", 1)
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "large").write_bytes(b"a" * (TEXT_BYTES_MAX + 1))
     reasons = {

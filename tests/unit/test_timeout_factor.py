@@ -15,9 +15,9 @@ from msgspec import Struct
 from controlplane.cli.core.terminal import Terminal
 from controlplane.cli.main import run
 from controlplane.election import ElectionSettings
-from shared.config import load_config
 from shared.errors import ConfigInvalid
-from shared.timeouts import VARIABLE, read_factor
+from shared.runtime.config import load_config
+from shared.runtime.timeouts import VARIABLE, read_factor
 from standalone.service import set_timeout_factor
 from tests.source_tree import ROOT, files, imports_any
 
@@ -46,14 +46,14 @@ SAFETY = (
     "agent/vm/restarts.py",
     "controlplane/features/imports/commands/rollback.py",
     "controlplane/commands/node/fencing.py",
-    "controlplane/commands/rest.py",
+    "controlplane/commands/stop_proof.py",
     "controlplane/commands/vm/attempts.py",
     "controlplane/election.py",
     "controlplane/reconcilers/cluster/recovery.py",
     "controlplane/reconcilers/node/lost_vms.py",
     "controlplane/sagas/fence.py",
     "controlplane/sagas/fence_facts.py",
-    "shared/free_vms.py",
+    "shared/derived/unpinned_vms.py",
     *files("controlplane/fencing", "controlplane/power", "controlplane/store"),
 )
 
@@ -87,7 +87,7 @@ def test_a_stretched_leader_still_suspends_its_writes_before_its_lease_ends() ->
 
 
 def test_no_module_on_whose_timing_safety_rests_uses_the_factor() -> None:
-    assert [file for file in SAFETY if imports_any(file, "shared.timeouts")] == []
+    assert [file for file in SAFETY if imports_any(file, "shared.runtime.timeouts")] == []
 
 
 @pytest.mark.parametrize(("text", "factor"), [("", 1), ("1", 1), ("20", 20)])

@@ -1,4 +1,4 @@
-"""shared.tls: who a certificate speaks for."""
+"""shared.transport.tls: who a certificate speaks for."""
 
 from __future__ import annotations
 
@@ -7,7 +7,13 @@ from pathlib import Path
 import pytest
 
 from shared.errors import ConfigInvalid, Unauthenticated
-from shared.tls import Identity, ProcessRole, identity_among, load_material, parse_identity
+from shared.transport.tls import (
+    Identity,
+    ProcessRole,
+    identity_among,
+    load_material,
+    parse_identity,
+)
 
 AGENT = "novacron://k3f9q2/agent/n1"
 

@@ -13,7 +13,7 @@ from controlplane.cli.core.context import Endpoint
 from controlplane.cli.core.errors import place_of
 from controlplane.commands.node.nodes import SetNodeState
 from shared.model import NodeState
-from shared.node_faults import NodeFault, NodeFaultKind
+from shared.parts.node_faults import NodeFault, NodeFaultKind
 from tests.unit.api_world import BORN, SYSTEM, World, new_vm
 from tests.unit.cli_fake_api import Cli, FakeApi, a_vm, listing
 from tests.unit.cli_fixtures import api, cell, cli

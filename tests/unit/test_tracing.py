@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from agent.relay import process
 from controlplane.sessions.desired import desired_of, is_repeated
-from shared import journal
-from shared.executor import ThreadOffload
 from shared.model import Term
-from shared.tracing import bound, derived_trace, log_fields, trace, trace_in
+from shared.runtime import journal
+from shared.runtime.executor import ThreadOffload
+from shared.runtime.tracing import bound, derived_trace, log_fields, trace, trace_in
 from tests.log_lines import collected
 from tests.unit.agent_world import VM, node
 from tests.unit.api_world import World, new_vm

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.features.sign_on.commands import programs
-from shared.identity import ServiceAccount, Session
+from shared.records.identity import ServiceAccount, Session
 from tests.sign_on.own_provider import ISSUER
 from tests.unit.api_world import CELL
 from tests.unit.sign_on_world import Company, refusal

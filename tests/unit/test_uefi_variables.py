@@ -11,10 +11,10 @@ import pytest
 from agent.guest.uefi_variables import PERIOD_S, UefiKeeper
 from controlplane.sessions.desired import desired_of
 from shared.errors import HypervisorError
-from shared.migration import MigrationStage
+from shared.journals.migration import MigrationStage
+from shared.messages.protocol import Desired, Intent, MigrationOrder, MigrationRole
 from shared.model import BootSpec, ObservedPower, Term
-from shared.protocol import Desired, Intent, MigrationOrder, MigrationRole
-from shared.spec_parts import Firmware
+from shared.parts.spec_parts import Firmware
 from tests.unit.agent_world import VM, Node, node
 from tests.unit.core_world import CoreWorld, desired, spec
 

@@ -15,7 +15,7 @@ from controlplane.features.alerts.port import DeliveryFailed
 from controlplane.features.alerts.reconcilers.unrecorded_alerts import AlertsWithoutStore
 from controlplane.features.alerts.rules import Subject
 from controlplane.features.alerts.sender import Sender
-from shared.alerts import AlertRoute, Silence
+from shared.records.alerts import AlertRoute, Silence
 from tests.unit.alert_receivers import HandReceivers
 from tests.unit.core_world import BORN, CELL, CoreWorld
 

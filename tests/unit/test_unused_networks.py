@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from shared.attachments import NatFacts, Port
 from shared.errors import HypervisorUnavailable
+from shared.messages.protocol import Intent
 from shared.model import NicSpec
-from shared.protocol import Intent
+from shared.parts.attachments import NatFacts, Port
 from tests.unit.agent_world import VM, node
 from tests.unit.core_world import spec
 

@@ -15,9 +15,9 @@ from agent.config import AgentConfig
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.terminal import Terminal
 from controlplane.config import ControlPlaneConfig
-from shared.config import load_config
-from shared.findings import Verdict
-from standalone import needs, preparation, up
+from shared.derived.findings import Verdict
+from shared.runtime.config import load_config
+from standalone import preparation, requirements, up
 from standalone.cell import PortNumbers, Record, make_cell, read_record
 from standalone.cpu import FLAGS, cpu
 from standalone.layout import Layout
@@ -44,7 +44,7 @@ def test_missing_packages_are_one_line_to_install(tmp_path: Path) -> None:
     for program in ("libvirtd", "qemu-img", "ebtables", "dnsmasq"):
         (tmp_path / program).touch()
 
-    (found,) = needs.packages(str(tmp_path))
+    (found,) = requirements.packages(str(tmp_path))
 
     assert found.verdict is Verdict.FAILED
     assert found.remedy.startswith("sudo apt install qemu-system-x86 etcd-server")
@@ -59,7 +59,7 @@ def test_a_proxmox_host_is_refused_before_anything_is_written(
     query.parent.mkdir()
     query.write_text(f"#!/bin/sh\nprintf '{answer}'\n")
     query.chmod(0o755)
-    monkeypatch.setattr(needs, "SYSTEM_PATH", str(query.parent))
+    monkeypatch.setattr(requirements, "SYSTEM_PATH", str(query.parent))
     monkeypatch.setattr(up, "layout_for", lambda _: layout)
 
     with pytest.raises(CliError, match=r"has Proxmox VE \(pve-qemu-kvm\)") as refused:
@@ -70,7 +70,7 @@ def test_a_proxmox_host_is_refused_before_anything_is_written(
     # What is left of a removed package is no Proxmox VE.
     answer = "config-files pve-qemu-kvm\\n"
     query.write_text(f"#!/bin/sh\nprintf '{answer}'\n")
-    assert list(needs.proxmox(needs.SYSTEM_PATH)) == []
+    assert list(requirements.proxmox(requirements.SYSTEM_PATH)) == []
 
 
 def test_an_old_cpu_model_is_told_with_the_one_to_choose(tmp_path: Path) -> None:
@@ -88,7 +88,7 @@ def test_an_old_cpu_model_is_told_with_the_one_to_choose(tmp_path: Path) -> None
 
 
 def test_a_libvirt_that_does_not_run_is_told_with_the_way_to_start_it(tmp_path: Path) -> None:
-    (found,) = needs.libvirt(tmp_path / "libvirt-sock")
+    (found,) = requirements.libvirt(tmp_path / "libvirt-sock")
 
     assert "systemctl enable --now libvirtd" in found.remedy
 
@@ -96,7 +96,7 @@ def test_a_libvirt_that_does_not_run_is_told_with_the_way_to_start_it(tmp_path: 
 def test_a_taken_port_is_told_with_who_has_it() -> None:
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
-        (found,) = needs.ports({"API": port, "etcd": 1})
+        (found,) = requirements.ports({"API": port, "etcd": 1})
 
     assert f"{port} (API) is in use" in found.detail
     assert f"process {os.getpid()}" in found.detail
@@ -104,10 +104,10 @@ def test_a_taken_port_is_told_with_who_has_it() -> None:
 
 
 def test_a_full_disk_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert list(needs.room([tmp_path / "not" / "yet"])) == []
+    assert list(requirements.room([tmp_path / "not" / "yet"])) == []
 
-    monkeypatch.setattr(needs, "ROOM_MIB", 2**40)
-    (found,) = needs.room([tmp_path / "not" / "yet"])
+    monkeypatch.setattr(requirements, "ROOM_MIB", 2**40)
+    (found,) = requirements.room([tmp_path / "not" / "yet"])
 
     assert str(tmp_path) in found.detail
 
@@ -115,9 +115,9 @@ def test_a_full_disk_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 def test_up_names_all_obstacles_and_creates_nothing(
     layout: Layout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(needs, "SYSTEM_PATH", str(layout.data_dir))
-    monkeypatch.setattr(needs, "LIBVIRT_SOCKET", layout.data_dir / "libvirt-sock")
-    monkeypatch.setattr(needs, "ROOM_MIB", 2**40)
+    monkeypatch.setattr(requirements, "SYSTEM_PATH", str(layout.data_dir))
+    monkeypatch.setattr(requirements, "LIBVIRT_SOCKET", layout.data_dir / "libvirt-sock")
+    monkeypatch.setattr(requirements, "ROOM_MIB", 2**40)
 
     with pytest.raises(CliError) as refused:
         prepare(layout, Wishes(), lambda _: None)

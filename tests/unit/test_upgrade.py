@@ -25,9 +25,9 @@ from controlplane.services.cluster import cluster as services
 from controlplane.services.context import ROLES, Permission, Principal, Scope
 from controlplane.services.preconditions import carry_out
 from shared.errors import Forbidden, UpgradeBlocked, UpgradeUnfinished
-from shared.history_entries import AuditRecord, Event
-from shared.inventory import VersionFacts
 from shared.model import SCHEMA_LEVEL, NodeState
+from shared.parts.inventory import VersionFacts
+from shared.records.history_entries import AuditRecord, Event
 from shared.version import VERSION, release_of
 from tests.unit.api_world import REPLICA, SYSTEM, World, new_vm
 from tests.unit.cli_fake_api import Cli, FakeApi, problem

@@ -11,7 +11,7 @@ import yaml
 
 from controlplane.services.schemas.requests import USER_DATA_MAX, CloudInit
 from controlplane.services.spec.user_data import as_guest_reads, cloud_init_faults
-from controlplane.services.spec.yaml_faults import YamlFault, check_yaml
+from controlplane.services.spec.yaml_errors import YamlFault, check_yaml
 from tests.unit.api_world import World, new_vm
 
 CONFIG = "#cloud-config\nusers:\n  - name: ada\n    gecos: Ada Müller\n"

@@ -14,14 +14,21 @@ import pytest
 
 from controlplane import pki
 from controlplane.features.backups.tls_calls import TlsVaults
-from shared.backups import Vault
-from shared.codec import pack, unpack
+from shared.derived.problems import problem_of
 from shared.errors import StateConflict, Unavailable
-from shared.problems import problem_of
+from shared.messages.vault import (
+    CALL_MAGIC,
+    Accepted,
+    ForgetTarget,
+    Refused,
+    VaultAnswer,
+    VaultRequest,
+)
+from shared.records.backups import Vault
 from shared.relay.credentials import TlsFiles
 from shared.relay.link import server_context
-from shared.tls import Identity, ProcessRole
-from shared.vault import CALL_MAGIC, Accepted, ForgetTarget, Refused, VaultAnswer, VaultRequest
+from shared.runtime.codec import pack, unpack
+from shared.transport.tls import Identity, ProcessRole
 
 CELL = "abc123"
 REQUEST = ForgetTarget(target="backup-target-1")

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from agent.enrolment.certificate_request import make_request
 from controlplane import pki
 from controlplane.commands.upgrade import IMAGES_LEVEL
-from shared.backups import Vault
+from shared.records.backups import Vault
 from tests.unit.api_world import CELL, World, an_issuer
 
 TOKENS = "/api/v1/join-tokens"

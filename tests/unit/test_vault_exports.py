@@ -15,11 +15,11 @@ import pytest
 
 from agent.relay.exports import ExportRelays
 from shared.errors import Unavailable
+from shared.messages.vault import VaultPlace
 from shared.relay import link as relay_link
 from shared.relay.credentials import TOKEN_BYTES, TlsFiles
 from shared.relay.pump import Pump
-from shared.tls import ProcessRole
-from shared.vault import VaultPlace
+from shared.transport.tls import ProcessRole
 from tests.unit.relay_world import (
     SOURCE,
     WAIT_LIMIT_S,

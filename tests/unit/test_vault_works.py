@@ -7,9 +7,9 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, cast
 
-from shared.clock import SystemClock
-from shared.vault import OfferDisks, SaveDisks
-from vault.works import Works
+from shared.messages.vault import OfferDisks, SaveDisks
+from shared.runtime.clock import SystemClock
+from vault.jobs import Works
 
 SAVE = SaveDisks(
     target="target-1", vm="vm-1", backup="backup-2", sizes_bytes={"root": 1, "data": 1}

@@ -6,9 +6,9 @@ import pytest
 
 from controlplane.commands.sagas import CancelOperation
 from controlplane.features.backups.sagas.verify import PICTURES
-from shared.backups import Backup, BackupSeries, Verification
+from shared.derived.problems import problem
 from shared.model import OperationState, Problem
-from shared.problems import problem
+from shared.records.backups import Backup, BackupSeries, Verification
 from tests.unit.archived import TARGET, VAULT
 from tests.unit.core_world import USER
 from tests.unit.restore_world import RestoreWorld

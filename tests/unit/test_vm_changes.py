@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from controlplane.commands.identity.tenants import ChangeTenant
 from controlplane.commands.vm.attempts import ObserveVm
-from shared.adoption import Adoption, AdoptionStage
-from shared.identity import Role
-from shared.migration import MigrationClaim, MigrationStage
+from shared.journals.migration import MigrationClaim, MigrationStage
+from shared.messages.protocol import VmReport
 from shared.model import DEFAULT_TENANT, Cluster, ObservedPower, Vm
-from shared.protocol import VmReport
-from shared.quota_limits import Quota
+from shared.parts.adoption import Adoption, AdoptionStage
+from shared.parts.quota_limits import Quota
+from shared.records.identity import Role
 from tests.unit.api_world import SYSTEM, World, new_vm
 from tests.unit.tenant_world import make_user, token_of
 

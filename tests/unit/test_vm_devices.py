@@ -11,12 +11,12 @@ from agent.simulated.node import SimulatedNodeState
 from controlplane.sagas.drain import DrainActionKind, action_at_rest
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import build_snapshot
-from shared.clock import SystemClock
+from shared.derived.states import VmAction
 from shared.errors import HypervisorError
-from shared.inventory import DeviceFacts, HugePageFacts, MigrationFacts
 from shared.model import DiskSpec, ObservedPower, VmSpec
-from shared.spec_parts import DeviceSpec
-from shared.states import VmAction
+from shared.parts.inventory import DeviceFacts, HugePageFacts, MigrationFacts
+from shared.parts.spec_parts import DeviceSpec
+from shared.runtime.clock import SystemClock
 from tests.unit.api_world import World, new_vm
 from tests.unit.core_world import INVENTORY, CoreWorld
 

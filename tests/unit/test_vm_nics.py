@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from controlplane.commands.vm.adoption import plugged
 from controlplane.commands.vm.attempts import ObserveVm
 from controlplane.sessions.desired import desired_of
-from shared.attachments import BridgeFacts
-from shared.foreign_domains import ForeignNic
-from shared.ids import mac_address
+from shared.messages.foreign_domains import ForeignNic
+from shared.messages.protocol import VmReport
 from shared.model import ObservedPower, Term, Vm
-from shared.nic_places import NicPlaces
-from shared.protocol import VmReport
+from shared.parts.attachments import BridgeFacts
+from shared.parts.nic_places import NicPlaces
+from shared.runtime.ids import mac_address
 from tests.unit.api_world import SYSTEM, new_vm
 from tests.unit.archived import TARGET, VAULT, archive
 from tests.unit.import_world import add_source

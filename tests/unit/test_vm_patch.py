@@ -8,9 +8,9 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shared.migration import MigrationClaim, MigrationStage
-from shared.spec_parts import HaSpec, MigrationSpec, PlacementSpec
-from shared.spec_patch import HaPatch, MigrationPatch, PlacementPatch
+from shared.journals.migration import MigrationClaim, MigrationStage
+from shared.parts.spec_parts import HaSpec, MigrationSpec, PlacementSpec
+from shared.records.spec_patch import HaPatch, MigrationPatch, PlacementPatch
 from tests.unit.api_world import World, new_vm
 
 WEB = "/api/v1/vms/web-1"

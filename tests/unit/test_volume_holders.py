@@ -10,11 +10,11 @@ from controlplane.commands.resources.volumes import DeleteVolume
 from controlplane.commands.vm.disks import DeleteSnapshot, DetachVolume
 from controlplane.commands.vm.migrations import RecordCleanup
 from controlplane.commands.vm.vms import DeleteVm
+from shared.derived.problems import problem
+from shared.derived.vm_properties import disks_change
 from shared.errors import StateConflict
-from shared.inventory import PoolFacts
 from shared.model import ObservedPower
-from shared.problems import problem
-from shared.vm_properties import disks_change
+from shared.parts.inventory import PoolFacts
 from tests.unit.core_world import INVENTORY, USER, CoreWorld
 from tests.unit.test_commands_disks import (
     ROOT,

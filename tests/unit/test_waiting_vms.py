@@ -9,10 +9,10 @@ import pytest
 from controlplane.commands.transaction import Command
 from controlplane.commands.vm.attempts import BindVm, PermitStart
 from controlplane.reconcilers.placement import placement, starts
+from shared.derived.states import VmAction
 from shared.errors import Overloaded
 from shared.model import Node, ObservedPower, Vm
-from shared.spec_parts import GroupRule, PlacementSpec
-from shared.states import VmAction
+from shared.parts.spec_parts import GroupRule, PlacementSpec
 from tests.unit.test_reconcilers import Term
 
 

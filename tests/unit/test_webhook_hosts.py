@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.webhooks.webhook_client import hosts_for
-from shared.cluster_settings import WebhookSettingsPatch
 from shared.errors import UpgradeUnfinished
+from shared.parts.cluster_settings import WebhookSettingsPatch
 from tests.unit.api_world import SYSTEM, World
 from tests.unit.cli_fake_api import Cli, FakeApi
 from tests.unit.cli_fixtures import api, cell, cli

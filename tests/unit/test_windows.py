@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from msgspec.structs import astuple, replace
 
 from controlplane.telemetry.windows import Rates, Windows
-from shared.samples import Sample
+from shared.messages.samples import Sample
 
 
 def sample(at: float, cpu_s: float = 0.0, name: str = "vm-1", **fields: Any) -> Sample:

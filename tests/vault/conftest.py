@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from shared.vault import MakeTarget, TargetMade
+from shared.messages.vault import MakeTarget, TargetMade
 from tests.unit.relay_world import Certificates
 from tests.vault.saving import TARGET
 from tests.vault.vault_process import VaultProcess, running_vault

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from shared.backups import Backup
-from shared.vault import Accepted, EndWork, OfferDisks, SaveDisks, Stage
+from shared.messages.vault import Accepted, EndWork, OfferDisks, SaveDisks, Stage
+from shared.records.backups import Backup
 from tests.vault.disks import MIB, fetched, opened
 from tests.vault.vault_process import VaultProcess
 

@@ -19,9 +19,9 @@ from typing import TypeVar
 import psutil
 
 from shared.errors import Unavailable
-from shared.import_sources import SourcePlace
-from shared.source_calls import HostKeyRead, ReadHostKey
-from shared.vault import VaultRequest
+from shared.messages.source_calls import HostKeyRead, ReadHostKey
+from shared.messages.vault import VaultRequest
+from shared.parts.import_sources import SourcePlace
 from tests.vault.vault_process import VaultProcess
 
 A = TypeVar("A")

@@ -8,9 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from shared.backups import BackupMode
 from shared.errors import Unavailable
-from shared.vault import (
+from shared.messages.vault import (
     Accepted,
     BackupsDeleted,
     DeleteBackups,
@@ -21,6 +20,7 @@ from shared.vault import (
     Stage,
     VerifyBackup,
 )
+from shared.records.backups import BackupMode
 from tests.vault.disks import (
     MIB,
     are_equal,

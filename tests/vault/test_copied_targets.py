@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from shared.vault import AdoptTarget, Stage, TargetAdopted, VerifyBackup
+from shared.messages.vault import AdoptTarget, Stage, TargetAdopted, VerifyBackup
 from tests.vault.saving import order, save
 from tests.vault.test_moved_data import back_up, passphrase
 from tests.vault.vault_process import VaultProcess

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from shared.vault import (
+from shared.messages.vault import (
     Accepted,
     BackupsDeleted,
     DeleteBackups,

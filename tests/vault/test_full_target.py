@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from shared.errors import DiskFull
-from shared.vault import (
+from shared.messages.vault import (
     Accepted,
     BackupsDeleted,
     DeleteBackups,

@@ -7,10 +7,10 @@ import socket
 
 import pytest
 
+from shared.messages.vault import CALL_MAGIC, ReadStatus, VaultStatus
 from shared.relay import link as relay_link
 from shared.relay.credentials import TOKEN_BYTES, TlsFiles
-from shared.tls import Identity, ProcessRole
-from shared.vault import CALL_MAGIC, ReadStatus, VaultStatus
+from shared.transport.tls import Identity, ProcessRole
 from tests.unit.relay_world import CELL, Certificates
 from tests.vault.vault_process import NAME, VaultProcess
 

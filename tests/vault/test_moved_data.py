@@ -13,7 +13,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from shared.vault import Accepted, BackupsDeleted, DeleteBackups, EndWork, OfferDisks, Stage
+from shared.messages.vault import (
+    Accepted,
+    BackupsDeleted,
+    DeleteBackups,
+    EndWork,
+    OfferDisks,
+    Stage,
+)
 from tests.source_tree import ROOT
 from tests.vault.disks import MIB, are_equal, fetched, make_disk, mark_changes, qemu, write
 from tests.vault.saving import DISK_MIB, TARGET, order, save

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from shared.vault import Accepted, KeepFile, MakeTarget, TargetMade
+from shared.messages.vault import Accepted, KeepFile, MakeTarget, TargetMade
 from tests.source_tree import ROOT
 from tests.stored_releases import releases_since, unpack_stored
 from tests.unit.relay_world import Certificates

@@ -14,11 +14,16 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from shared.backups import Backup, BackupMode
-from shared.import_sources import DiskToCopy, SourcePlace
-from shared.source_calls import CopyDisks, GuestsSeen, ListVms, LookAtGuests, ReleaseGuest, VmsFound
-from shared.source_vms import OldPower
-from shared.vault import (
+from shared.messages.source_calls import (
+    CopyDisks,
+    GuestsSeen,
+    ListVms,
+    LookAtGuests,
+    ReleaseGuest,
+    VmsFound,
+)
+from shared.messages.source_vms import OldPower
+from shared.messages.vault import (
     Accepted,
     AdoptTarget,
     BackupsDeleted,
@@ -34,6 +39,8 @@ from shared.vault import (
     VerifyBackup,
     WorkState,
 )
+from shared.parts.import_sources import DiskToCopy, SourcePlace
+from shared.records.backups import Backup, BackupMode
 from tests.source_tree import ROOT
 from tests.vault.disks import MIB, are_equal, fetched, make_disk, qemu, write
 from tests.vault.played_proxmox import PlayedProxmox

@@ -13,8 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from shared.errors import SourceFailed, SourceUnreachable, StateConflict, Unavailable
-from shared.import_sources import SourcePlace
-from shared.source_calls import (
+from shared.messages.source_calls import (
     GuestsSeen,
     HostKeyRead,
     ListVms,
@@ -25,8 +24,9 @@ from shared.source_calls import (
     ShutDownGuest,
     VmsFound,
 )
-from shared.source_vms import OldGuest, OldPower
-from shared.vault import VaultRequest
+from shared.messages.source_vms import OldGuest, OldPower
+from shared.messages.vault import VaultRequest
+from shared.parts.import_sources import SourcePlace
 from tests.vault.disks import make_disk
 from tests.vault.played_proxmox import PlayedProxmox
 from tests.vault.source_host import SourceHost, ask, await_true, source_host

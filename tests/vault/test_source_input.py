@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from shared.errors import ValidationFailed
-from shared.import_sources import SourcePlace
+from shared.parts.import_sources import SourcePlace
 from tests.source_tree import files, imports, nodes, text
+from vault.importer import programs
+from vault.importer.libvirt_host import last_start
+from vault.importer.proxmox_host import ProxmoxHost
 from vault.source_answers import decode_guests, decode_vms
 from vault.source_routes import SourceRoutes, SourceUrl, parse_url
-from vault.visitor import programs
-from vault.visitor.libvirt_host import last_start
-from vault.visitor.proxmox_host import ProxmoxHost
 
 # Came with Python 3.7 to 3.11, and are easily used.
 NEWER_MODULES = {"__future__", "contextvars", "dataclasses", "graphlib", "tomllib", "zoneinfo"}
@@ -30,9 +30,9 @@ NEWER_NAMES = {
 
 
 def test_visitor_needs_only_the_standard_library_of_python_3_6() -> None:
-    for file in files("vault/visitor"):
+    for file in files("vault/importer"):
         ast.parse(text(file), feature_version=(3, 6))
-        others = {name.split(".")[0] for name in imports(file) if "vault.visitor" not in name}
+        others = {name.split(".")[0] for name in imports(file) if "vault.importer" not in name}
         assert others <= (sys.stdlib_module_names - NEWER_MODULES) | {"vault"}, file
         assert "from __future__ import annotations\n" not in text(file), file
         for node in nodes(file):

@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 
 from shared.errors import SourceFailed
-from shared.import_sources import DiskToCopy, SourcePlace
-from shared.source_calls import (
+from shared.messages.source_calls import (
     CopyDisks,
     GuestsSeen,
     ListVms,
@@ -20,8 +19,9 @@ from shared.source_calls import (
     ShutDownGuest,
     VmsFound,
 )
-from shared.source_vms import FoundVm, OldGuest, OldPower
-from shared.vault import Stage
+from shared.messages.source_vms import FoundVm, OldGuest, OldPower
+from shared.messages.vault import Stage
+from shared.parts.import_sources import DiskToCopy, SourcePlace
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.vault.disks import MIB, make_disk, write
 from tests.vault.saving import TARGET

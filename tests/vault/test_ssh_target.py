@@ -13,9 +13,8 @@ from typing import TypeVar
 
 import pytest
 
-from shared.backups import BackupMode
 from shared.errors import Unavailable, ValidationFailed
-from shared.vault import (
+from shared.messages.vault import (
     Accepted,
     AdoptTarget,
     BackupsDeleted,
@@ -32,6 +31,7 @@ from shared.vault import (
     VaultRequest,
     VerifyBackup,
 )
+from shared.records.backups import BackupMode
 from tests.vault.disks import are_equal, make_disk, mark_changes, write
 from tests.vault.saving import DISK_MIB, VM, order, restored, save
 from tests.vault.vault_process import VaultProcess

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from shared.errors import NameTaken, NotFound, Unavailable, ValidationFailed
-from shared.vault import (
+from shared.messages.vault import (
     Accepted,
     AdoptTarget,
     BackupsDeleted,

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from shared.vault import Accepted, EndWork, OfferDisks, SaveDisks, Stage
+from shared.messages.vault import Accepted, EndWork, OfferDisks, SaveDisks, Stage
 from tests.vault.disks import (
     MIB,
     are_equal,

@@ -18,12 +18,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TypeVar
 
-from shared.codec import pack, unpack
-from shared.problems import error_of
-from shared.relay import link as relay_link
-from shared.relay.pump import Pump
-from shared.tls import Identity, ProcessRole
-from shared.vault import (
+from shared.derived.problems import error_of
+from shared.messages.vault import (
     CALL_MAGIC,
     Refused,
     Stage,
@@ -32,6 +28,10 @@ from shared.vault import (
     VaultRequest,
     WorkState,
 )
+from shared.relay import link as relay_link
+from shared.relay.pump import Pump
+from shared.runtime.codec import pack, unpack
+from shared.transport.tls import Identity, ProcessRole
 from tests.source_tree import ROOT
 from tests.unit.relay_world import CELL, Certificates
 

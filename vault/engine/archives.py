@@ -14,7 +14,7 @@ from typing import Any
 
 from borg.archive import Archive
 
-from vault.engine import room
+from vault.engine import free_space
 from vault.engine.damage import saved_chunks
 from vault.engine.faults import Fault, explained
 from vault.engine.repositories import Opened, Place, commit_deletion, reading, writing
@@ -89,7 +89,7 @@ def _lack_of_room_explained(place: Place) -> Iterator[None]:
         fault = explained(error, place.url)
         if fault.code != "disk_full":
             raise
-        missing = "some 600 MB" if place.is_remote else room.lacking(place.url)
+        missing = "some 600 MB" if place.is_remote else free_space.lacking(place.url)
         detail = f"{place.url} is too full to delete backups: free {missing} more beside them"
         raise Fault("disk_full", f"{detail}, or add room") from error
 
@@ -104,7 +104,7 @@ def delete(
     deleted: list[str] = []
     kept: dict[str, str] = {}
     if not place.is_remote:
-        room.give_up_reserve(place.url)
+        free_space.give_up_reserve(place.url)
     with _lack_of_room_explained(place), writing(place, name) as opened:
         for each in archives:
             info = opened.manifest.archives.get(each)

@@ -17,7 +17,7 @@ from typing import Any
 
 from borg.archive import Archive, Statistics
 
-from shared.clock import SystemClock
+from shared.runtime.clock import SystemClock
 from vault.engine import archives, damage, targets, unfinished
 from vault.engine.chunks import ChunkStore, add_file
 from vault.engine.faults import Fault
@@ -25,9 +25,9 @@ from vault.engine.order_types import CopyOrder
 from vault.engine.repositories import Opened, Place, committing, writing
 from vault.engine.save import CHUNK_BYTES, CHUNKER, GIB, REPORT_PERIOD_S, TURN_WAIT_S, Report
 from vault.engine.settings import settings
-from vault.engine.visit import FAILED, UNREACHABLE, Visit
-from vault.visitor import frames
-from vault.visitor.frames import SUM_BYTES, ZEROS_SUM
+from vault.engine.source_connection import FAILED, UNREACHABLE, Visit
+from vault.importer import frames
+from vault.importer.frames import SUM_BYTES, ZEROS_SUM
 
 SUMS_SUFFIX = ".sums"
 COMMIT_PERIOD_S = 600.0

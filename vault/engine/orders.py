@@ -17,11 +17,11 @@ from vault.engine import archives, leftovers, targets
 from vault.engine.channel import Channel
 from vault.engine.copy import copy
 from vault.engine.extract import extract
+from vault.engine.free_space import keep_reserve
 from vault.engine.inbox import Inbox, follow
 from vault.engine.offer import offer
 from vault.engine.order_types import DeleteOrder, KeepFileOrder, Order, ReadFileOrder, RecordOrder
 from vault.engine.repositories import Place, compact
-from vault.engine.room import keep_reserve
 from vault.engine.save import save
 from vault.engine.verify import verify
 

@@ -28,9 +28,9 @@ from borg.helpers.manifest import NoManifestError
 from borg.remote import RemoteRepository
 from borg.repository import Repository
 
-from vault.engine import room
+from vault.engine import free_space
 from vault.engine.faults import Fault
-from vault.engine.room import DirectoryRepository
+from vault.engine.free_space import DirectoryRepository
 from vault.engine.settings import settings
 
 # Holds the files of a target that belong to no VM. Its presence shows that the target is mounted.
@@ -152,7 +152,7 @@ def compact(place: Place, name: str) -> None:
             manifest = opened.repository.get(Manifest.MANIFEST_ID)
             # Putting anything begins the transaction that a commit needs.
             begin = functools.partial(opened.repository.put, Manifest.MANIFEST_ID, manifest)
-            room.compact(opened.repository, begin)
+            free_space.compact(opened.repository, begin)
         else:
             known = (cache_dir(opened.repository), SecurityManager(opened.repository).dir)
             if _destroy(url, opened.repository):

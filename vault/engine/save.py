@@ -14,7 +14,7 @@ from typing import Any
 
 from borg.archive import Archive
 
-from shared.clock import SystemClock
+from shared.runtime.clock import SystemClock
 from vault.engine import archives, targets, unfinished
 from vault.engine.chunks import ChunkStore, add_file
 from vault.engine.inbox import Inbox

@@ -20,6 +20,7 @@ from borg.repository import Repository
 
 from vault.engine import archives, unfinished
 from vault.engine.faults import Fault
+from vault.engine.free_space import RESERVE
 from vault.engine.repositories import (
     DELETED_PREFIX,
     TARGET,
@@ -32,7 +33,6 @@ from vault.engine.repositories import (
     reading,
     writing,
 )
-from vault.engine.room import RESERVE
 from vault.engine.settings import settings
 
 # Empty file systems have it.

@@ -12,7 +12,7 @@ import json
 from pathlib import Path
 from typing import NamedTuple
 
-from shared import durable_files
+from shared.runtime import durable_files
 
 _MODE = 0o600
 

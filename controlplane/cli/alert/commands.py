@@ -33,7 +33,7 @@ from controlplane.cli.core.listing import (
     watch_list,
 )
 from controlplane.cli.core.output import Table
-from shared.ids import looks_like_id
+from shared.runtime.ids import looks_like_id
 
 SILENCE_S = 2 * 3600.0
 

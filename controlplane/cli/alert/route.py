@@ -20,8 +20,8 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
-from shared.chat_urls import HIDDEN_PATH
-from shared.text_files import read_given
+from shared.text.chat_urls import HIDDEN_PATH
+from shared.text.text_files import read_given
 
 
 # Its name is that of the collection in the API.

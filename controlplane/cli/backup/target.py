@@ -23,7 +23,7 @@ from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_list_commands
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.vm.options import option_hint
-from shared.text_files import read_given
+from shared.text.text_files import read_given
 
 # To open the repositories of a thousand VMs takes a vault minutes.
 ADOPT_TIMEOUT_S = 900.0

@@ -6,7 +6,7 @@ from datetime import timedelta
 from pathlib import Path
 
 from controlplane.cli.core.invocation import Invocation
-from shared.clock import SystemClock
+from shared.runtime.clock import SystemClock
 
 
 def print_admin_token(

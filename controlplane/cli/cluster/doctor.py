@@ -22,10 +22,10 @@ from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format
-from shared import client_tls
-from shared.addresses import host_and_port
-from shared.findings import Finding, Verdict, lines, worst
-from shared.manual_pages import with_addresses
+from shared.derived.findings import Finding, Verdict, lines, worst
+from shared.text.addresses import host_and_port
+from shared.text.manual_pages import with_addresses
+from shared.transport import client_tls
 
 CONNECT_LIMIT_S = 3.0
 # An operator renews a replica's certificate, and may be away for a while.

@@ -15,7 +15,7 @@ from controlplane.cli.core.follow import follow as follow_events
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format, Output
 from controlplane.cli.core.views import Page, Reference
-from shared import event_kinds
+from shared.derived import event_kinds
 
 EVENTS = f"{BASE}/events"
 # About one screen; also the API's default page size.

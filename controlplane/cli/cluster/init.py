@@ -12,9 +12,9 @@ import click
 from controlplane.cell_files import CellFiles, Rotation
 from controlplane.cli.cluster.admin_token import print_admin_token
 from controlplane.cli.core.invocation import Duration, Invocation, KeyValue, pass_invocation
-from shared.clock import SystemClock
-from shared.ids import looks_like_id
-from shared.machine_addresses import address_fault
+from shared.runtime.clock import SystemClock
+from shared.runtime.ids import looks_like_id
+from shared.text.machine_addresses import address_fault
 
 _NAME = re.compile(r"^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?\Z")
 

@@ -26,7 +26,7 @@ from controlplane.cli.core.listing import query_of, show_command, watch_list
 from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.core.rebalance_moves import line_of, run_of, summary_of
 from controlplane.cli.core.wait import Waiting, has_ended, run_operations
-from shared.rebalancing import REBALANCE
+from shared.journals.rebalancing import REBALANCE
 
 # The history keeps operations for a month; users usually need the newest.
 DEFAULT_LIMIT = 50

@@ -22,8 +22,8 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.output import Format, Output, Table, printable
 from controlplane.cli.core.rebalance_moves import run_of, summary_of
 from controlplane.cli.core.wait import Waiting, run_operations
-from shared.rebalancing import MovePurpose
-from shared.units import GIB
+from shared.journals.rebalancing import MovePurpose
+from shared.text.units import GIB
 
 # Longer lists of nodes and broken rules are cut to what fits on a screen.
 ROWS_MAX = 24

@@ -12,7 +12,7 @@ import click
 
 from controlplane.cli.core import output as out
 from controlplane.cli.core.invocation import Invocation, confirm, pass_invocation, yes_option
-from shared.clock import SystemClock
+from shared.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
     from controlplane.restore import Plan

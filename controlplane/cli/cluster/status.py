@@ -8,7 +8,7 @@ import click
 
 from controlplane.cli.answers.capacity import SummaryView
 from controlplane.cli.answers.cluster import FindingList
-from controlplane.cli.cluster.room import room_fields
+from controlplane.cli.cluster.capacity_totals import room_fields
 from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import (

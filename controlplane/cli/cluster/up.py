@@ -9,7 +9,7 @@ import click
 
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.invocation import Invocation, pass_invocation
-from shared.findings import lines
+from shared.derived.findings import lines
 
 
 class Address(click.ParamType[str]):

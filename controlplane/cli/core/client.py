@@ -34,11 +34,11 @@ from controlplane.cli.core.errors import (
 )
 from controlplane.cli.core.terminal import Terminal
 from controlplane.cli.core.views import Listing, Page
-from shared import client_tls, http_answer
 from shared.errors import SourceUnreachable, TooManyRequests, Unauthenticated
-from shared.retry import Backoff
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.tls import SCHEME, ProcessRole, clock_remedy, parse_identity
+from shared.runtime.retry import Backoff
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.transport import client_tls, http_answer
+from shared.transport.tls import SCHEME, ProcessRole, clock_remedy, parse_identity
 
 BASE = "/api/v1"
 JSON = "application/json"

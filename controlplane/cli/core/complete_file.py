@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from controlplane.cli.core.errors import CliError
-from shared.durable_files import sync_directory
+from shared.runtime.durable_files import sync_directory
 
 
 def check_free(file: Path, *, force: bool) -> None:

@@ -20,11 +20,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.cli.core.errors import CliError, NotLoggedIn
-from shared import durable_files
-from shared.documents import parse_toml
 from shared.errors import TextUnreadable
-from shared.pem import certificates
-from shared.text_files import read_bytes, read_text
+from shared.runtime import durable_files
+from shared.text.documents import parse_toml
+from shared.text.pem import certificates
+from shared.text.text_files import read_bytes, read_text
 
 DEFAULT_CONTEXT = "default"
 DEFAULT_PORT = 8443

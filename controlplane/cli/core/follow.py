@@ -15,7 +15,7 @@ from controlplane.cli.answers.event import Place
 from controlplane.cli.core.client import BASE, Query, decode
 from controlplane.cli.core.errors import ApiProblem, Exit, Unreachable
 from controlplane.cli.core.invocation import Invocation
-from shared.retry import Backoff
+from shared.runtime.retry import Backoff
 
 # An election or a restart takes seconds; a client that follows for days must not flood a replica.
 BACKOFF = Backoff(first_s=0.5, cap_s=5.0)

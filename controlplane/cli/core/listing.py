@@ -20,7 +20,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.output import NOTHING, Format, Output, Table
 from controlplane.cli.core.views import Listing, Owned, Reference
 from controlplane.cli.core.watching import show
-from shared.manual_pages import with_addresses
+from shared.text.manual_pages import with_addresses
 
 DEFAULT_TENANT = "default"
 

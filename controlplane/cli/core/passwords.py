@@ -12,7 +12,7 @@ import click
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.terminal import Terminal
 from shared.errors import TextUnreadable
-from shared.text_files import read_given
+from shared.text.text_files import read_given
 
 password_option = click.option(
     "--password-file",

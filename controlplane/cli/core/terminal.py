@@ -19,7 +19,7 @@ from typing import TextIO
 
 import click
 
-from shared.streams import abandon, writable
+from shared.runtime.streams import abandon, writable
 
 CLEAR_SCREEN = "\x1b[2J\x1b[H"
 CLEAR_LINE = "\r\x1b[K"

@@ -29,8 +29,8 @@ from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.output import Format, Output, printable
 from controlplane.cli.core.rebalance_moves import ENDED, line_of, run_of, summary_of
 from controlplane.cli.core.terminal import Terminal
-from shared.rebalancing import REBALANCE
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.journals.rebalancing import REBALANCE
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # One long poll: short enough to show each phase, long enough to cause little load.
 POLL_S = 2

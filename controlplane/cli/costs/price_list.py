@@ -23,7 +23,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
-from controlplane.cli.identity.faults import naming_options
+from controlplane.cli.identity.field_errors import naming_options
 
 # The prices of a list, by their fields: what names one of several, the subject, and the unit.
 _PRICES = {

@@ -31,7 +31,7 @@ from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import Invocation, pass_invocation
 from controlplane.cli.core.passwords import password_option, read_password
 from controlplane.cli.core.renewed_login import login_of, provider_logins
-from controlplane.cli.identity.faults import naming_options
+from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.identity.provider_options import read_line
 from controlplane.cli.identity.sign_on import (
     Credentials,
@@ -41,7 +41,7 @@ from controlplane.cli.identity.sign_on import (
     post_login,
 )
 from shared.errors import NotFound, TextUnreadable
-from shared.text_files import name_of, read_given
+from shared.text.text_files import name_of, read_given
 
 _OPTION_OF_POINTER = {
     "/user": "--user",

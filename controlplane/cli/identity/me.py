@@ -40,7 +40,7 @@ from controlplane.cli.core.listing import show_list
 from controlplane.cli.core.output import Table
 from controlplane.cli.core.passwords import ask, password_option, read_new_password, read_password
 from controlplane.cli.core.renewed_login import login_of
-from controlplane.cli.identity.faults import naming_options
+from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.identity.sign_on import Credentials, code_option, finish_sign_on, post_login
 
 

@@ -22,7 +22,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
-from controlplane.cli.identity.faults import naming_options
+from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.identity.provider_options import (
     FIXED,
     OPTION_OF_POINTER,

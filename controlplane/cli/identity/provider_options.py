@@ -10,8 +10,8 @@ import click
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.invocation import Function
 from shared.errors import TextUnreadable
-from shared.pem import certificates
-from shared.text_files import STANDARD_INPUT, name_of, read_given, read_given_bytes
+from shared.text.pem import certificates
+from shared.text.text_files import STANDARD_INPUT, name_of, read_given, read_given_bytes
 
 # By the API's field: its option, the option's value and its help.
 _SETTINGS = {

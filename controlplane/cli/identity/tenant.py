@@ -16,9 +16,9 @@ from controlplane.cli.core.invocation import Invocation, output_option, pass_inv
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
-from controlplane.cli.identity.faults import naming_options
+from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.identity.quotas import describe_usage, limits_option, usage_table
-from shared.placement_policies import POLICY_NAMES
+from shared.parts.placement_policies import POLICY_NAMES
 
 # The cluster's policy counts again.
 NO_POLICY = "none"

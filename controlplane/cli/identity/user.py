@@ -16,7 +16,7 @@ from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from controlplane.cli.core.passwords import password_option, read_new_password
-from controlplane.cli.identity.faults import naming_options
+from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.identity.roles import (
     add_account_commands,
     describe_logins,

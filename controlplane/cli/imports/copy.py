@@ -37,7 +37,7 @@ from controlplane.cli.imports.plans import duration, print_plans
 from controlplane.cli.imports.refusals import Refused, post_order
 from controlplane.cli.imports.source import fetch_vms
 from controlplane.cli.vm.hardware import HardwareOption
-from shared.hardware import DiskBus, NicModel
+from shared.parts.hardware import DiskBus, NicModel
 
 _IMPORTED = "imported"
 # Refusals that can be about a single VM, such as a file that its source cannot read.

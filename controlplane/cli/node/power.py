@@ -22,7 +22,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.output import Format
 from controlplane.cli.core.wait import Waiting, run_operations
 from shared.errors import TextUnreadable
-from shared.text_files import read_given
+from shared.text.text_files import read_given
 
 Document = dict[str, Any]
 

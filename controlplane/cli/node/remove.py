@@ -17,7 +17,7 @@ from controlplane.cli.core.invocation import (
     yes_option,
 )
 from controlplane.cli.core.output import Format, Table, render_table
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 LOST = ("lost", "true")
 # Clearing away a hundred VMs takes a second.

@@ -16,10 +16,10 @@ from controlplane.cli.core.invocation import Invocation, for_each, output_option
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.core.passwords import read_password
-from controlplane.cli.identity.faults import naming_options
+from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.outbound.webhook import SinceOption, problem_of, tell_warnings
 from controlplane.cli.vm.options import Size
-from shared.units import MIB
+from shared.text.units import MIB
 
 _OPTION_OF_POINTER = {
     "/url": "URL",

@@ -21,7 +21,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Output, Table
-from shared.text_files import read_given
+from shared.text.text_files import read_given
 
 _secret_option = click.option(
     "--secret-file",

@@ -9,8 +9,9 @@ from typing import Any
 import click
 
 from controlplane.cli.answers.capacity import CapacityView, FitView, LossFitView, NodeLossView
-from controlplane.cli.cluster.room import room_fields
+from controlplane.cli.cluster.capacity_totals import room_fields
 from controlplane.cli.core import output as out
+from controlplane.cli.core.capacity_moves import describe_room
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import (
@@ -20,7 +21,6 @@ from controlplane.cli.core.invocation import (
     watch_options,
 )
 from controlplane.cli.core.output import Format, Table
-from controlplane.cli.core.room_moves import describe_room
 from controlplane.cli.core.watching import show as show_watched
 from controlplane.cli.vm.options import body_of, option_hint, vm_options
 

@@ -16,7 +16,7 @@ from controlplane.cli.core.client import BASE, Query, Response, decode, path_of
 from controlplane.cli.core.errors import ApiProblem, Exit, OverLimit, Unreachable
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.views import Reference
-from shared.units import KIB
+from shared.text.units import KIB
 
 PIECE_BYTES = 256 * KIB
 # Consecutive attempts without progress.

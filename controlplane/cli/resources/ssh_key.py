@@ -16,8 +16,8 @@ from controlplane.cli.core.invocation import Invocation, pass_invocation
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from shared.errors import TextUnreadable
-from shared.ssh_public_keys import PrivateKeyGiven, parse_public_key
-from shared.text_files import name_of, read_given
+from shared.text.ssh_public_keys import PrivateKeyGiven, parse_public_key
+from shared.text.text_files import name_of, read_given
 
 DEFAULT_FILES = ("id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub")
 

@@ -30,7 +30,7 @@ from controlplane.cli.core.watching import show
 from controlplane.cli.vm.actions import change
 from controlplane.cli.vm.options import Document, option_hint
 from controlplane.cli.vm.standby_copies import nodes_with_copies, state_words
-from shared.standby_words import span
+from shared.text.standby_text import span
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 

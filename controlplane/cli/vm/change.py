@@ -20,7 +20,7 @@ from controlplane.cli.vm.next_size import next_size_patch, size_words
 from controlplane.cli.vm.options import Document, GroupOption, Size, option_hint
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
 from controlplane.cli.vm.settings import SETTING_OF_POINTER, add_settings, setting_options
-from shared.placement_policies import POLICY_NAMES
+from shared.parts.placement_policies import POLICY_NAMES
 
 # The policy of the tenant or the cluster counts again.
 NO_POLICY = "none"

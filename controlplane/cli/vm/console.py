@@ -16,7 +16,7 @@ from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import CliError, Unreachable
 from controlplane.cli.core.invocation import Invocation, pass_invocation
 from controlplane.cli.core.terminal import Terminal
-from shared.consoles import ConsoleClose
+from shared.messages.consoles import ConsoleClose
 
 if TYPE_CHECKING:
     from controlplane.cli.vm.console_socket import Closed, ConsoleSocket

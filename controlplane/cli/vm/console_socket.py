@@ -18,7 +18,7 @@ from websockets.uri import parse_uri
 
 from controlplane.cli.answers.vm import ConsoleTicketView
 from controlplane.cli.core.errors import UnexpectedAnswer, Unreachable
-from shared.consoles import CONSOLE_PROTOCOL, PART_BYTES_MAX, TICKET_PREFIX
+from shared.messages.consoles import CONSOLE_PROTOCOL, PART_BYTES_MAX, TICKET_PREFIX
 
 # A replica forwards data in parts of this size.
 MESSAGE_BYTES_MAX = 16 * PART_BYTES_MAX

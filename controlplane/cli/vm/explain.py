@@ -6,13 +6,13 @@ import click
 
 from controlplane.cli.answers.plan import CandidateView, PlacementView
 from controlplane.cli.answers.vm import VmView
+from controlplane.cli.core.capacity_moves import describe_room
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import NOTHING, Format, Output, Table
-from controlplane.cli.core.room_moves import describe_room
 from controlplane.cli.vm.standby_copies import copies_of, explain_copies
 from controlplane.cli.vm.state import describe_failed, node_of
-from shared.vm_properties import HELD_BACK
+from shared.derived.vm_properties import HELD_BACK
 
 # The code of the reason against all nodes but the VM's own.
 BOUND = "bound_elsewhere"

@@ -20,9 +20,9 @@ from controlplane.cli.answers.vm import (
 from controlplane.cli.core import output as out
 from controlplane.cli.vm.hardware import hardware_words
 from controlplane.cli.vm.next_size import next_size_fields
-from shared import node_rules
-from shared.node_rules import LabelOperator, selector
-from shared.spec_parts import DEVICE
+from shared.parts import node_rules
+from shared.parts.node_rules import LabelOperator, selector
+from shared.parts.spec_parts import DEVICE
 
 
 def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tuple[str, str]]:

@@ -8,7 +8,7 @@ from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.listing import show_one
-from shared.guests import GuestFacts, GuestFilesystem, GuestInterface
+from shared.parts.guests import GuestFacts, GuestFilesystem, GuestInterface
 
 
 @click.command()

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from controlplane.cli.answers.vm import HardwareSpec
-from shared.hardware import DiskBus, NicModel
+from shared.parts.hardware import DiskBus, NicModel
 
 _WORDS: dict[str, dict[str, str | bool]] = {
     **{x.value: {"disk_bus": x.value} for x in DiskBus if x is not DiskBus.UNKNOWN},

@@ -7,7 +7,7 @@ import click
 from controlplane.cli.answers.vm import NextSize
 from controlplane.cli.core import output as out
 from controlplane.cli.vm.options import Document
-from shared.next_size import Postponed
+from shared.parts.next_size import Postponed
 
 _WHY_POSTPONED: dict[str, str] = {
     Postponed.NO_ROOM: "there was no room for it",

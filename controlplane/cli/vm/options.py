@@ -18,11 +18,11 @@ from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Function, KeyValue, once_each
 from controlplane.cli.vm.hardware import HardwareOption
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
-from shared.documents import parse_json, parse_toml
 from shared.errors import TextUnreadable
-from shared.placement_policies import POLICY_NAMES
-from shared.spec_parts import DEVICE
-from shared.text_files import decode_as_is, name_of, read_given, read_given_bytes, unpacked
+from shared.parts.placement_policies import POLICY_NAMES
+from shared.parts.spec_parts import DEVICE
+from shared.text.documents import parse_json, parse_toml
+from shared.text.text_files import decode_as_is, name_of, read_given, read_given_bytes, unpacked
 
 Document = dict[str, Any]
 

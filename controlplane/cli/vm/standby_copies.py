@@ -21,7 +21,7 @@ from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.output import Output, Table
 from shared.errors import Forbidden, NotFound
-from shared.standby_words import missing_words, span
+from shared.text.standby_text import missing_words, span
 
 
 def copies_of(invocation: Invocation, vm: str) -> VmCopiesView:

@@ -30,13 +30,8 @@ from controlplane.commands.vm.backup_claims import reason_to_wait
 from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.disks import changeable, snapshot_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
-from shared.attachments import DiskFiles, DiskOrigin, DiskState, VmSnapshot
-from shared.backup_work import BackupClaim
-from shared.clones import CloneJournal
-from shared.errors import StateConflict
-from shared.free_vms import is_at_rest
-from shared.model import DisksBefore, DiskSpec, Node, Operation, Power, Vm
-from shared.vm_properties import (
+from shared.derived.unpinned_vms import is_at_rest
+from shared.derived.vm_properties import (
     PLACED,
     data_elsewhere,
     disks_change,
@@ -45,6 +40,11 @@ from shared.vm_properties import (
     next_file,
     unknown_node,
 )
+from shared.errors import StateConflict
+from shared.journals.backups import BackupClaim
+from shared.journals.clones import CloneJournal
+from shared.model import DisksBefore, DiskSpec, Node, Operation, Power, Vm
+from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, VmSnapshot
 
 CLONE = "vm.clone"
 # Even over a slow link, 10 TiB arrive in this time.

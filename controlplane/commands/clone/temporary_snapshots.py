@@ -17,10 +17,10 @@ from controlplane.commands.vm.disks import (
     with_new_overlays,
     without_snapshot,
 )
-from shared.attachments import DiskState, VmSnapshot
+from shared.derived.vm_properties import files_of
 from shared.errors import StateConflict
 from shared.model import DisksBefore, Node, Vm
-from shared.vm_properties import files_of
+from shared.parts.attachments import DiskState, VmSnapshot
 
 
 class DropTemporarySnapshot(Struct, frozen=True, kw_only=True):

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL
 from shared.errors import StateConflict, Unavailable
-from shared.identity import default_tenant
 from shared.model import ApiKey, Cluster
+from shared.records.identity import default_tenant
 
 # One transaction holds 128 writes; the commit marker and other commands need room too.
 TRIM_MAX = 100

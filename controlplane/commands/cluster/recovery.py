@@ -27,6 +27,8 @@ from controlplane.commands.vm.locate_vm import (
 from controlplane.commands.vm.migrations import with_log_on
 from controlplane.commands.vm.next_size import with_found_size
 from controlplane.commands.vm.released_since import watch_released
+from shared.derived.states import RUNNING_POWERS
+from shared.derived.vm_properties import PLACED, attempt_generation, is_displaced, is_watched
 from shared.errors import StateConflict
 from shared.model import (
     Attempt,
@@ -38,9 +40,7 @@ from shared.model import (
     Vm,
     VmStatus,
 )
-from shared.restores import NodeRecovery, Unproven
-from shared.states import RUNNING_POWERS
-from shared.vm_properties import PLACED, attempt_generation, is_displaced, is_watched
+from shared.parts.restores import NodeRecovery, Unproven
 
 # An event names at most this many of a node's VMs without a record; the node's record has all.
 UNRECORDED_NAMED_MAX = 20

@@ -13,7 +13,9 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
 from controlplane.commands.vm.cpu import changed_cpu
 from controlplane.commands.vm.migrations import MigrationLimits
-from shared.cluster_settings import (
+from shared.errors import FieldError, Unavailable, ValidationFailed
+from shared.model import Cluster
+from shared.parts.cluster_settings import (
     AuditPatch,
     BackupSlotsPatch,
     ForecastPatch,
@@ -27,12 +29,10 @@ from shared.cluster_settings import (
     SignOnPatch,
     WebhookSettingsPatch,
 )
-from shared.cpu_models import CpuGroup, CpuModel
-from shared.errors import FieldError, Unavailable, ValidationFailed
-from shared.model import Cluster
-from shared.rebalance_settings import RebalancePatch
-from shared.schedules import schedule_faults
-from shared.spec_patch import merged
+from shared.parts.cpu_models import CpuGroup, CpuModel
+from shared.parts.rebalance_settings import RebalancePatch
+from shared.parts.schedules import schedule_faults
+from shared.records.spec_patch import merged
 
 # Settings have no id; this stands for them in an idempotency record.
 SETTINGS = "settings"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.commands.cluster.proxy import https_origin
-from shared.cluster_settings import WebhookSettings
 from shared.errors import FieldError
+from shared.parts.cluster_settings import WebhookSettings
 
 _HTTPS = "https://"
 

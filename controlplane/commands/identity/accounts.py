@@ -21,9 +21,16 @@ from controlplane.commands.upgrade import (
     require_level,
 )
 from shared.errors import NameTaken, NotFound, StateConflict
-from shared.identity import WHOLE_CLUSTER, ProviderLogin, Role, ServiceAccount, Session, User
 from shared.model import ApiKey
-from shared.sign_on import IdentityProvider
+from shared.records.identity import (
+    WHOLE_CLUSTER,
+    ProviderLogin,
+    Role,
+    ServiceAccount,
+    Session,
+    User,
+)
+from shared.records.sign_on import IdentityProvider
 
 Account = User | ServiceAccount
 _WHAT = "users and service accounts"

@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from controlplane.commands.object_names import Records
-from shared.cluster_settings import SignOnSettings
-from shared.identity import RANKS, WHOLE_CLUSTER, Account, ProviderLogin, Role, Tenant, User
 from shared.model import DEFAULT_TENANT
-from shared.sign_on import GroupRole, IdentityProvider
+from shared.parts.cluster_settings import SignOnSettings
+from shared.records.identity import RANKS, WHOLE_CLUSTER, Account, ProviderLogin, Role, Tenant, User
+from shared.records.sign_on import GroupRole, IdentityProvider
 
 
 def roles_of(records: Records, account: Account) -> dict[str, Role]:

@@ -12,11 +12,19 @@ from controlplane.commands.identity.second_factor import Proof, with_code_used
 from controlplane.commands.object_names import Records
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, KnowsCluster, require_level
-from shared.cluster_settings import SignOnSettings
 from shared.errors import NotFound, Unauthenticated
-from shared.identity import LoginLink, Preferences, ServiceAccount, Session, Tenant, Trust, User
 from shared.model import DEFAULT_TENANT, ApiKey, Record
-from shared.sign_on import Guesses, IdentityProvider, LogOut
+from shared.parts.cluster_settings import SignOnSettings
+from shared.records.identity import (
+    LoginLink,
+    Preferences,
+    ServiceAccount,
+    Session,
+    Tenant,
+    Trust,
+    User,
+)
+from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 
 # A user's oldest session ends when there are more.
 SESSIONS_MAX = 50

@@ -9,7 +9,7 @@ from msgspec import Struct
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from shared.errors import PreconditionFailed
-from shared.identity import Preferences
+from shared.records.identity import Preferences
 
 # The preferences of an account that has stored none.
 NONE_YET = "{}"

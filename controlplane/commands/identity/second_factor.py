@@ -14,7 +14,7 @@ from shared.errors import (
     TooManyAttempts,
     Unauthenticated,
 )
-from shared.identity import Totp, User
+from shared.records.identity import Totp, User
 
 # Wrong codes in a row before the factor is locked; each further one doubles the time.
 WRONG_CODES_MAX = 5

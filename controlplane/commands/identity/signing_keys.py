@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
-from shared.identity import SigningKey
+from shared.records.identity import SigningKey
 
 # A new key signs for this long.
 SIGNS_FOR = timedelta(days=30)

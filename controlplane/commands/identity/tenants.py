@@ -20,14 +20,14 @@ from controlplane.commands.upgrade import (
 )
 from controlplane.record_kinds import RESOURCES
 from controlplane.state import name_of
+from shared.derived.problems import NAMED_MAX
+from shared.derived.vm_properties import is_deleted
 from shared.errors import InUse, StateConflict
-from shared.identity import Tenant
-from shared.ledger_head import DELETED_TENANTS_MAX, LEDGER, LedgerHead
 from shared.model import DEFAULT_TENANT, Vm
-from shared.placement_policies import PlacementPolicy
-from shared.problems import NAMED_MAX
-from shared.quota_limits import Quota
-from shared.vm_properties import is_deleted
+from shared.parts.placement_policies import PlacementPolicy
+from shared.parts.quota_limits import Quota
+from shared.records.identity import Tenant
+from shared.records.ledger_head import DELETED_TENANTS_MAX, LEDGER, LedgerHead
 
 _WHAT = "tenants"
 

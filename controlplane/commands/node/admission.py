@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from controlplane.commands.node.replacement import check_replacement, is_same_machine
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
-from shared.addresses import host_and_port
-from shared.admission import Admission, JoinToken
-from shared.backups import Vault
 from shared.errors import Conflict, Forbidden, NotFound, StateConflict, Unauthenticated
+from shared.records.admission import Admission, JoinToken
+from shared.records.backups import Vault
+from shared.text.addresses import host_and_port
 
 # Valid tokens at a time; each is for one machine.
 TOKENS_MAX = 1_000

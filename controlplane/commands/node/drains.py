@@ -20,13 +20,13 @@ from controlplane.commands.sagas import (
     open_saga,
 )
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.free_vms import left_node
 from controlplane.commands.vm.migrations import MIGRATE, RequestMigration
+from controlplane.commands.vm.unpinned_vms import left_node
+from shared.derived.standby_rules import same_node_notes
+from shared.derived.vm_properties import data_elsewhere
 from shared.errors import StateConflict
-from shared.migration import DrainJournal, DrainTry, Unanswered, VmLeft
+from shared.journals.migration import DrainJournal, DrainTry, Unanswered, VmLeft
 from shared.model import AttemptState, Node, Operation, OperationState, Vm
-from shared.standby_rules import same_node_notes
-from shared.vm_properties import data_elsewhere
 
 DRAIN = "node.drain"
 # A node of 100 VMs empties within hours, two at a time; a longer wait needs a person.

@@ -17,9 +17,9 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level, require_level
 from controlplane.power.agents import off_limit_s
 from shared.errors import StateConflict
-from shared.fencing import FenceJournal, Hold
+from shared.journals.fencing import FenceJournal, Hold
 from shared.model import Node, NodeState, Operation
-from shared.node_power import OffProof
+from shared.parts.node_power import OffProof
 
 FENCE = "node.fence"
 # A machine may live for long without its agent. After this time the saga begins again.

@@ -25,13 +25,9 @@ from controlplane.commands.vm.lost_deletions import (
 )
 from controlplane.commands.vm.moved_disks import with_lost_switch
 from controlplane.commands.vm.releases import released
-from shared.errors import StateConflict
-from shared.migration import Leftover
-from shared.model import DiskSpec, Node, NodeState, Power, Vm
-from shared.node_power import NodeLoss
-from shared.problems import named
-from shared.standby_rules import kept_copies
-from shared.vm_properties import (
+from shared.derived.problems import named
+from shared.derived.standby_rules import kept_copies
+from shared.derived.vm_properties import (
     LOCATED,
     PLACED,
     condition,
@@ -42,6 +38,10 @@ from shared.vm_properties import (
     may_have_disks,
     switches_pool,
 )
+from shared.errors import StateConflict
+from shared.journals.migration import Leftover
+from shared.model import DiskSpec, Node, NodeState, Power, Vm
+from shared.parts.node_power import NodeLoss
 
 # Leaves room in a transaction, which holds twice as many writes, for the last VM of a step.
 STEP_WRITES_MAX = 60

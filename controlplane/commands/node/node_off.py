@@ -18,12 +18,12 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.commands.vm.conditions import with_condition
 from controlplane.commands.vm.migrations import with_log_on
+from shared.derived.unpinned_vms import abandoned_disks
+from shared.derived.vm_properties import PLACED, attempt_generation, may_run_elsewhere
 from shared.errors import StateConflict
-from shared.free_vms import abandoned_disks
-from shared.migration import Leftover
+from shared.journals.migration import Leftover
 from shared.model import AttemptState, Condition, Node, NodeState, Vm, VmStatus
-from shared.node_power import NodeOff, OffProof, as_off
-from shared.vm_properties import PLACED, attempt_generation, may_run_elsewhere
+from shared.parts.node_power import NodeOff, OffProof, as_off
 
 NodeCheck = Callable[[Transaction, Vm, str], None]
 

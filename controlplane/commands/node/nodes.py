@@ -12,16 +12,16 @@ from controlplane.commands.resources.volumes import reassign_volumes
 from controlplane.commands.restored import must_tell
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, check_agent, require_level
-from shared.admission import Admission
+from shared.derived.problems import named
 from shared.errors import StateConflict, Unauthenticated
-from shared.inventory import Inventory
-from shared.migration import DrainJournal
+from shared.journals.migration import DrainJournal
 from shared.model import Node, NodeState, Vm
-from shared.node_faults import NodeFault, ReportedFault
-from shared.node_power import PowerTestJournal, ended_boot
-from shared.problems import named
-from shared.restores import NodeRecovery
-from shared.standbys import StandbySeries
+from shared.parts.inventory import Inventory
+from shared.parts.node_faults import NodeFault, ReportedFault
+from shared.parts.node_power import PowerTestJournal, ended_boot
+from shared.parts.restores import NodeRecovery
+from shared.records.admission import Admission
+from shared.records.standbys import StandbySeries
 
 WAS_NOT_OFF = (
     "it was recorded as off, but it has been running all the time: another machine may have been "

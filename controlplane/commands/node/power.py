@@ -14,7 +14,7 @@ from controlplane.power.agents import identity, outlet
 from controlplane.power.answers import answers_after, answers_for, wrong_devices
 from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.model import Node, NodeState
-from shared.node_power import NodePower, PowerDevice, PowerFault, PowerTestJournal
+from shared.parts.node_power import NodePower, PowerDevice, PowerFault, PowerTestJournal
 
 
 class SetPower(Struct, frozen=True, kw_only=True, tag="set_power"):

@@ -11,10 +11,10 @@ from collections.abc import Mapping
 
 from controlplane.commands.restored import must_tell
 from controlplane.commands.transaction import Transaction
+from shared.derived.problems import named
+from shared.derived.vm_properties import is_moving
 from shared.errors import Conflict
 from shared.model import AttemptState, Node, Vm
-from shared.problems import named
-from shared.vm_properties import is_moving
 
 
 def check_replacement(transaction: Transaction, node: Node) -> None:

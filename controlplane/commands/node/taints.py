@@ -9,7 +9,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from shared.errors import StateConflict
 from shared.model import Node
-from shared.taints import TAINTS_MAX, Taint
+from shared.parts.taints import TAINTS_MAX, Taint
 
 
 class SetTaint(Struct, frozen=True, kw_only=True, tag="set_taint"):

@@ -15,8 +15,9 @@ from controlplane.commands.operations import end_operation
 from controlplane.commands.resources.shares import forget_share
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, has_level, require_level
+from shared.derived.problems import problem
+from shared.derived.states import OperationEvent
 from shared.errors import ChecksumMismatch, Conflict, InUse, NameTaken, StateConflict
-from shared.images import Image, ImageFormat, ImageState
 from shared.model import (
     Operation,
     OperationState,
@@ -25,8 +26,7 @@ from shared.model import (
     StepState,
     Vm,
 )
-from shared.problems import problem
-from shared.states import OperationEvent
+from shared.records.images import Image, ImageFormat, ImageState
 
 IMPORT = "image.import"
 UPLOAD = "image.upload"

@@ -11,7 +11,7 @@ from controlplane.record_kinds import RESOURCES
 from controlplane.state import name_of
 from shared.errors import NameTaken
 from shared.model import Record
-from shared.networks import Network
+from shared.records.networks import Network
 
 _MOMENTS = ("created_at", "updated_at")
 

@@ -8,7 +8,7 @@ from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
 from shared.errors import StateConflict
-from shared.networks import Network
+from shared.records.networks import Network
 
 
 class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):

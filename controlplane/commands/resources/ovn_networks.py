@@ -13,10 +13,10 @@ from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
-from shared.identity import Tenant
 from shared.model import DEFAULT_TENANT, Node
-from shared.networks import Network
-from shared.ovn import OvnNetwork
+from shared.parts.ovn import OvnNetwork
+from shared.records.identity import Tenant
+from shared.records.networks import Network
 
 OVERLAY_NETWORKS = "overlay networks"
 NO_NODE_HAS_OVN = (

@@ -8,7 +8,7 @@ from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from shared.errors import StateConflict
-from shared.placement_rules import RULES_MAX, PlacementRule
+from shared.records.placement_rules import RULES_MAX, PlacementRule
 
 
 class AddPlacementRule(Struct, frozen=True, kw_only=True, tag="add_placement_rule"):

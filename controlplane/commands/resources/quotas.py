@@ -7,9 +7,9 @@ Reports of agents and the leader's own work are never refused: what has happened
 from __future__ import annotations
 
 from controlplane.commands.transaction import Savepoint, Transaction
+from shared.derived.quotas import COUNTED, MEASURES, NOTHING, UNITS, Amounts, added, growth
 from shared.errors import QuotaExceeded
-from shared.identity import Tenant
-from shared.quotas import COUNTED, MEASURES, NOTHING, UNITS, Amounts, added, growth
+from shared.records.identity import Tenant
 
 
 def check_quotas(transaction: Transaction, since: Savepoint) -> None:

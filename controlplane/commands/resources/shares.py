@@ -8,12 +8,12 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.state import name_of
 from shared.errors import NotFound, StateConflict
-from shared.flavors import Flavor
-from shared.identity import Share, Tenant
-from shared.images import Image
 from shared.model import DEFAULT_TENANT, Node, Record
-from shared.networks import Network
-from shared.templates import Template
+from shared.records.flavors import Flavor
+from shared.records.identity import Share, Tenant
+from shared.records.images import Image
+from shared.records.networks import Network
+from shared.records.templates import Template
 
 # Begins the result of a change, under which a repeated request finds the share.
 SHARED = "share."

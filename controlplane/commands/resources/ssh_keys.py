@@ -7,7 +7,7 @@ from msgspec import Struct
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
-from shared.cloud_init import SshKey
+from shared.records.cloud_init import SshKey
 
 
 class AddSshKey(Struct, frozen=True, kw_only=True, tag="add_ssh_key"):

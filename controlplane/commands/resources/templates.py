@@ -7,7 +7,7 @@ from msgspec import Struct
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
-from shared.templates import Template
+from shared.records.templates import Template
 
 
 class CreateTemplate(Struct, frozen=True, kw_only=True, tag="create_template"):

@@ -11,10 +11,10 @@ from controlplane.commands.resources.library import make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
 from controlplane.commands.vm.vm_allocation import holder_name
+from shared.derived.problems import named
 from shared.errors import NotFound, StateConflict
 from shared.model import Node, Vm
-from shared.problems import named
-from shared.volumes import Volume
+from shared.records.volumes import Volume
 
 
 class CreateVolume(Struct, frozen=True, kw_only=True, tag="create_volume"):

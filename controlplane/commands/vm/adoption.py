@@ -26,11 +26,11 @@ from controlplane.commands.upgrade import IMAGES_LEVEL, TOPOLOGY_LEVEL, has_leve
 from controlplane.commands.vm.conditions import with_condition
 from controlplane.commands.vm.releases import released
 from controlplane.commands.vm.vm_allocation import nat_of
-from shared.adoption import Adoption, AdoptionStage
-from shared.attachments import DiskState, Port
+from shared.derived.problems import problem
+from shared.derived.vm_properties import PLACED
 from shared.errors import StateConflict
-from shared.foreign_domains import ForeignDomain, ForeignNic
-from shared.ids import looks_like_id
+from shared.messages.foreign_domains import ForeignDomain, ForeignNic
+from shared.messages.protocol import VmReport
 from shared.model import (
     Attempt,
     AttemptState,
@@ -42,11 +42,11 @@ from shared.model import (
     Vm,
     VmStatus,
 )
-from shared.networks import Network
-from shared.ovn import INTEGRATION_BRIDGE
-from shared.problems import problem
-from shared.protocol import VmReport
-from shared.vm_properties import PLACED
+from shared.parts.adoption import Adoption, AdoptionStage
+from shared.parts.attachments import DiskState, Port
+from shared.parts.ovn import INTEGRATION_BRIDGE
+from shared.records.networks import Network
+from shared.runtime.ids import looks_like_id
 
 # The desired power of an adopted VM follows its guest until a user changes it.
 _POWERS: dict[ObservedPower, Power] = {

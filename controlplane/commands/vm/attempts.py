@@ -22,9 +22,9 @@ from controlplane.commands.operations import (
     vm_gone_from_node,
     waits_for_people,
 )
-from controlplane.commands.rest import at_end, starts_alone, with_failed_start
 from controlplane.commands.restored import RECOVERED, check_recovered, is_of_before_restore
 from controlplane.commands.standby_series import with_copy_hint
+from controlplane.commands.stop_proof import at_end, starts_alone, with_failed_start
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from controlplane.commands.vm.adoption import observe_adopted
@@ -44,29 +44,13 @@ from controlplane.commands.vm.outside_changes import (
     with_differences,
     with_reported_files,
 )
-from shared.attachments import bare_address
-from shared.errors import Conflict, DiskLocked, StateConflict, SwitchUnavailable
-from shared.guest_requests import RequestKind
-from shared.guests import outer_addresses
-from shared.model import (
-    Attempt,
-    AttemptState,
-    Condition,
-    ObservedPower,
-    Power,
-    Problem,
-    Vm,
-    VmStatus,
-)
-from shared.ovn import NOT_CONNECTED_YET
-from shared.protocol import VmReport
-from shared.states import (
+from shared.derived.states import (
     ATTEMPT_TRANSITIONS,
     RUNNING_POWERS,
     AttemptEvent,
     advance,
 )
-from shared.vm_properties import (
+from shared.derived.vm_properties import (
     CONNECTED,
     HELD_UP,
     PLACED,
@@ -81,6 +65,22 @@ from shared.vm_properties import (
     may_run_elsewhere,
     ovn_nics,
 )
+from shared.errors import Conflict, DiskLocked, StateConflict, SwitchUnavailable
+from shared.messages.protocol import VmReport
+from shared.model import (
+    Attempt,
+    AttemptState,
+    Condition,
+    ObservedPower,
+    Power,
+    Problem,
+    Vm,
+    VmStatus,
+)
+from shared.parts.attachments import bare_address
+from shared.parts.guest_requests import RequestKind
+from shared.parts.guests import outer_addresses
+from shared.parts.ovn import NOT_CONNECTED_YET
 
 # A VM that ran this long before it crashed starts a new row of back-off.
 STABLE_AFTER = timedelta(minutes=5)

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Transaction
-from shared.backup_work import BackupJournal, RestoreJournal
+from shared.derived.vm_properties import disks_change, may_run_elsewhere
 from shared.errors import StateConflict
+from shared.journals.backups import BackupJournal, RestoreJournal
 from shared.model import Operation, Vm
-from shared.vm_properties import disks_change, may_run_elsewhere
 
 
 def free_vm(transaction: Transaction, operation: Operation) -> Operation:

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.conditions import with_condition, without_condition
+from shared.derived.vm_properties import condition
 from shared.errors import StateConflict
+from shared.journals.rebalancing import TOO_BUSY, TOO_BUSY_REST
 from shared.model import Condition, Problem, Vm, VmStatus
-from shared.rebalancing import TOO_BUSY, TOO_BUSY_REST
-from shared.vm_properties import condition
 
 _OUTRUN = frozenset({"migration_stalled", "migration_timed_out"})
 

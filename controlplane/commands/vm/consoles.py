@@ -6,10 +6,10 @@ from msgspec import Struct
 
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
-from shared.consoles import ConsoleKind
+from shared.derived.states import RUNNING_POWERS
+from shared.derived.vm_properties import is_watched
 from shared.errors import StateConflict
-from shared.states import RUNNING_POWERS
-from shared.vm_properties import is_watched
+from shared.messages.consoles import ConsoleKind
 
 
 class RecordConsole(Struct, frozen=True, kw_only=True, tag="record_console"):

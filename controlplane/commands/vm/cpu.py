@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
-from shared.cpu_models import QEMU64, CpuGroup, CpuSettings, NodeCpu, baseline
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Node, Vm
+from shared.parts.cpu_models import QEMU64, CpuGroup, CpuSettings, NodeCpu, baseline
 
 # Computes the baseline again.
 AUTO = "auto"

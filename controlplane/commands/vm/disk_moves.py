@@ -21,12 +21,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import free_vm
 from controlplane.commands.vm.disks import check_changeable, disk_of
 from controlplane.commands.vm.moved_disks import in_pool, with_copies
-from shared.attachments import PoolFile
-from shared.backup_work import BackupClaim
-from shared.disk_moves import DiskMove, DiskMoveJournal, MovedFile
-from shared.errors import FieldError, MoveRefused, StateConflict
-from shared.model import DisksBefore, DiskSpec, Node, Operation, Vm
-from shared.vm_properties import (
+from shared.derived.vm_properties import (
     backup_tie,
     files_of,
     files_with_snapshots,
@@ -34,7 +29,12 @@ from shared.vm_properties import (
     may_have_run,
     next_file,
 )
-from shared.volumes import Volume
+from shared.errors import FieldError, MoveRefused, StateConflict
+from shared.journals.backups import BackupClaim
+from shared.model import DisksBefore, DiskSpec, Node, Operation, Vm
+from shared.parts.attachments import PoolFile
+from shared.parts.disk_moves import DiskMove, DiskMoveJournal, MovedFile
+from shared.records.volumes import Volume
 
 MOVE_DISK = "vm.move_disk"
 # Two TiB at 5 MiB a second.

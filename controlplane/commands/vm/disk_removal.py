@@ -10,9 +10,9 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.commands.vm.disks import change_disks, changeable, disk_of, without_disk
 from controlplane.commands.vm.vm_patch import check_redefinable
+from shared.derived.vm_properties import all_files, may_have_disks, present_origins
 from shared.errors import StateConflict
 from shared.model import DiskSpec, Vm
-from shared.vm_properties import all_files, may_have_disks, present_origins
 
 
 class RemoveDisk(Struct, frozen=True, kw_only=True, tag="remove_disk"):

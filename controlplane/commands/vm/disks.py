@@ -35,12 +35,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
 from controlplane.commands.vm.moved_disks import with_made_move, with_refused_move
 from controlplane.commands.vm.vm_allocation import cdrom_of, holder_name
-from shared.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
-from shared.errors import FieldError, NameTaken, NotFound, StateConflict, ValidationFailed
-from shared.model import AttemptState, DisksBefore, DiskSpec, Node, Vm
-from shared.protocol import VmReport
-from shared.spec_parts import CDROMS_MAX, Cdrom
-from shared.vm_properties import (
+from shared.derived.vm_properties import (
     all_files,
     backup_tie,
     data_elsewhere,
@@ -53,7 +48,12 @@ from shared.vm_properties import (
     reverts_disks,
     with_volume_files,
 )
-from shared.volumes import Volume
+from shared.errors import FieldError, NameTaken, NotFound, StateConflict, ValidationFailed
+from shared.messages.protocol import VmReport
+from shared.model import AttemptState, DisksBefore, DiskSpec, Node, Vm
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
+from shared.parts.spec_parts import CDROMS_MAX, Cdrom
+from shared.records.volumes import Volume
 
 # As many disks as a spec may have.
 DISKS_MAX = 16

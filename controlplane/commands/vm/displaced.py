@@ -16,13 +16,8 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.commands.vm.conditions import with_condition, without_condition
 from controlplane.commands.vm.migrations import with_log_on
-from shared.errors import StateConflict
-from shared.migration import Leftover
-from shared.model import Attempt, AttemptState, Condition, Node, ObservedPower, Power, Vm, VmStatus
-from shared.protocol import VmReport
-from shared.restores import Unproven
-from shared.states import RUNNING_POWERS
-from shared.vm_properties import (
+from shared.derived.states import RUNNING_POWERS
+from shared.derived.vm_properties import (
     ON_ITS_NODE,
     PLACED,
     attempt_generation,
@@ -33,6 +28,11 @@ from shared.vm_properties import (
     is_watched,
     nodes_of,
 )
+from shared.errors import StateConflict
+from shared.journals.migration import Leftover
+from shared.messages.protocol import VmReport
+from shared.model import Attempt, AttemptState, Condition, Node, ObservedPower, Power, Vm, VmStatus
+from shared.parts.restores import Unproven
 
 
 def observe_displacement(

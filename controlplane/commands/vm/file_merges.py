@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import MERGE, open_operation, open_operation_id, put_vm
 from controlplane.commands.transaction import Author, Transaction
+from shared.derived.states import check_managed, vm_phase
+from shared.derived.vm_properties import attempt_generation, backup_tie, data_elsewhere
 from shared.errors import StateConflict
-from shared.guest_requests import GuestRequest, RequestKind
 from shared.model import Vm, VmPhase
-from shared.states import check_managed, vm_phase
-from shared.vm_properties import attempt_generation, backup_tie, data_elsewhere
+from shared.parts.guest_requests import GuestRequest, RequestKind
 
 
 class MergeFiles(Struct, frozen=True, kw_only=True, tag="merge_files"):

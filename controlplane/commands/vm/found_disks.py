@@ -10,9 +10,7 @@ from msgspec.structs import replace
 from controlplane.commands.operations import free_volumes, put_vm
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.disks import without_disk
-from shared.attachments import DiskFiles
-from shared.model import DiskSpec, Vm
-from shared.vm_properties import (
+from shared.derived.vm_properties import (
     disk_of_file,
     files_of,
     first_file,
@@ -20,7 +18,9 @@ from shared.vm_properties import (
     is_inherited,
     switches_pool,
 )
-from shared.volumes import Volume
+from shared.model import DiskSpec, Vm
+from shared.parts.attachments import DiskFiles
+from shared.records.volumes import Volume
 
 # The files of each disk; the guest writes to the last.
 Found = tuple[tuple[str, ...], ...]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from shared.attachments import DiskFiles, PoolFile
+from shared.derived.vm_properties import files_of, next_file
 from shared.model import DisksBefore, Vm
-from shared.vm_properties import files_of, next_file
+from shared.parts.attachments import DiskFiles, PoolFile
 
 
 def with_own_files(vm: Vm) -> Vm:

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from shared.migration import EndState
+from shared.journals.migration import EndState
+from shared.messages.protocol import Sighting
 from shared.model import ObservedPower
-from shared.protocol import Sighting
 
 
 class ReportedDomain(Struct, frozen=True, kw_only=True):

@@ -19,9 +19,9 @@ from controlplane.commands.operations import (
     vm_gone_from_node,
 )
 from controlplane.commands.transaction import Author, Transaction
-from shared.migration import Leftover
+from shared.derived.vm_properties import is_deleted, may_have_disks, nodes_of, own_files
+from shared.journals.migration import Leftover
 from shared.model import DiskSpec, Node, NodeState, Vm
-from shared.vm_properties import is_deleted, may_have_disks, nodes_of, own_files
 
 
 class FinishDeletion(Struct, frozen=True, kw_only=True):

@@ -19,10 +19,10 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.commands.vm.migrations import MigrationLimits, claimed, holds_slot, no_slot
 from controlplane.state import ClusterState
+from shared.derived.vm_properties import stopped_move_of
 from shared.errors import StateConflict
-from shared.migration import DrainJournal, MigrationClaim, MigrationJournal, MigrationStage
+from shared.journals.migration import DrainJournal, MigrationClaim, MigrationJournal, MigrationStage
 from shared.model import Node, Operation, Vm
-from shared.vm_properties import stopped_move_of
 
 PERSON, DRAIN, BALANCER = range(3)
 # The rank and the id of a migration; ids sort by age.

@@ -20,9 +20,9 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_level, require_level
 from controlplane.commands.vm.balanced_guests import after_failed_move, check_balancer_may_move
 from controlplane.commands.vm.conditions import with_condition, without_condition
-from shared.backup_work import BackupClaim
-from shared.errors import StateConflict
-from shared.free_vms import (
+from shared.derived.standby_rules import same_node_notes
+from shared.derived.states import vm_phase
+from shared.derived.unpinned_vms import (
     is_at_rest,
     is_proven_stopped,
     local_disks,
@@ -30,7 +30,20 @@ from shared.free_vms import (
     tie_to_node,
     unshared_disks,
 )
-from shared.migration import (
+from shared.derived.vm_properties import (
+    LOCATED,
+    attempt_generation,
+    backup_tie,
+    device_tie,
+    disks_change,
+    migration_blocker,
+    moves_by_file,
+    over_images,
+    unknown_node,
+)
+from shared.errors import StateConflict
+from shared.journals.backups import BackupClaim
+from shared.journals.migration import (
     Leftover,
     MigrationClaim,
     MigrationFigures,
@@ -38,6 +51,7 @@ from shared.migration import (
     MigrationStage,
     StoppedMove,
 )
+from shared.journals.rebalancing import TOO_BUSY
 from shared.model import (
     Attempt,
     AttemptState,
@@ -49,20 +63,6 @@ from shared.model import (
     Vm,
     VmPhase,
     VmStatus,
-)
-from shared.rebalancing import TOO_BUSY
-from shared.standby_rules import same_node_notes
-from shared.states import vm_phase
-from shared.vm_properties import (
-    LOCATED,
-    attempt_generation,
-    backup_tie,
-    device_tie,
-    disks_change,
-    migration_blocker,
-    moves_by_file,
-    over_images,
-    unknown_node,
 )
 
 MIGRATE = "vm.migrate"

@@ -5,11 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
-from shared.attachments import DiskFiles
-from shared.disk_moves import DiskMove
+from shared.derived.vm_properties import files_of
 from shared.model import Node, Power, Vm, VmSpec
-from shared.vm_properties import files_of
-from shared.volumes import Volume
+from shared.parts.attachments import DiskFiles
+from shared.parts.disk_moves import DiskMove
+from shared.records.volumes import Volume
 
 
 def in_pool(spec: VmSpec, disk: str, pool: str) -> VmSpec:

@@ -16,14 +16,14 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import without_condition
+from shared.derived.vm_properties import PLACED, attempt_generation, fallback_size
 from shared.errors import DiskLocked, StateConflict, SwitchUnavailable
-from shared.flavors import Flavor
+from shared.messages.protocol import VmReport
 from shared.model import ObservedPower, Vm
-from shared.names import Name
-from shared.next_size import EarlierSize, NextSize, Postponed
-from shared.protocol import VmReport
-from shared.spec_parts import MemoryMib, Vcpus
-from shared.vm_properties import PLACED, attempt_generation, fallback_size
+from shared.parts.next_size import EarlierSize, NextSize, Postponed
+from shared.parts.spec_parts import MemoryMib, Vcpus
+from shared.records.flavors import Flavor
+from shared.text.names import Name
 
 # Each start that does not come about adds two; libvirt holds a start up for minutes at most.
 EARLIER_SIZES_MAX = 16

@@ -18,13 +18,13 @@ from controlplane.commands.vm.vm_allocation import (
     with_default_route,
 )
 from controlplane.commands.vm.vm_patch import check_redefinable
-from shared.attachments import Port
+from shared.derived.vm_properties import ports_of
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
-from shared.mac_addresses import mac_fault, plain_mac
 from shared.model import NICS_MAX, NicSpec, Node, Vm
-from shared.nic_places import NicPlaces, with_added_nic, without_nic
-from shared.ovn import is_older
-from shared.vm_properties import ports_of
+from shared.parts.attachments import Port
+from shared.parts.nic_places import NicPlaces, with_added_nic, without_nic
+from shared.parts.ovn import is_older
+from shared.text.mac_addresses import mac_fault, plain_mac
 
 NIC_CHANGES = "vm nic add and rm"
 

@@ -14,10 +14,10 @@ from controlplane.commands.vm.conditions import with_condition, without_conditio
 from controlplane.commands.vm.disks import DetachVolume
 from controlplane.commands.vm.found_disks import follow_guest
 from controlplane.commands.vm.moved_disks import with_missed_moves
+from shared.derived.vm_properties import AS_RECORDED, condition, disks_change
 from shared.errors import Conflict
+from shared.messages.protocol import VmReport
 from shared.model import Condition, Vm
-from shared.protocol import VmReport
-from shared.vm_properties import AS_RECORDED, condition, disks_change
 
 
 def with_differences(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> Vm:

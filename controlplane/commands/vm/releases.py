@@ -23,14 +23,8 @@ from controlplane.commands.operations import (
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.standby_series import delete_standby_of, retire
 from controlplane.commands.transaction import Author, Transaction
-from shared.adoption import Adoption, AdoptionStage
-from shared.attachments import bare_address
-from shared.errors import StateConflict
-from shared.images import Image
-from shared.model import Node, NodeState, Power, Vm, VmPhase
-from shared.networks import Network
-from shared.states import vm_phase
-from shared.vm_properties import (
+from shared.derived.states import vm_phase
+from shared.derived.vm_properties import (
     AS_RECORDED,
     backup_tie,
     condition,
@@ -38,7 +32,13 @@ from shared.vm_properties import (
     images_of,
     unknown_node,
 )
-from shared.volumes import Volume
+from shared.errors import StateConflict
+from shared.model import Node, NodeState, Power, Vm, VmPhase
+from shared.parts.adoption import Adoption, AdoptionStage
+from shared.parts.attachments import bare_address
+from shared.records.images import Image
+from shared.records.networks import Network
+from shared.records.volumes import Volume
 
 _IN_BETWEEN = frozenset({VmPhase.PENDING, VmPhase.STARTING, VmPhase.STOPPING})
 

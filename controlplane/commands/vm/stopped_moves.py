@@ -14,22 +14,22 @@ from controlplane.commands.restored import check_recovered
 from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import without_condition
-from controlplane.commands.vm.free_vms import NodeCheck, left_node, note_rebound
 from controlplane.commands.vm.migration_queue import check_turn
 from controlplane.commands.vm.migrations import MigrationLimits
-from shared.attachments import PoolFile
+from controlplane.commands.vm.unpinned_vms import NodeCheck, left_node, note_rebound
+from shared.derived.standby_rules import same_node_notes
+from shared.derived.unpinned_vms import is_at_rest, unshared_disks
+from shared.derived.vm_properties import PLACED, may_have_run, stopped_move_of
 from shared.errors import StateConflict
-from shared.file_orders import RestingFiles
-from shared.free_vms import is_at_rest, unshared_disks
-from shared.migration import (
+from shared.journals.migration import (
     Leftover,
     MigrationFigures,
     MigrationJournal,
     StoppedMove,
 )
+from shared.messages.file_orders import RestingFiles
 from shared.model import Operation, Power, Vm
-from shared.standby_rules import same_node_notes
-from shared.vm_properties import PLACED, may_have_run, stopped_move_of
+from shared.parts.attachments import PoolFile
 
 
 def journals_of(operation: Operation) -> tuple[MigrationJournal, StoppedMove]:

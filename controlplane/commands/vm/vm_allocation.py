@@ -14,16 +14,16 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.shared_objects import Records, usable
-from shared.attachments import DiskOrigin, NatFacts, Port, bare_address
-from shared.cloud_init import SshKey
 from shared.errors import FieldError
-from shared.ids import mac_address, ovn_port_uuid
-from shared.images import Image, ImageFormat, ImageState
 from shared.model import DiskSpec, NicSpec, Vm, VmSpec
-from shared.networks import Network
-from shared.ovn import OVN_NICS_MAX, OvnPort
-from shared.spec_parts import Cdrom
-from shared.units import GIB
+from shared.parts.attachments import DiskOrigin, NatFacts, Port, bare_address
+from shared.parts.ovn import OVN_NICS_MAX, OvnPort
+from shared.parts.spec_parts import Cdrom
+from shared.records.cloud_init import SshKey
+from shared.records.images import Image, ImageFormat, ImageState
+from shared.records.networks import Network
+from shared.runtime.ids import mac_address, ovn_port_uuid
+from shared.text.units import GIB
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 

@@ -23,15 +23,16 @@ from controlplane.commands.upgrade import (
     require_level,
 )
 from controlplane.commands.vm.next_size import NextSizePatch, with_next_size, with_size
-from controlplane.commands.vm.placement_faults import placement_faults
+from controlplane.commands.vm.placement_errors import placement_faults
 from controlplane.commands.vm.vms import check_name_free
-from shared.cpu_models import CpuModel
+from shared.derived.states import vm_phase
+from shared.derived.vm_properties import may_run_elsewhere, unknown_node
 from shared.errors import FieldError, StateConflict, ValidationFailed
-from shared.flavors import Flavor
 from shared.model import Vm, VmPhase, VmSpec
-from shared.names import LABELS_MAX, Labels, Name, OneLine
-from shared.spec_parts import HotPlugPorts, MemoryMib, PlacementSpec, Sockets, Vcpus
-from shared.spec_patch import (
+from shared.parts.cpu_models import CpuModel
+from shared.parts.spec_parts import HotPlugPorts, MemoryMib, PlacementSpec, Sockets, Vcpus
+from shared.records.flavors import Flavor
+from shared.records.spec_patch import (
     HaPatch,
     HardwarePatch,
     LabelChanges,
@@ -39,8 +40,7 @@ from shared.spec_patch import (
     PlacementPatch,
     merged,
 )
-from shared.states import vm_phase
-from shared.vm_properties import may_run_elsewhere, unknown_node
+from shared.text.names import LABELS_MAX, Labels, Name, OneLine
 
 # Fields of a VM that are no part of its spec.
 _OWN_FIELDS = ("name", "description", "labels", "protected", "next_size")

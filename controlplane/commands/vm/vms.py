@@ -33,17 +33,17 @@ from controlplane.commands.vm.backup_claims import deletable
 from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.lost_deletions import delete_without_nodes, waits_for_off_nodes
 from controlplane.commands.vm.vm_allocation import parts_of
-from shared.cloud_init import SealedSeed
+from shared.derived.standby_rules import kept_copies
+from shared.derived.states import VmAction, check_action
+from shared.derived.vm_properties import PLACED, attempt_generation, backup_tie, undeletable_data
 from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
-from shared.flavors import Flavor
-from shared.guest_requests import GuestRequest, RequestKind
-from shared.ids import domain_uuid
 from shared.model import Operation, Power, Record, Vm, VmSpec
-from shared.nic_places import NicPlaces
-from shared.standby_rules import kept_copies
-from shared.states import VmAction, check_action
-from shared.templates import Template
-from shared.vm_properties import PLACED, attempt_generation, backup_tie, undeletable_data
+from shared.parts.guest_requests import GuestRequest, RequestKind
+from shared.parts.nic_places import NicPlaces
+from shared.records.cloud_init import SealedSeed
+from shared.records.flavors import Flavor
+from shared.records.templates import Template
+from shared.runtime.ids import domain_uuid
 
 R = TypeVar("R", bound=Record)
 

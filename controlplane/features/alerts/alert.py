@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 from controlplane.features.alerts.evaluator import Fault
 from controlplane.features.alerts.rules import RULE_BY_NAME, Subject
-from shared.alerts import Alert, alert_id
+from shared.records.alerts import Alert, alert_id
 
 NO_LEADER = "no_leader"
 # Nothing can be recorded while these hold, so every replica sends them by itself.

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import re
 
-from shared.codec import to_json
-from shared.webhooks import Form
+from shared.records.webhooks import Form
+from shared.runtime.codec import to_json
 
 # People read no more. Slack and Google Chat take about 4,000 characters, Teams 28 kB.
 TEXT_CHARS_MAX = 900

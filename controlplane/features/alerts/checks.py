@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from controlplane.services.checks.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
-from shared.alerts import AlertRoute
+from shared.records.alerts import AlertRoute
 
 
 def check_alert_routes(routes: Iterable[AlertRoute]) -> Iterator[Issue]:

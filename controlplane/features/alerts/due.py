@@ -13,7 +13,7 @@ from controlplane.features.alerts.alert import NO_LEADER, UNRECORDED, alert_of, 
 from controlplane.features.alerts.evaluator import Fault
 from controlplane.features.alerts.rules import RULE_BY_NAME, hiding
 from controlplane.features.alerts.watch import Key
-from shared.alerts import ALERTS_OF_RULE_MAX, Alert
+from shared.records.alerts import ALERTS_OF_RULE_MAX, Alert
 
 # An open alert is written again when its value has grown or shrunk so much: "3 nodes are silent"
 # must not stay when there are 300, and a value that wavers must not be written all the time.

@@ -21,9 +21,9 @@ from msgspec import Struct
 
 from controlplane.features.alerts.port import DeliveryFailed
 from controlplane.features.alerts.settings import MailSettings
-from shared.addresses import host_and_port
 from shared.errors import TextUnreadable
-from shared.text_files import read_text
+from shared.text.addresses import host_and_port
+from shared.text.text_files import read_text
 
 # Until the server has let us in.
 TIME_LIMIT_S = 30.0

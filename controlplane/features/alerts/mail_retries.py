@@ -24,8 +24,8 @@ from controlplane.features.alerts.notifications import (
     Notice,
 )
 from controlplane.features.alerts.port import DeliveredInPart, DeliveryFailed
-from shared.alerts import AlertRoute
 from shared.errors import LeadershipLost, NovacronError
+from shared.records.alerts import AlertRoute
 
 log = logging.getLogger("controlplane.alerts.repeats")
 

@@ -14,9 +14,9 @@ from msgspec import Struct
 from controlplane.features.alerts.alert import UNRECORDED
 from controlplane.features.alerts.chat import cut
 from controlplane.features.alerts.rules import RULE_BY_NAME
-from shared.alerts import Alert, Severity
-from shared.codec import to_json
-from shared.manual_pages import address_of
+from shared.records.alerts import Alert, Severity
+from shared.runtime.codec import to_json
+from shared.text.manual_pages import address_of
 
 # Standard Webhooks: many receivers refuse larger messages. The rest is for what is around alerts.
 BODY_BYTES_MAX = 20_000

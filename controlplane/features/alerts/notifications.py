@@ -8,8 +8,8 @@ from typing import Protocol
 from msgspec import Struct
 
 from controlplane.features.alerts.messages import Message, MessageType, message_id, worst_first
-from shared.alerts import Alert, AlertRoute
-from shared.clock import Clock
+from shared.records.alerts import Alert, AlertRoute
+from shared.runtime.clock import Clock
 
 # Pauses after failed tries, as Standard Webhooks advises: ten tries in three and a half days.
 PAUSES_S = (5.0, 300.0, 1800.0, 7200.0, 18000.0, 36000.0, 50400.0, 72000.0, 86400.0)

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from controlplane.features.alerts.messages import Message
-from shared.alerts import AlertRoute
 from shared.errors import FieldError, NovacronError
+from shared.records.alerts import AlertRoute
 
 
 class DeliveryFailed(NovacronError):

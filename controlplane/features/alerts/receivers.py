@@ -19,11 +19,11 @@ from controlplane.features.alerts.port import DeliveredInPart, DeliveryFailed
 from controlplane.features.alerts.route_secret import key_of
 from controlplane.features.alerts.settings import AlertSettings, MailSettings
 from controlplane.features.alerts.webhook import WebhookRefused, Webhooks, allowed_origin, target_of
-from shared import client_tls
-from shared.alerts import AlertRoute
-from shared.clock import Clock
 from shared.errors import ConfigInvalid, FieldError, NovacronError
-from shared.webhooks import Form
+from shared.records.alerts import AlertRoute
+from shared.records.webhooks import Form
+from shared.runtime.clock import Clock
+from shared.transport import client_tls
 
 
 class ConfiguredReceivers:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.encryption import Encryptor, Sealed, available
-from shared.alerts import AlertRoute
+from shared.records.alerts import AlertRoute
 
 
 def with_key(encryptor: Encryptor | None, route: AlertRoute, key: bytes) -> AlertRoute:

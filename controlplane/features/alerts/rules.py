@@ -12,9 +12,9 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from shared.alerts import Severity
-from shared.price_lists import BUDGET_WARNING_PERCENT
-from shared.units import GIB
+from shared.records.alerts import Severity
+from shared.records.price_lists import BUDGET_WARNING_PERCENT
+from shared.text.units import GIB
 
 MINUTE_S = 60.0
 HOUR_S = 3600.0

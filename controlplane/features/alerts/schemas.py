@@ -11,8 +11,8 @@ from msgspec import Meta, Struct
 from controlplane.features.alerts.rules import RULE_BY_NAME
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import LabelTerm, PageQuery
-from shared.alerts import Alert, Severity, Silence, is_matched
-from shared.names import Reference
+from shared.records.alerts import Alert, Severity, Silence, is_matched
+from shared.text.names import Reference
 
 
 class AlertQuery(PageQuery, frozen=True, kw_only=True):

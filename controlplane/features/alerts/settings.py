@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from shared.config import Address
+from shared.runtime.config import Address
 
 WebhookAddress = Annotated[
     str,

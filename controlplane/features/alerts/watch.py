@@ -17,9 +17,9 @@ from controlplane.features.alerts.evaluator import Fault, Judge
 from controlplane.features.alerts.rules import RULE_BY_NAME, RULES, AlertRule, Reduction, Subject
 from controlplane.ports.faults import FaultReport, SeenFault
 from controlplane.telemetry.figure_table import FigureTable
-from shared.alerts import ALERTS_OF_RULE_MAX, Alert
-from shared.clock import Clock
-from shared.executor import Offload
+from shared.records.alerts import ALERTS_OF_RULE_MAX, Alert
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
 
 # Three looks. A follower that has sent nothing for longer is gone, and what it knew is unknown.
 REPORT_KEPT_S = 45.0

@@ -30,8 +30,8 @@ from controlplane.http_client import (
     is_usable,
     resolve,
 )
-from shared.clock import Clock
 from shared.errors import Disconnected, SourceFailed
+from shared.runtime.clock import Clock
 from shared.version import VERSION
 
 # For the whole exchange: Standard Webhooks advises 15 to 30 s.

@@ -10,8 +10,8 @@ from controlplane.features.backups.services.backup_summary import BackupLack, Ba
 from controlplane.services.checks.issue import NAME, NAMES_MAX, Issue, counted, minute
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
-from shared.backups import BackupPlan, BackupSeries, BackupTarget, Vault
-from shared.schedules import known_zone
+from shared.parts.schedules import known_zone
+from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 
 # Nothing renews a vault's certificate: somebody has to find the time for it.
 CERTIFICATE_WARNING = timedelta(days=60)

@@ -8,9 +8,9 @@ from collections.abc import Callable, Collection, Mapping
 from datetime import datetime
 from typing import Any
 
-from controlplane.vaults.coverage import is_bad
-from controlplane.vaults.schedule import zone_of
-from shared.backups import Backup, BackupPlan, BackupSeries, Keep
+from shared.derived.backup_coverage import is_bad
+from shared.derived.backup_schedule import zone_of
+from shared.records.backups import Backup, BackupPlan, BackupSeries, Keep
 
 _Period = Callable[[datetime], Any]
 

@@ -11,7 +11,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import PageQuery
 from controlplane.state import ClusterState
-from shared.backups import (
+from shared.model import DISKS_MAX
+from shared.records.backups import (
     Backup,
     BackupFailure,
     BackupMode,
@@ -20,9 +21,8 @@ from shared.backups import (
     BackupTarget,
     Verification,
 )
-from shared.model import DISKS_MAX
-from shared.names import Name, Reference
-from shared.spec_patch import LabelChanges, SpecParts
+from shared.records.spec_patch import LabelChanges, SpecParts
+from shared.text.names import Name, Reference
 
 
 class BackupQuery(PageQuery, frozen=True, kw_only=True):

@@ -17,8 +17,7 @@ from msgspec.structs import replace
 
 from controlplane.features.backups.simulated_sources import Question, SimulatedSources
 from controlplane.ports.vaults import CALL_LIMIT_S
-from shared.backups import ArchivedVm, Backup, BackupMode, Vault
-from shared.clock import Clock
+from shared.derived.problems import problem, problem_of
 from shared.errors import (
     NotFound,
     NovacronError,
@@ -27,10 +26,8 @@ from shared.errors import (
     Unauthenticated,
     Unavailable,
 )
-from shared.problems import problem, problem_of
-from shared.source_calls import CopyDisks
-from shared.units import GIB
-from shared.vault import (
+from shared.messages.source_calls import CopyDisks
+from shared.messages.vault import (
     Accepted,
     AdoptTarget,
     BackupsDeleted,
@@ -58,6 +55,9 @@ from shared.vault import (
     VerifyBackup,
     WorkState,
 )
+from shared.records.backups import ArchivedVm, Backup, BackupMode, Vault
+from shared.runtime.clock import Clock
+from shared.text.units import GIB
 from shared.version import VERSION
 
 Blocks = Mapping[int, int]

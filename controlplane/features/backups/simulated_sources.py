@@ -11,8 +11,7 @@ import base64
 from msgspec.structs import replace
 
 from shared.errors import SourceFailed, SourceUnreachable, StateConflict
-from shared.import_sources import SourcePlace
-from shared.source_calls import (
+from shared.messages.source_calls import (
     Decided,
     GuestsSeen,
     HostKeyRead,
@@ -25,7 +24,8 @@ from shared.source_calls import (
     SourceAnswer,
     VmsFound,
 )
-from shared.source_vms import FoundVm, OldGuest, OldPower
+from shared.messages.source_vms import FoundVm, OldGuest, OldPower
+from shared.parts.import_sources import SourcePlace
 
 AUTHORIZED_LINE = "restrict ssh-ed25519 c2ltdWxhdGVk novacron-vault"
 

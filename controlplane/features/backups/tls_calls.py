@@ -11,15 +11,15 @@ import struct
 from typing import Any, cast
 
 from controlplane.ports.vaults import CALL_LIMIT_S
-from shared.addresses import host_and_port
-from shared.backups import Vault
-from shared.codec import pack, unpack
+from shared.derived.problems import error_of
 from shared.errors import PayloadTooLarge, RecordUnreadable, Unavailable
-from shared.problems import error_of
+from shared.messages.vault import CALL_BYTES_MAX, CALL_MAGIC, Refused, VaultAnswer, VaultRequest
+from shared.records.backups import Vault
 from shared.relay.credentials import TlsFiles
 from shared.relay.link import client_context, identity
-from shared.tls import Identity, ProcessRole, clock_remedy
-from shared.vault import CALL_BYTES_MAX, CALL_MAGIC, Refused, VaultAnswer, VaultRequest
+from shared.runtime.codec import pack, unpack
+from shared.text.addresses import host_and_port
+from shared.transport.tls import Identity, ProcessRole, clock_remedy
 
 _LENGTH = struct.Struct("!I")
 

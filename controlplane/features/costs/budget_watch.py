@@ -16,9 +16,9 @@ from controlplane.features.costs.budgets import (
 from controlplane.features.costs.prices import Tariff, list_in
 from controlplane.ports.ledger import LedgerReader
 from controlplane.state import ClusterState
-from shared.clock import Clock
-from shared.identity import Tenant
-from shared.price_lists import PriceList
+from shared.records.identity import Tenant
+from shared.records.price_lists import PriceList
+from shared.runtime.clock import Clock
 
 # A look reads a month of the ledger, which takes a thread for about a second with 5,000 VMs.
 KEPT_S = 900.0

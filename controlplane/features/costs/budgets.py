@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from controlplane.features.costs.month import BY_DAY, month_costs
 from controlplane.features.costs.prices import HOUR_S, Tariff
-from shared.ledger import DAY_S, ONE_DAY, Day, start_of
+from shared.records.ledger import DAY_S, ONE_DAY, Day, start_of
 
 # A whole week, so that nights and weekends do not let a warning come and go.
 MEAN_DAYS = 7

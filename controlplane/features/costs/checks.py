@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from controlplane.services.checks.issue import NAME, Issue
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.schemas.finding_views import FindingCode
-from shared.price_lists import BUDGET_WARNING_PERCENT
+from shared.records.price_lists import BUDGET_WARNING_PERCENT
 
 _REMEDY = (
     f"see what costs most (novacron --tenant {NAME} cost show --by vm), and stop or shrink VMs, or "

@@ -9,13 +9,13 @@ from msgspec import Struct
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, require_level
+from shared.derived.problems import NAMED_MAX
 from shared.errors import FieldError, StateConflict, ValidationFailed
-from shared.flavors import Flavor
-from shared.ledger import ONE_DAY
-from shared.ledger_head import LEDGER, LedgerHead
 from shared.model import Node
-from shared.price_lists import PriceList, month_of
-from shared.problems import NAMED_MAX
+from shared.records.flavors import Flavor
+from shared.records.ledger import ONE_DAY
+from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.price_lists import PriceList, month_of
 
 
 class CreatePriceList(Struct, frozen=True, kw_only=True, tag="create_price_list"):

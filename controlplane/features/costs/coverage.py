@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from controlplane.features.costs.prices import seconds_in_month
-from shared.ledger import Day, day_of, start_of
+from shared.records.ledger import Day, day_of, start_of
 
 
 class Reason(StrEnum):

@@ -18,7 +18,7 @@ from controlplane.features.costs.coverage import Coverage, NotCounted
 from controlplane.features.costs.prices import Item, ItemKind, Tariff
 from controlplane.features.costs.shares import share_out
 from controlplane.features.costs.unused import UnusedRoom
-from shared.ledger import Day, Holding
+from shared.records.ledger import Day, Holding
 
 BY_TENANT, BY_VM, BY_FLAVOR, BY_DAY, BY_LABEL = "tenant", "vm", "flavor", "day", "label:"
 _pack = msgpack.Encoder().encode

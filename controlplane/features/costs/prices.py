@@ -13,8 +13,8 @@ from enum import StrEnum
 from fractions import Fraction
 from typing import NamedTuple
 
-from shared.ledger import DAY_S, Holding
-from shared.price_lists import PRICE_DECIMALS, PriceList, month_of
+from shared.records.ledger import DAY_S, Holding
+from shared.records.price_lists import PRICE_DECIMALS, PriceList, month_of
 
 HOUR_S = 3600
 _MIB_IN_GIB = 1024

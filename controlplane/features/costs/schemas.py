@@ -10,7 +10,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from shared.price_lists import Month
+from shared.records.price_lists import Month
 
 LINES_DEFAULT = 100
 # A month has more lines only by VM or by label; the export has all of them.

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 
 from controlplane.features.costs.prices import Item, ItemKind
-from shared.ledger import Day, Holding, Room
+from shared.records.ledger import Day, Holding, Room
 
 _VCPU, _MEMORY = Item(ItemKind.VCPU), Item(ItemKind.MEMORY)
 

@@ -11,7 +11,7 @@ import numpy as np
 from msgspec import Struct
 
 from controlplane.features.forecast.simulation import YEAR, Floats, Series
-from shared.ledger import NodeRoom, PoolRoom, Room
+from shared.records.ledger import NodeRoom, PoolRoom, Room
 
 # The oldest forecast that is tried is a year old, and was made of the year before it.
 DAYS_READ = 2 * YEAR + 1

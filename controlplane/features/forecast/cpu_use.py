@@ -9,7 +9,7 @@ import numpy as np
 from msgspec import Struct
 
 from controlplane.features.forecast.simulation import Floats
-from shared.ledger import DAY_S, moment_of
+from shared.records.ledger import DAY_S, moment_of
 
 QUARTER_S = 900
 QUARTERS = 28 * DAY_S // QUARTER_S

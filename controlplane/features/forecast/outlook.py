@@ -20,7 +20,7 @@ from controlplane.features.forecast.simulation import (
     accuracy_of,
     draw_futures,
 )
-from shared.ledger import ONE_DAY
+from shared.records.ledger import ONE_DAY
 
 # Earlier dates are worked out again, from a day that changes only once in so many: between one and
 # two quarters ago.

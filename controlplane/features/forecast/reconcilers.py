@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from controlplane.features.forecast.services.forecasts import ALERT_DAYS_MIN, forecasts_of
 from controlplane.services.context import Context
-from shared.alerts import Alert
 from shared.errors import NovacronError
+from shared.records.alerts import Alert
 
 log = logging.getLogger("controlplane.reconcilers.forecast.orders")
 

@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 from msgspec import Struct
 
-from shared.ledger import ONE_DAY
+from shared.records.ledger import ONE_DAY
 
 Floats = npt.NDArray[np.float64]
 

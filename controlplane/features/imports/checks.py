@@ -9,7 +9,7 @@ from controlplane.features.imports.services.phases import phase_of
 from controlplane.services.checks.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
-from shared.imports import Import
+from shared.records.imports import Import
 
 _BOTH = (FindingCode.IMPORT_OLD_GUEST_RUNS, "somebody has started its old guest again")
 _NEITHER = {

@@ -19,7 +19,6 @@ from controlplane.features.imports.commands.old_guests import (
 )
 from controlplane.features.imports.commands.status import vm_of
 from controlplane.reconcilers.term_parts import TermParts
-from shared.backups import BackupTarget, Vault
 from shared.errors import (
     LeadershipLost,
     NotFound,
@@ -28,11 +27,12 @@ from shared.errors import (
     SourceUnreachable,
     Unavailable,
 )
-from shared.imports import Import, ImportSource, Runs, SourceKind
+from shared.messages.source_calls import Decided, GuestsSeen, LookAtGuests
+from shared.messages.source_vms import OldGuest, OldPower
+from shared.messages.vault import VaultAnswer, VaultRequest
 from shared.model import Operation
-from shared.source_calls import Decided, GuestsSeen, LookAtGuests
-from shared.source_vms import OldGuest, OldPower
-from shared.vault import VaultAnswer, VaultRequest
+from shared.records.backups import BackupTarget, Vault
+from shared.records.imports import Import, ImportSource, Runs, SourceKind
 
 log = logging.getLogger("controlplane.reconcilers.imports.old_guests")
 

@@ -10,10 +10,10 @@ from msgspec import Meta, Struct
 
 from controlplane.telemetry.progress import Progress
 from shared.errors import FieldError
-from shared.imports import Choices, SourceKind
+from shared.messages.source_vms import Loss, OldPower
 from shared.model import DISKS_MAX, VmSpec
-from shared.names import Name, Reference
-from shared.source_vms import Loss, OldPower
+from shared.records.imports import Choices, SourceKind
+from shared.text.names import Name, Reference
 
 SourceUrl = Annotated[
     str,

@@ -8,10 +8,10 @@ from datetime import date
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
 from controlplane.scheduler.snapshot import NodeView, build_snapshot
 from controlplane.state import ClusterState
-from shared.clock import Clock
-from shared.executor import Offload
-from shared.ledger import NodeRoom, PoolRoom, Room
 from shared.model import NodeState
+from shared.records.ledger import NodeRoom, PoolRoom, Room
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
 
 # A day stays open for a week at most, unless there is no leader.
 DAYS_KEPT = 10

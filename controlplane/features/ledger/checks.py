@@ -8,8 +8,8 @@ from datetime import datetime, timedelta
 from controlplane.services.checks.issue import Issue
 from controlplane.services.context import Context
 from controlplane.services.schemas.finding_views import FindingCode
-from shared.ledger import ONE_DAY, day_of
-from shared.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import ONE_DAY, day_of
+from shared.records.ledger_head import LEDGER, LedgerHead
 
 # A day may wait for seven more after its end.
 OPEN_TOO_LONG = timedelta(days=9)

@@ -18,11 +18,11 @@ from controlplane.features.ledger.files import OwnFiles
 from controlplane.features.ledger.notes import Notes
 from controlplane.features.ledger.replay import Sheet, Step, replay, unknown_after
 from controlplane.state import ClusterState
-from shared.codec import unpack
 from shared.errors import NovacronError, RecordUnreadable, Unavailable
-from shared.executor import Offload
-from shared.ledger import DAY_S, ONE_DAY, Closing, Note, Seen, day_of, days_from, start_of
-from shared.ledger_head import LedgerHead
+from shared.records.ledger import DAY_S, ONE_DAY, Closing, Note, Seen, day_of, days_from, start_of
+from shared.records.ledger_head import LedgerHead
+from shared.runtime.codec import unpack
+from shared.runtime.executor import Offload
 
 log = logging.getLogger("controlplane.ledger.closed_days")
 

@@ -9,10 +9,10 @@ from controlplane.commands.restored import is_recovering
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from shared.errors import StateConflict
-from shared.ledger import Closing, seconds_of
-from shared.ledger_head import LEDGER, LedgerHead
 from shared.model import Vm
-from shared.volumes import Volume
+from shared.records.ledger import Closing, seconds_of
+from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.volumes import Volume
 
 # With as many labels as VMs may have, these still fit into one value of etcd.
 HOLDINGS_AT_ONCE = 100

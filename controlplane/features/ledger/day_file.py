@@ -16,9 +16,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.features.ledger.replay import Sheet
-from shared.codec import pack, unpack
 from shared.errors import RecordUnreadable
-from shared.ledger import Room
+from shared.records.ledger import Room
+from shared.runtime.codec import pack, unpack
 
 MAGIC = b"NOVACRON LEDGER 1\n"
 _BODY_AT = len(MAGIC) + hashlib.sha256().digest_size

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Protocol
 
 from controlplane.features.ledger.day_file import DayFile, decoded
-from shared import durable_files
 from shared.errors import Unavailable
+from shared.runtime import durable_files
 
 log = logging.getLogger("controlplane.ledger.files")
 

@@ -23,11 +23,9 @@ from controlplane.ports.ledger import LedgerFaults
 from controlplane.state import ClusterState
 from controlplane.store.history import History
 from controlplane.store.history_reader import HistoryReader, PeerHistory
-from shared.clock import Clock
-from shared.cluster_settings import LedgerSettings
 from shared.errors import Unavailable
-from shared.executor import Offload
-from shared.ledger import (
+from shared.parts.cluster_settings import LedgerSettings
+from shared.records.ledger import (
     DAY_S,
     ONE_DAY,
     Day,
@@ -40,7 +38,9 @@ from shared.ledger import (
     seconds_of,
     start_of,
 )
-from shared.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.runtime.clock import Clock
+from shared.runtime.executor import Offload
 
 log = logging.getLogger("controlplane.ledger.book")
 

@@ -8,8 +8,8 @@ from datetime import datetime
 from controlplane.features.ledger.replay import Step
 from controlplane.store.history_reader import HistoryReader
 from shared.errors import Unavailable
-from shared.history_entries import AuditRecord, Event, HistoryEntry
-from shared.ledger import seconds_of
+from shared.records.history_entries import AuditRecord, Event, HistoryEntry
+from shared.records.ledger import seconds_of
 
 
 class Notes:

@@ -18,9 +18,9 @@ from controlplane.features.ledger.times import LedgerTimes
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.telemetry.windows import Rates
 from shared.errors import Unavailable
-from shared.ledger import DAY_S, Closing, Gap, Seen, seconds_of, start_of
-from shared.ledger_head import LEDGER, LedgerHead
 from shared.model import NodeState
+from shared.records.ledger import DAY_S, Closing, Gap, Seen, seconds_of, start_of
+from shared.records.ledger_head import LEDGER, LedgerHead
 
 log = logging.getLogger("controlplane.reconcilers.cluster.ledger")
 

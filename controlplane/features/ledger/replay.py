@@ -19,8 +19,8 @@ from datetime import date
 
 from msgspec import Struct
 
-from shared.codec import unpack
-from shared.ledger import DAY_S, Day, Gap, Holding, Line, Note, Seen, start_of
+from shared.records.ledger import DAY_S, Day, Gap, Holding, Line, Note, Seen, start_of
+from shared.runtime.codec import unpack
 
 # No clock that is merely inexact is so far ahead.
 AHEAD_MAX_S = DAY_S

@@ -8,10 +8,10 @@ from functools import partial
 
 from controlplane.features.ledger.ledger import Ledger
 from controlplane.state import ClusterState
-from shared.clock import Clock
 from shared.errors import Unavailable
-from shared.ledger import days_from
-from shared.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import days_from
+from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.runtime.clock import Clock
 
 # Ten years of 5,000 VMs are 800 MB to read.
 CHECK_PERIOD_S = 86_400.0

@@ -9,9 +9,9 @@ from controlplane.features.ovn.projection import has_older_ovn, nodes_cut_off_by
 from controlplane.services.checks.issue import NAME, Issue, some
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
-from shared.coordination import Replica
 from shared.model import Node, NodeState
-from shared.ovn import OvnService, OvnState
+from shared.parts.ovn import OvnService, OvnState
+from shared.records.coordination import Replica
 
 # Databases start, and a follower has copied them, within seconds.
 SETTLED_AFTER = timedelta(seconds=30)

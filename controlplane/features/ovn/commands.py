@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import with_condition, without_condition
+from shared.derived.vm_properties import CONNECTED, condition
 from shared.model import Attempt, Condition, Node, Vm
-from shared.ovn import OvnService, OvnState
-from shared.vm_properties import CONNECTED, condition
+from shared.parts.ovn import OvnService, OvnState
 
 _LEADER = Author("leader")
 

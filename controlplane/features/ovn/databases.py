@@ -29,14 +29,14 @@ from controlplane.features.ovn.processes import Processes
 from controlplane.features.ovn.programs import NORTH_SCHEMA, SOUTH_SCHEMA, Programs
 from controlplane.features.ovn.settings import OvnSettings
 from controlplane.features.ovn.wiring import Wiring
-from shared import durable_files
-from shared.addresses import host_and_port
-from shared.clock import Clock
 from shared.errors import Unavailable
-from shared.machine_addresses import in_url
 from shared.relay.credentials import TlsFiles
 from shared.relay.link import client_context
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime import durable_files
+from shared.runtime.clock import Clock
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.text.addresses import host_and_port
+from shared.text.machine_addresses import in_url
 
 log = logging.getLogger("controlplane.ovn.databases")
 

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from shared.errors import Unavailable
-from shared.timeouts import TIMEOUT_FACTOR
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 Row = dict[str, Any]
 Operation = dict[str, Any]

@@ -17,10 +17,10 @@ from collections.abc import Iterator
 from controlplane.features.ovn.wiring import Switch, SwitchPort, Wiring
 from controlplane.services.node.nodes import ovn_vm_count
 from controlplane.state import ClusterState
-from shared.migration import MigrationStage
+from shared.journals.migration import MigrationStage
 from shared.model import Node, Vm
-from shared.networks import Network
-from shared.ovn import is_older
+from shared.parts.ovn import is_older
+from shared.records.networks import Network
 
 _ON_BOTH_NODES = frozenset(
     {MigrationStage.PREPARE, MigrationStage.TRANSFER, MigrationStage.ABORT, MigrationStage.LOOK}

@@ -18,7 +18,7 @@ from controlplane.features.ovn.port import NOT_INSTALLED, Binding, Central
 from controlplane.features.ovn.simulated_nodes import Chassis, Linked, South, Taps
 from controlplane.features.ovn.wiring import Rewiring, Wiring, difference
 from shared.errors import Unavailable
-from shared.ovn import is_older
+from shared.parts.ovn import is_older
 
 DEBIAN_12 = "23.03.1"
 DEBIAN_13 = "25.03.0"

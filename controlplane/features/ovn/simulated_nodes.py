@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.features.ovn.port import Binding
 from controlplane.features.ovn.wiring import Rewiring, Switch, SwitchPort, Wiring, rewire
-from shared.ovn import is_older
+from shared.parts.ovn import is_older
 
 BROADCAST = "ff:ff:ff:ff:ff:ff"
 

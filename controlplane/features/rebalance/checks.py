@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator
 
 from controlplane.services.checks.issue import Issue, counted, minute
 from controlplane.services.schemas.finding_views import FindingCode
-from shared.balancer_status import BUSY_ABOVE, RebalanceAdvice
+from shared.journals.rebalancing import REBALANCE
 from shared.model import Cluster, Operation
-from shared.rebalance_settings import RebalanceMode
-from shared.rebalancing import REBALANCE
-from shared.schedules import known_zone
+from shared.parts.balancer_status import BUSY_ABOVE, RebalanceAdvice
+from shared.parts.rebalance_settings import RebalanceMode
+from shared.parts.schedules import known_zone
 
 SUBJECT = "balance"
 _PLAN = "novacron cluster rebalance --dry-run"

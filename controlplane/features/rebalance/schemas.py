@@ -9,9 +9,9 @@ from msgspec import Struct
 from controlplane.scheduler.balance.plans import BrokenRule, NodeBalance, Staying
 from controlplane.services.schemas.requests import PageQuery, States
 from controlplane.services.schemas.views import Progress
+from shared.journals.rebalancing import PlannedMove, RebalanceOrder
 from shared.model import OperationState, Problem
-from shared.names import Reference
-from shared.rebalancing import PlannedMove, RebalanceOrder
+from shared.text.names import Reference
 
 
 class NewRebalance(Struct, frozen=True, kw_only=True):

@@ -33,8 +33,8 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs, shown
 from controlplane.state import ClusterState
 from shared.errors import FieldError, NotFound, ValidationFailed
+from shared.journals.rebalancing import REBALANCE, PlannedMove, RebalanceJournal, RebalanceOrder
 from shared.model import Node, Vm
-from shared.rebalancing import REBALANCE, PlannedMove, RebalanceJournal, RebalanceOrder
 
 
 @needs(Permission.NODES_WRITE)

@@ -14,9 +14,10 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.next_size import NextSizePatch
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import ActOnVm
+from shared.derived.states import VmAction
 from shared.errors import NotFound, StateConflict
 from shared.model import Vm
-from shared.recommendations import (
+from shared.records.recommendations import (
     Dismissal,
     Dismissals,
     Premise,
@@ -24,7 +25,6 @@ from shared.recommendations import (
     record_kind_of,
     why_outdated,
 )
-from shared.states import VmAction
 
 # Begin the results of the commands, by which a repeated request is answered.
 APPLIED = "applied "

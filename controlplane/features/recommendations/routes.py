@@ -5,7 +5,7 @@ from __future__ import annotations
 from controlplane.api.route import Route, get, post
 from controlplane.features.recommendations.services import recommendations
 from controlplane.services.context import write_permission
-from shared.volumes import Volume
+from shared.records.volumes import Volume
 
 _ONE = "/recommendations/{recommendation}"
 

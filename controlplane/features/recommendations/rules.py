@@ -18,12 +18,12 @@ from controlplane.features.recommendations.sizes import (
 )
 from controlplane.features.recommendations.usage_history import Past
 from controlplane.telemetry.vm_days import DAYS, Usage
-from shared.attachments import VmSnapshot
-from shared.flavors import Flavor
-from shared.ledger import Holding
 from shared.model import Vm
-from shared.recommendations import Premise, RecommendationKind, premise_of, why_outdated
-from shared.volumes import Volume
+from shared.parts.attachments import VmSnapshot
+from shared.records.flavors import Flavor
+from shared.records.ledger import Holding
+from shared.records.recommendations import Premise, RecommendationKind, premise_of, why_outdated
+from shared.records.volumes import Volume
 
 SNAPSHOT_AGE = timedelta(days=DAYS)
 # While a VM has the second, it is not shown the first: their savings would count twice.

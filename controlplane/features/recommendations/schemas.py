@@ -10,8 +10,8 @@ from msgspec import Meta, Struct
 
 from controlplane.services.schemas.requests import PageQuery, ShutdownDeadline
 from controlplane.services.schemas.views import OperationView
-from shared.names import OneLine
-from shared.recommendations import Dismissal, RecommendationKind
+from shared.records.recommendations import Dismissal, RecommendationKind
+from shared.text.names import OneLine
 
 # Long enough for a guest that installs updates while it shuts down, and within the time of its
 # operation.

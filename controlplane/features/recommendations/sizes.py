@@ -12,9 +12,9 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from controlplane.telemetry.vm_days import DAYS, QUARTERS_A_DAY, Usage
-from shared.flavors import Flavor
-from shared.spec_parts import VCPUS_MAX
-from shared.units import GIB, MIB
+from shared.parts.spec_parts import VCPUS_MAX
+from shared.records.flavors import Flavor
+from shared.text.units import GIB, MIB
 
 MARGIN = 1.2
 # At most a day of figures may be missing.

@@ -8,7 +8,7 @@ from datetime import date, datetime
 from msgspec import Struct
 
 from controlplane.telemetry.vm_days import DAYS
-from shared.ledger import DAY_S, ONE_DAY, Day, seconds_of, start_of
+from shared.records.ledger import DAY_S, ONE_DAY, Day, seconds_of, start_of
 
 
 class ObjectPast(Struct, gc=False):

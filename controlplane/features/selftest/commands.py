@@ -31,11 +31,9 @@ from controlplane.commands.transaction import Author, Command, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.commands.vm.attempts import BindVm, NodeCheck
 from controlplane.commands.vm.vms import DeleteVm
-from shared.backup_work import BackupJournal
-from shared.backups import BackupSeries
 from shared.errors import StateConflict, Unavailable
-from shared.model import Operation
-from shared.selftests import (
+from shared.journals.backups import BackupJournal
+from shared.journals.selftests import (
     SELFTEST,
     CheckKind,
     CheckState,
@@ -43,6 +41,8 @@ from shared.selftests import (
     SelftestJournal,
     SelftestNode,
 )
+from shared.model import Operation
+from shared.records.backups import BackupSeries
 
 # Each check has a time limit of its own; this one only ends a run that has had no leader for days.
 SELFTEST_DEADLINE = timedelta(days=7)

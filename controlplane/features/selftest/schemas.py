@@ -7,9 +7,9 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from shared.journals.selftests import CheckKind, CheckState, SelftestNode
 from shared.model import OperationState, Problem
-from shared.names import Name, Reference
-from shared.selftests import CheckKind, CheckState, SelftestNode
+from shared.text.names import Name, Reference
 
 # They run one after the other, so this many take about an hour; and the journal is one record.
 CASES_MAX = 100

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from controlplane.features.sign_on.port import PartialFailure
-from shared.clock import Clock
 from shared.errors import ProviderFailed
+from shared.runtime.clock import Clock
 
 FAILURES_MAX = 5
 PAUSE_S = 30.0

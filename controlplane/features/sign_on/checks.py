@@ -9,9 +9,9 @@ from controlplane.commands.identity.accounts import administrators
 from controlplane.services.checks.issue import NAME, Issue
 from controlplane.services.context import Context
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
-from shared.identity import User
 from shared.model import ApiKey
-from shared.sign_on import IdentityProvider
+from shared.records.identity import User
+from shared.records.sign_on import IdentityProvider
 
 
 def check_sign_on(context: Context, now: datetime) -> Iterator[Issue]:

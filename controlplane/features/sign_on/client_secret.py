@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from controlplane.encryption import Encryptor, Sealed, available
-from shared.sign_on import IdentityProvider
+from shared.records.sign_on import IdentityProvider
 
 WHAT = "identity providers"
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 
 from shared.errors import FieldError
-from shared.sign_on import Directory
+from shared.records.sign_on import Directory
 
 # Nothing of these means anything in a filter or a DN.
 _WORD = r"[a-z0-9_][a-z0-9.'_-]{0,63}"

@@ -11,8 +11,8 @@ import jwt
 import msgspec
 
 from shared.errors import SignOnRefused
-from shared.sign_on import IdentityProvider, Person
-from shared.user_names import ascii_name
+from shared.records.sign_on import IdentityProvider, Person
+from shared.text.user_names import ascii_name
 
 Claims = dict[str, Any]
 

@@ -22,9 +22,9 @@ from controlplane.features.sign_on.id_tokens import (
 )
 from controlplane.features.sign_on.port import HttpCall, HttpReply, Wire
 from controlplane.features.sign_on.urls import LOOPBACK, parse_url
-from shared.clock import Clock
 from shared.errors import ProviderFailed
-from shared.sign_on import IdentityProvider
+from shared.records.sign_on import IdentityProvider
+from shared.runtime.clock import Clock
 
 T = TypeVar("T")
 

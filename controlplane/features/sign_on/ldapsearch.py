@@ -20,7 +20,7 @@ from controlplane.features.sign_on.directory_names import domain_of, whole_name
 from controlplane.features.sign_on.id_tokens import printable
 from controlplane.features.sign_on.port import AccountUnusable, FailedAfterBind, RefusedAfterBind
 from shared.errors import ProviderFailed, SignOnRefused, WrongPassword
-from shared.sign_on import Directory, Person
+from shared.records.sign_on import Directory, Person
 
 PROGRAM = "/usr/bin/ldapsearch"
 SYSTEM_CAS = "/etc/ssl/certs/ca-certificates.crt"

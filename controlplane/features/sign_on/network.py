@@ -11,10 +11,10 @@ from controlplane.features.sign_on import ldapsearch
 from controlplane.features.sign_on.port import HttpCall, HttpReply
 from controlplane.features.sign_on.urls import parse_url
 from controlplane.http_client import HttpUrl, connect, exchange, is_usable, resolve
-from shared import client_tls
 from shared.errors import Disconnected, ProviderFailed, SourceFailed
-from shared.sign_on import Directory, Person
-from shared.units import MIB
+from shared.records.sign_on import Directory, Person
+from shared.text.units import MIB
+from shared.transport import client_tls
 from shared.version import VERSION
 
 # A person waits meanwhile.

@@ -24,9 +24,9 @@ from controlplane.features.sign_on.id_tokens import BadToken, Claims, printable
 from controlplane.features.sign_on.issuer import Endpoints, Issuer, decoded, unexpected
 from controlplane.features.sign_on.port import HttpCall, PartialFailure, Wire
 from controlplane.features.sign_on.urls import parse_url, with_query
-from shared.clock import Clock
 from shared.errors import ProviderFailed, SignOnPending, SignOnRefused, SlowDown
-from shared.sign_on import IdentityProvider, Person
+from shared.records.sign_on import IdentityProvider, Person
+from shared.runtime.clock import Clock
 
 DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
 # No browser is sent to a provider that has not answered for longer: it could not say why.

@@ -7,7 +7,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from shared.errors import ProviderFailed, SignOnRefused
-from shared.sign_on import Directory, Person
+from shared.records.sign_on import Directory, Person
 
 
 class HttpCall(Struct, frozen=True):

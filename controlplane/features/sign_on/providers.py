@@ -12,9 +12,9 @@ from controlplane.features.sign_on.breaker import Breaker
 from controlplane.features.sign_on.issuer import Issuer
 from controlplane.features.sign_on.oidc import OidcClient
 from controlplane.features.sign_on.port import Wire
-from shared.clock import Clock
 from shared.errors import ProviderFailed
-from shared.sign_on import IdentityProvider, Person
+from shared.records.sign_on import IdentityProvider, Person
+from shared.runtime.clock import Clock
 
 
 class Contact:

@@ -11,7 +11,7 @@ from contextlib import suppress
 from controlplane.features.sign_on.providers import Providers
 from controlplane.state import ClusterState
 from shared.errors import ProviderFailed
-from shared.sign_on import IdentityProvider
+from shared.records.sign_on import IdentityProvider
 
 
 class CheckProviders:

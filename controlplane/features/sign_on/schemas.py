@@ -10,9 +10,9 @@ from msgspec import Meta, Struct
 from controlplane.services.context import Permission
 from controlplane.services.schemas.login_views import Password
 from controlplane.services.schemas.provider_views import ONE_LINE, GroupRoleView, Text
-from shared.identity import Role
-from shared.names import Name, OneLine, Reference
-from shared.sign_on import ProviderKind
+from shared.records.identity import Role
+from shared.records.sign_on import ProviderKind
+from shared.text.names import Name, OneLine, Reference
 
 Url = Annotated[str, Meta(min_length=1, max_length=512)]
 Dn = Annotated[str, Meta(min_length=1, max_length=512)]

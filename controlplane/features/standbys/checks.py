@@ -16,11 +16,11 @@ from controlplane.services.context import Context, Scope
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
 from controlplane.telemetry.standby_coverage import CoveredVm, covered_vms
-from shared.identity import Share
 from shared.model import Node
-from shared.standby_words import stamp
-from shared.standbys import INTERVALS_MAX, Standby
-from shared.volumes import Volume
+from shared.records.identity import Share
+from shared.records.standbys import INTERVALS_MAX, Standby
+from shared.records.volumes import Volume
+from shared.text.standby_text import stamp
 
 _SHOW = f"novacron vm show {NAME}"
 # Code, verdict, detail and remedy.

@@ -13,7 +13,7 @@ from controlplane.services.checks.issue import NAME, Issue, counted, minute
 from controlplane.services.context import Principal, read_permission
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState, name_of
-from shared.webhooks import REFUSED_MAX, DeadLetters, Subscription, Webhook
+from shared.records.webhooks import REFUSED_MAX, DeadLetters, Subscription, Webhook
 
 # Dead letters are news for so long: a weekend must not hide them.
 NEW_LETTERS = timedelta(days=3)

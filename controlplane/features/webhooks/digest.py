@@ -18,8 +18,8 @@ from controlplane.features.webhooks.event_text import (
     predicate_of,
     subject_of,
 )
-from shared.history_entries import Event
-from shared.webhooks import GAP
+from shared.records.history_entries import Event
+from shared.records.webhooks import GAP
 
 # More are counted. Creating and starting a VM makes about five.
 IN_WORDS_MAX = 10

@@ -7,8 +7,8 @@ from datetime import datetime
 from urllib.parse import quote
 
 from controlplane.features.alerts.chat import cut
-from shared.history_entries import Event
-from shared.webhooks import GAP
+from shared.records.history_entries import Event
+from shared.records.webhooks import GAP
 
 NAME_CHARS_MAX = 64
 DETAIL_CHARS_MAX = 160

@@ -21,7 +21,7 @@ from controlplane.features.webhooks.port import NotTaken
 from controlplane.features.webhooks.sink_messages import subject_matches
 from controlplane.features.webhooks.sink_port import StreamEnd, StreamMoved
 from controlplane.features.webhooks.sink_urls import SinkUrl, origin_of
-from shared.event_sinks import EventSink
+from shared.records.event_sinks import EventSink
 
 CLOSE_LIMIT_S = 1.0
 # The limits of servers and streams count a message's headers, too.

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable
 from ipaddress import ip_address
 
-from shared.webhooks import WEBHOOKS_MAX
+from shared.records.webhooks import WEBHOOKS_MAX
 
 # One for each webhook, and room for those of deleted ones, which end when the resolver gives up.
 LOOKUPS_MAX = 4 * WEBHOOKS_MAX

@@ -8,8 +8,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.encryption import Encryptor, Sealed, available
-from shared.codec import pack, unpack
-from shared.webhooks import Webhook
+from shared.records.webhooks import Webhook
+from shared.runtime.codec import pack, unpack
 
 _WHAT = "the secrets of webhooks"
 

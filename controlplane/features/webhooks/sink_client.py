@@ -12,7 +12,7 @@ from controlplane.features.webhooks.sink_messages import EVENT, position_in, sys
 from controlplane.features.webhooks.sink_port import SinkWire, StreamLine
 from controlplane.features.webhooks.sink_secret import sink_password
 from shared.errors import NovacronError
-from shared.event_sinks import EventSink, SinkType
+from shared.records.event_sinks import EventSink, SinkType
 
 
 @contextlib.asynccontextmanager

@@ -11,9 +11,9 @@ import msgspec
 
 from controlplane.features.webhooks.port import NotTaken
 from controlplane.features.webhooks.sink_port import StreamEnd
-from shared.codec import to_json
-from shared.event_sinks import EventSink
-from shared.webhooks import Position
+from shared.records.event_sinks import EventSink
+from shared.records.webhooks import Position
+from shared.runtime.codec import to_json
 
 # rsyslog splits a message of more than 8,096 bytes, and gives the second part a wrong head.
 SYSLOG_BYTES_MAX = 8000

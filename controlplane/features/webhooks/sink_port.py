@@ -11,7 +11,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from controlplane.features.webhooks.port import NotTaken
-from shared.event_sinks import EventSink
+from shared.records.event_sinks import EventSink
 
 
 class StreamMoved(NotTaken):

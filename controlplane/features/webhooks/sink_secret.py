@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.encryption import Encryptor, Sealed, available
-from shared.event_sinks import EventSink
+from shared.records.event_sinks import EventSink
 
 _WHAT = "the passwords of sinks"
 

@@ -20,7 +20,7 @@ from controlplane.features.webhooks.sink_port import StreamLine, SyslogLine
 from controlplane.features.webhooks.sink_urls import SinkRefused, SinkUrl, is_loopback, sink_target
 from controlplane.features.webhooks.syslog_connection import TcpSyslog
 from controlplane.http_client import is_usable, tls_trusting
-from shared.event_sinks import EventSink
+from shared.records.event_sinks import EventSink
 
 Line = TypeVar("Line")
 

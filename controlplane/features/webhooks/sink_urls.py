@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.alerts.webhook import allowed_origin
-from shared.event_sinks import SinkType
+from shared.records.event_sinks import SinkType
 
 PORTS = {SinkType.SYSLOG: 6514, SinkType.NATS: 4222}
 _PLAIN_SYSLOG_PORT = 514

@@ -8,9 +8,9 @@ from controlplane.encryption import Encryptor
 from controlplane.features.webhooks.port import Hosts, NotTaken, WebhookLine, WebhookWire
 from controlplane.features.webhooks.secrets import WebhookSecret, secret_of
 from controlplane.state import ClusterState
-from shared.codec import to_json
 from shared.errors import NovacronError
-from shared.webhooks import Webhook
+from shared.records.webhooks import Webhook
+from shared.runtime.codec import to_json
 
 
 def hosts_for(state: ClusterState, tenant: str) -> Hosts:

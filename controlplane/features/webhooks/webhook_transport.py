@@ -37,9 +37,9 @@ from controlplane.http_client import (
     request_bytes,
     tls_trusting,
 )
-from shared.clock import Clock
 from shared.errors import Disconnected, SourceFailed
-from shared.units import KIB
+from shared.runtime.clock import Clock
+from shared.text.units import KIB
 
 # As many as a webhook has messages under way.
 KEPT_MAX = 8

@@ -14,8 +14,8 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
 from controlplane.store.history import FORGET_MAX, History
 from controlplane.store.history_reader import PeerHistory
-from shared.clock import Clock
-from shared.history_entries import HistoryEntry
+from shared.records.history_entries import HistoryEntry
+from shared.runtime.clock import Clock
 
 # The newest entries stay in etcd: followers that lag a little find them there.
 KEPT_IN_ETCD = 500

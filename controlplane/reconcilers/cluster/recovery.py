@@ -19,13 +19,13 @@ from controlplane.commands.transaction import Author
 from controlplane.commands.vm.locate_vm import ReleasedDomain, ReportedDomain
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
-from shared.codec import unpack
+from shared.derived.vm_properties import is_displaced
 from shared.errors import NovacronError, StateConflict
-from shared.migration import EndState
+from shared.journals.migration import EndState
+from shared.messages.protocol import Query, QueryKind, Survey
 from shared.model import Cluster
-from shared.protocol import Query, QueryKind, Survey
-from shared.tracing import bound
-from shared.vm_properties import is_displaced
+from shared.runtime.codec import unpack
+from shared.runtime.tracing import bound
 
 log = logging.getLogger(__name__)
 

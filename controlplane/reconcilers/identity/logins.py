@@ -7,8 +7,8 @@ from controlplane.commands.identity.signing_keys import RotateSigningKey, is_due
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.identity.signing import PRIVATE_BYTES, new_signing_key
-from shared.identity import LoginLink, Preferences, Session, SigningKey
-from shared.sign_on import Guesses, IdentityProvider, LogOut
+from shared.records.identity import LoginLink, Preferences, Session, SigningKey
+from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 
 
 class RotateSigningKeys:

@@ -20,14 +20,14 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.identity.second_factor import secret_of, with_secret
 from controlplane.services.identity.signing import owner_of_signing_key
 from controlplane.state import ClusterState
-from shared.alerts import AlertRoute
-from shared.cloud_init import SealedSeed, owner_of
 from shared.errors import NovacronError
-from shared.event_sinks import EventSink
-from shared.identity import SigningKey, User
 from shared.model import Node, Record
-from shared.sign_on import IdentityProvider
-from shared.webhooks import Webhook
+from shared.records.alerts import AlertRoute
+from shared.records.cloud_init import SealedSeed, owner_of
+from shared.records.event_sinks import EventSink
+from shared.records.identity import SigningKey, User
+from shared.records.sign_on import IdentityProvider
+from shared.records.webhooks import Webhook
 
 log = logging.getLogger(__name__)
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.lost_deletions import FinishDeletion
+from controlplane.reconcilers.batching import submit_together
 from controlplane.reconcilers.term_parts import TermParts
-from controlplane.reconcilers.together import submit_together
-from shared.vm_properties import is_deleted
+from shared.derived.vm_properties import is_deleted
 
 
 class FinishLostDeletions:

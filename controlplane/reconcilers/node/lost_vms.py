@@ -21,21 +21,21 @@ from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.commands.vm.migrations import RecordCleanup
 from controlplane.features.standbys.commands.starts import RequestStandbyStart
 from controlplane.features.standbys.sagas.start import STARTING_FROM_STANDBY
+from controlplane.reconcilers.batching import submit_together
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.node_refusals import refusal_of
 from controlplane.reconcilers.term_parts import TermParts
-from controlplane.reconcilers.together import submit_together
 from controlplane.rules.masks import PlacementRules
 from controlplane.scheduler.evacuation import Restart, is_to_restart, plan_restarts, turn
 from controlplane.scheduler.moves import loss_blocker, needs_standby
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Ruled
+from shared.derived.standby_rules import kept_copies, standby_of, why_not_by_itself
+from shared.derived.vm_properties import PLACED, condition
 from shared.errors import NotFound, StateConflict
 from shared.model import AttemptState, Node, Vm
-from shared.node_power import NodeLossSettings
-from shared.standby_rules import kept_copies, standby_of, why_not_by_itself
-from shared.standbys import Standby
-from shared.vm_properties import PLACED, condition
+from shared.parts.node_power import NodeLossSettings
+from shared.records.standbys import Standby
 
 log = logging.getLogger(__name__)
 

@@ -22,11 +22,11 @@ from controlplane.power.answers import answers_after
 from controlplane.power.port import PowerFailed, PowerSwitch
 from controlplane.services.context import Execute
 from controlplane.state import ClusterState
-from shared.clock import Clock
 from shared.errors import NovacronError, OutcomeUnknown, Unavailable
+from shared.messages.protocol import Query, QueryKind
 from shared.model import Node
-from shared.node_power import PowerDevice
-from shared.protocol import Query, QueryKind
+from shared.parts.node_power import PowerDevice
+from shared.runtime.clock import Clock
 
 log = logging.getLogger(__name__)
 

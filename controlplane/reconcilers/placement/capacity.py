@@ -11,7 +11,6 @@ from controlplane.commands.shared_objects import placement_shares
 from controlplane.commands.transaction import Transaction
 from controlplane.reconcilers.placement.domains import depends_on_domains, with_domains
 from controlplane.rules.masks import applied_to_node
-from controlplane.scheduler.held_room import held_room
 from controlplane.scheduler.moves import (
     cold_request,
     move_request,
@@ -25,13 +24,14 @@ from controlplane.scheduler.request import (
     PlacementRequest,
     request_of,
 )
+from controlplane.scheduler.reserved_capacity import held_room
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
-from controlplane.services.kept_snapshot import KeptSnapshot, has_others
+from controlplane.services.snapshot_cache import KeptSnapshot, has_others
+from shared.derived.vm_properties import nodes_of
 from shared.errors import StateConflict
-from shared.identity import Share
+from shared.journals.rebalancing import REBALANCE
 from shared.model import Node, Vm
-from shared.rebalancing import REBALANCE
-from shared.vm_properties import nodes_of
+from shared.records.identity import Share
 
 
 class DoesNotFit(StateConflict):

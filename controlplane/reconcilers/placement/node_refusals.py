@@ -5,10 +5,10 @@ from __future__ import annotations
 from controlplane.sagas.preflight import arrival_blockers
 from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.state import ClusterState
+from shared.derived.vm_properties import may_have_run
 from shared.errors import NodeUnreachable, Overloaded
-from shared.ids import IdSource
 from shared.model import Vm
-from shared.vm_properties import may_have_run
+from shared.runtime.ids import IdSource
 
 
 async def refusal_of(

@@ -14,12 +14,12 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.attempts import PermitStart
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
+from shared.derived.unpinned_vms import tie_by_data
+from shared.derived.vm_properties import disks_change
 from shared.errors import NovacronError
-from shared.free_vms import tie_by_data
-from shared.guest_requests import RequestKind
 from shared.model import AttemptState, Node, Vm
-from shared.next_size import Postponed
-from shared.vm_properties import disks_change
+from shared.parts.guest_requests import RequestKind
+from shared.parts.next_size import Postponed
 
 # A trial takes some tenths of a millisecond. With more VMs that wait for a size, they take turns.
 TRIALS_AT_ONCE_MAX = 50

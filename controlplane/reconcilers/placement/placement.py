@@ -16,19 +16,19 @@ from msgspec import Struct
 from controlplane.commands.restored import RECOVERING, is_recovering
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.attempts import BindVm, NotePlacement
+from controlplane.reconcilers.batching import submit_each, submit_together
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
-from controlplane.reconcilers.together import submit_each, submit_together
 from controlplane.rules.masks import PlacementRules
 from controlplane.scheduler.planner import Placement, Planner
 from controlplane.scheduler.request import Ruled, request_of
 from controlplane.scheduler.spare import SpareRoom
 from controlplane.telemetry.exporter import Metrics
+from shared.derived.vm_properties import HELD_BACK, PLACED, condition
 from shared.errors import NotFound, NovacronError, StateConflict
 from shared.model import Vm
-from shared.placement_policies import SpareNodes
-from shared.tracing import fields_of
-from shared.vm_properties import HELD_BACK, PLACED, condition
+from shared.parts.placement_policies import SpareNodes
+from shared.runtime.tracing import fields_of
 
 log = logging.getLogger(__name__)
 

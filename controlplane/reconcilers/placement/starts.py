@@ -7,11 +7,11 @@ from datetime import datetime, timedelta
 
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.attempts import RESTART_CAP, NotePlacement, PermitStart
+from controlplane.reconcilers.batching import TOGETHER_MAX
 from controlplane.reconcilers.placement.capacity import Capacity, DoesNotFit
-from controlplane.reconcilers.placement.free_vms import SeekOtherNodes
 from controlplane.reconcilers.placement.placement import RETRY_AFTER
+from controlplane.reconcilers.placement.unpinned_vms import SeekOtherNodes
 from controlplane.reconcilers.term_parts import TermParts
-from controlplane.reconcilers.together import TOGETHER_MAX
 from shared.errors import NotFound, StateConflict
 from shared.model import Vm
 

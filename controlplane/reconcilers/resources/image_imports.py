@@ -19,11 +19,11 @@ from controlplane.images.download import Source
 from controlplane.images.intake import Content, Intake
 from controlplane.images.sources import ImageSources
 from controlplane.services.context import Execute
-from shared.clock import Clock
+from shared.derived.problems import problem, problem_of
 from shared.errors import Conflict, Disconnected, NotFound, NovacronError, SourceFailed, Unavailable
-from shared.images import Image
 from shared.model import Problem
-from shared.problems import problem, problem_of
+from shared.records.images import Image
+from shared.runtime.clock import Clock
 
 log = logging.getLogger(__name__)
 

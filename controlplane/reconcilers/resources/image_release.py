@@ -19,9 +19,9 @@ from controlplane.commands.resources.images import (
 )
 from controlplane.commands.transaction import Author
 from controlplane.reconcilers.term_parts import TermParts
-from shared.images import Image
+from shared.derived.problems import problem
 from shared.model import Operation
-from shared.problems import problem
+from shared.records.images import Image
 
 BY = Author("leader")
 

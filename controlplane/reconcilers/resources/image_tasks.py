@@ -8,7 +8,7 @@ from __future__ import annotations
 import enum
 
 from controlplane.commands.resources.images import has_content
-from shared.images import Image, ImageState
+from shared.records.images import Image, ImageState
 
 
 class ImageTask(enum.Enum):

@@ -13,9 +13,9 @@ from controlplane.commands.clone.temporary_snapshots import (
     temporary_snapshot,
 )
 from controlplane.reconcilers.term_parts import TermParts
+from shared.derived.vm_properties import disks_change
 from shared.errors import StateConflict
 from shared.model import Vm
-from shared.vm_properties import disks_change
 
 log = logging.getLogger(__name__)
 

@@ -7,11 +7,11 @@ import logging
 from controlplane.commands.resources.volumes import NoteVolumeGone
 from controlplane.commands.transaction import Author
 from controlplane.reconcilers.term_parts import TermParts
-from shared.attachments import PoolFile
-from shared.codec import pack, unpack
 from shared.errors import NovacronError
-from shared.protocol import FilesKept, FilesToDelete, Query, QueryKind
-from shared.volumes import Volume
+from shared.messages.protocol import FilesKept, FilesToDelete, Query, QueryKind
+from shared.parts.attachments import PoolFile
+from shared.records.volumes import Volume
+from shared.runtime.codec import pack, unpack
 
 log = logging.getLogger(__name__)
 

@@ -6,16 +6,16 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.scheduler.balance.exclusions import why_stays
 from controlplane.scheduler.balance.loads import Loads
 from controlplane.scheduler.balance.plans import Situation, StayReason
 from controlplane.scheduler.balance.rules import GroupRules, has_groups, lifted
-from controlplane.scheduler.balance.stays import why_stays
 from controlplane.scheduler.columns import Mask
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.planner import lasting_shape
 from controlplane.scheduler.request import PlacementRequest
+from shared.journals.rebalancing import MovePurpose, PlannedMove
 from shared.model import Vm
-from shared.rebalancing import MovePurpose, PlannedMove
 
 
 class Step(Struct, frozen=True):

@@ -13,13 +13,13 @@ from collections.abc import Collection, Mapping, Sequence
 
 import numpy as np
 
+from controlplane.scheduler.balance.exclusions import has_cpu_figures, takes_part
 from controlplane.scheduler.balance.plans import Situation
-from controlplane.scheduler.balance.stays import has_cpu_figures, takes_part
 from controlplane.scheduler.columns import Floats, Rows
 from controlplane.scheduler.request import is_uefi, memory_needed_mib
 from controlplane.scheduler.snapshot import loads_of
+from shared.derived.vm_properties import is_watched, nodes_of
 from shared.model import AttemptState, ObservedPower, Vm
-from shared.vm_properties import is_watched, nodes_of
 
 # Less is an error of rounding, and no gain.
 TINY = 1e-12

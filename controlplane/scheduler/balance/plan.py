@@ -8,16 +8,16 @@ import numpy as np
 from msgspec import Struct
 
 from controlplane.scheduler.balance.draft import Draft, Step
-from controlplane.scheduler.balance.evening import Evening
+from controlplane.scheduler.balance.exclusions import has_cpu_figures, summed_up, why_stays
+from controlplane.scheduler.balance.leveling import Evening
+from controlplane.scheduler.balance.make_capacity import plan_room
 from controlplane.scheduler.balance.plans import BalancePlan, NodeBalance, Situation, StayReason
 from controlplane.scheduler.balance.relief import relieve
 from controlplane.scheduler.balance.repairs import described, find_broken, repair, why_unrepaired
-from controlplane.scheduler.balance.room import plan_room
 from controlplane.scheduler.balance.rules import has_groups
 from controlplane.scheduler.balance.spare_capacity import SpareCheck
-from controlplane.scheduler.balance.stays import has_cpu_figures, summed_up, why_stays
+from shared.journals.rebalancing import MOVES_MAX, MovePurpose
 from shared.model import Vm
-from shared.rebalancing import MOVES_MAX, MovePurpose
 
 ONLY_MEMORY = "Only memory counts: there is less than a day of figures on the use of CPUs."
 KEEPS_SPARE_ROOM = (

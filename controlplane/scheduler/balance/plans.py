@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import PlacementRequest, Ruled, unruled
-from shared.busy_moments import BusyMoments
+from shared.derived.busy_moments import BusyMoments
+from shared.journals.rebalancing import PlannedMove, RebalanceOrder
 from shared.model import Node, Vm
-from shared.rebalancing import PlannedMove, RebalanceOrder
 
 
 class Situation(Struct, frozen=True, kw_only=True):

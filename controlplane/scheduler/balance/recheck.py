@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
+from controlplane.scheduler.balance.exclusions import WORDS, takes_part, why_stays
 from controlplane.scheduler.balance.loads import TINY, Loads, recent_use
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.scheduler.balance.relief import CALM
 from controlplane.scheduler.balance.rules import GroupRules, broken_rule, has_groups, lifted
-from controlplane.scheduler.balance.stays import WORDS, takes_part, why_stays
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.request import PlacementRequest, load_of_request
+from shared.journals.rebalancing import MovePurpose, PlannedMove
 from shared.model import Vm
-from shared.rebalancing import MovePurpose, PlannedMove
-from shared.taints import not_tolerated
+from shared.parts.taints import not_tolerated
 
 
 def why_dropped(situation: Situation, move: PlannedMove) -> str:

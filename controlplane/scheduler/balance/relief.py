@@ -10,7 +10,7 @@ from controlplane.scheduler.balance.draft import Draft, Step
 from controlplane.scheduler.balance.loads import recent_use
 from controlplane.scheduler.balance.spare_capacity import SpareCheck
 from controlplane.scheduler.columns import Floats
-from shared.rebalancing import MovePurpose
+from shared.journals.rebalancing import MovePurpose
 
 RELIEF_MOVES_MAX = 2
 # The part of its CPUs in use at which a node needs no more relief, and which no destination passes.

@@ -7,12 +7,12 @@ from collections.abc import Collection, Iterable
 import numpy as np
 
 from controlplane.scheduler.balance.draft import Draft, Step
+from controlplane.scheduler.balance.exclusions import WORDS
 from controlplane.scheduler.balance.plans import BrokenRule, StayReason
 from controlplane.scheduler.balance.rules import broken_rule, has_groups
-from controlplane.scheduler.balance.stays import WORDS
 from controlplane.scheduler.request import unruled
-from shared.rebalancing import MovePurpose
-from shared.vm_properties import is_watched
+from shared.derived.vm_properties import is_watched
+from shared.journals.rebalancing import MovePurpose
 
 _FOR_THE_NEXT_RUN = "this run does not move it; novacron cluster rebalance --rules-only does"
 

@@ -13,15 +13,15 @@ from contextlib import contextmanager
 import numpy as np
 from msgspec.structs import replace
 
-from controlplane.scheduler.checks import at_once
 from controlplane.scheduler.checks import nodes as node_checks
+from controlplane.scheduler.checks import vectorized
 from controlplane.scheduler.columns import Mask, Nodes
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.reasons import Reason, ReasonCode, context_of
 from controlplane.scheduler.request import GroupKey, PlacementRequest
 from shared.model import Vm
-from shared.spec_parts import GroupRule
+from shared.parts.spec_parts import GroupRule
 
 # A taint is none of these: it lets VMs stay.
 _OF_GROUPS = frozenset({ReasonCode.AFFINITY, ReasonCode.ANTI_AFFINITY, ReasonCode.MAX_SKEW})
@@ -62,8 +62,8 @@ def broken_rule(planner: Planner, vm: Vm, request: PlacementRequest) -> str:
 def _may_break_groups(nodes: Nodes, request: PlacementRequest, node_id: str) -> bool:
     """Return False for most VMs that break no rule, far sooner than the checks with reasons."""
     row = int(nodes.are((node_id,)).argmax())
-    repelled = at_once.anti_affinity(request, nodes)
-    if at_once.affinity(request, nodes)[row] or (repelled is not None and repelled[row]):
+    repelled = vectorized.anti_affinity(request, nodes)
+    if vectorized.affinity(request, nodes)[row] or (repelled is not None and repelled[row]):
         return True
     return any(
         nodes.members(rule.group, rule.label)[row] - nodes.least_members(rule.group, rule.label)

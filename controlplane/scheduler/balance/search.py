@@ -16,7 +16,7 @@ from controlplane.scheduler.balance.draft import Draft, Step
 from controlplane.scheduler.balance.loads import TINY
 from controlplane.scheduler.columns import Floats, Mask, Rows
 from controlplane.scheduler.request import disks_by_pool
-from shared.rebalancing import MovePurpose
+from shared.journals.rebalancing import MovePurpose
 
 # A usual VM moves if its two nodes still differ by this part of a node afterwards.
 TOLERANCE = 0.04

@@ -5,7 +5,7 @@ from __future__ import annotations
 from controlplane.scheduler.reasons import PlacementContext, Reason, ReasonCode
 from controlplane.scheduler.request import PlacementRequest
 from controlplane.scheduler.snapshot import DeviceView, NodeView
-from shared.spec_parts import DEVICE
+from shared.parts.spec_parts import DEVICE
 
 
 def devices(request: PlacementRequest, node: NodeView, context: PlacementContext) -> Reason | None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from controlplane.scheduler.reasons import PlacementContext, Reason, ReasonCode, listed
 from controlplane.scheduler.request import PlacementRequest
 from controlplane.scheduler.snapshot import NodeView
-from shared.attachments import clashing
-from shared.cpu_models import offers
+from shared.parts.attachments import clashing
+from shared.parts.cpu_models import offers
 
 
 def networks(request: PlacementRequest, node: NodeView, context: PlacementContext) -> Reason | None:

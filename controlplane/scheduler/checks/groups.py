@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from controlplane.scheduler.reasons import Check, PlacementContext, Reason, ReasonCode
 from controlplane.scheduler.request import PlacementRequest
 from controlplane.scheduler.snapshot import NodeView
-from shared.spec_parts import GroupRule
+from shared.parts.spec_parts import GroupRule
 
 
 def affinity(request: PlacementRequest, node: NodeView, context: PlacementContext) -> Reason | None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from controlplane.scheduler.reasons import PlacementContext, Reason, ReasonCode, listed
 from controlplane.scheduler.request import PlacementRequest
 from controlplane.scheduler.snapshot import NodeView
-from shared.cpu_models import PASSTHROUGH, offers
-from shared.virtualization import KVM
+from shared.parts.cpu_models import PASSTHROUGH, offers
+from shared.parts.virtualization import KVM
 
 
 def can_migrate(

@@ -5,11 +5,11 @@ from __future__ import annotations
 from controlplane.scheduler.reasons import PlacementContext, Reason, ReasonCode, listed
 from controlplane.scheduler.request import PlacementRequest, domain_labels
 from controlplane.scheduler.snapshot import NodeView
+from shared.derived.sharing import may_use, pool_id
 from shared.model import NodeState
-from shared.node_faults import NodeFaultKind
-from shared.node_rules import refusal
-from shared.sharing import may_use, pool_id
-from shared.taints import not_tolerated
+from shared.parts.node_faults import NodeFaultKind
+from shared.parts.node_rules import refusal
+from shared.parts.taints import not_tolerated
 
 
 def node_state(

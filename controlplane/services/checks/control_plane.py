@@ -9,7 +9,7 @@ from controlplane.services.checks.issue import NAMES_MAX, Issue, counted, minute
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.services.schemas.views import ClusterView
 from controlplane.store.port import Room
-from shared.coordination import Replica
+from shared.records.coordination import Replica
 
 # An operator renews a replica's certificate, and may be away for a while.
 CERTIFICATE_WARNING = timedelta(days=30)

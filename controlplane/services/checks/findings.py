@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 from weakref import WeakKeyDictionary
 
-from controlplane.commands.identity.key_ends import KeyEnd, near_ends
+from controlplane.commands.identity.key_expiry import KeyEnd, near_ends
 from controlplane.features.alerts.checks import check_alert_routes
 from controlplane.features.backups.checks import check_backups, check_overdue_backups
 from controlplane.features.backups.services.backup_summary import get_backup_summary
@@ -24,7 +24,7 @@ from controlplane.services.checks.control_plane import (
     check_replica_certificates,
 )
 from controlplane.services.checks.issue import Issue, counted, findings_of, some, worst_first
-from controlplane.services.checks.key_ends import check_key_ends
+from controlplane.services.checks.key_expiry import check_key_ends
 from controlplane.services.checks.nodes import (
     check_admissions,
     check_clocks,
@@ -40,16 +40,16 @@ from controlplane.services.cluster.settings import SettingsView, get_settings
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.history.failed_operations import failed_operations
 from controlplane.services.placement.headroom import headroom_now
-from controlplane.services.recent import Recent
 from controlplane.services.schemas.finding_views import FindingCode, FindingList, FindingVerdict
 from controlplane.services.scope import needs, owners_seen
+from controlplane.services.ttl_cache import Recent
 from controlplane.services.vms_and_nodes import VmAndNode, vms_and_nodes
 from controlplane.state import ClusterState
-from shared.alerts import AlertRoute
-from shared.backups import BackupPlan
+from shared.derived.vm_properties import is_deleted
 from shared.errors import Unavailable
-from shared.placement_policies import SpareNodes
-from shared.vm_properties import is_deleted
+from shared.parts.placement_policies import SpareNodes
+from shared.records.alerts import AlertRoute
+from shared.records.backups import BackupPlan
 
 # Short, so that a fixed problem disappears on the next refresh.
 KEPT_S = 3.0

@@ -14,12 +14,12 @@ from controlplane.services.node.fencing import hold_on
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
 from controlplane.telemetry.windows import Rates
-from shared.admission import Admission
-from shared.cpu_models import QEMU64
+from shared.derived.qemu_bugs import MENDED_RELEASES, loses_writes
 from shared.model import Node, NodeState
-from shared.node_faults import NodeFaultKind
-from shared.qemu_faults import MENDED_RELEASES, loses_writes
-from shared.virtualization import KVM, REMEDIES, KvmFinding
+from shared.parts.cpu_models import QEMU64
+from shared.parts.node_faults import NodeFaultKind
+from shared.parts.virtualization import KVM, REMEDIES, KvmFinding
+from shared.records.admission import Admission
 
 # A node's agent renews its certificate with half of seven days left.
 ADMISSION_WARNING = timedelta(days=2)

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from controlplane.commands.node.drains import DRAIN
-from controlplane.commands.node.power_test import POWER_TEST
+from controlplane.commands.node.power_trial import POWER_TEST
 from controlplane.commands.operations import DISK_CHANGES
 from controlplane.commands.resources.images import KINDS as IMAGE_KINDS
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.services.checks.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode
 from controlplane.state import ClusterState
-from shared.images import Image, ImageState
-from shared.migration import MigrationJournal
+from shared.derived.states import vm_phase
+from shared.derived.vm_properties import is_deleted, is_watched
+from shared.journals.migration import MigrationJournal
 from shared.model import Node, Operation, Vm, VmPhase
-from shared.states import vm_phase
-from shared.vm_properties import is_deleted, is_watched
+from shared.records.images import Image, ImageState
 
 
 def check_operation(state: ClusterState, operation: Operation) -> Issue | None:

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from controlplane.rules.masks import PlacementRules
 from controlplane.services.checks.issue import NAME, Issue, counted, some
 from controlplane.services.schemas.finding_views import FindingCode
+from shared.derived.vm_properties import is_deleted
 from shared.model import Vm
-from shared.vm_properties import is_deleted
 
 
 def check_placement_rules(rules: PlacementRules, vms: Iterable[Vm]) -> Iterator[Issue]:

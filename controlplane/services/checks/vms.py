@@ -10,9 +10,8 @@ from controlplane.commands.vm.attempts import STABLE_AFTER, crashed_at
 from controlplane.services.checks.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.services.schemas.node_loss import node_loss
-from shared.model import AttemptState, Node, ObservedPower, Power, Vm, VmPhase
-from shared.states import vm_phase
-from shared.vm_properties import (
+from shared.derived.states import vm_phase
+from shared.derived.vm_properties import (
     AS_RECORDED,
     CONNECTED,
     HELD_BACK,
@@ -25,6 +24,7 @@ from shared.vm_properties import (
     is_displaced,
     is_watched,
 )
+from shared.model import AttemptState, Node, ObservedPower, Power, Vm, VmPhase
 
 # A node downloads nothing between the permit and the guest's first instruction.
 START_LIMIT = timedelta(minutes=2)

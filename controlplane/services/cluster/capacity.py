@@ -9,10 +9,10 @@ from msgspec.structs import asdict
 from controlplane.scheduler.evacuation import turn
 from controlplane.scheduler.headroom import Loss
 from controlplane.scheduler.moves import loss_blocker
-from controlplane.services.cluster.room import node_rows, room_of
+from controlplane.services.cluster.capacity_totals import node_rows, room_of
 from controlplane.services.context import Context, Permission, Principal, Scope
+from controlplane.services.placement.capacity_moves import room_moves_of_first
 from controlplane.services.placement.headroom import headroom_now
-from controlplane.services.placement.room import room_moves_of_first
 from controlplane.services.schemas.capacity_views import (
     CapacityView,
     NodeLossView,
@@ -23,8 +23,8 @@ from controlplane.services.schemas.summary_views import LargestVmView
 from controlplane.services.schemas.views import RoomMovesView
 from controlplane.services.scope import needs
 from controlplane.services.vms_and_nodes import VmAndNode, vms_and_nodes
+from shared.derived.vm_properties import HELD_UP, PLACED, condition
 from shared.model import Condition, Node, Power, Vm
-from shared.vm_properties import HELD_UP, PLACED, condition
 
 # A page shows the first of them and the total.
 NODES_MAX = 100

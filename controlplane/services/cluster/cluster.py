@@ -27,10 +27,10 @@ from controlplane.services.schemas.views import (
 from controlplane.services.scope import needs, open_to_everyone
 from controlplane.state import ClusterState
 from controlplane.store.port import MemberStatus, Room
-from shared.coordination import Replica
+from shared.derived.vm_properties import is_deleted
 from shared.errors import FieldError, NoLeader, NovacronError, Unavailable
 from shared.model import SCHEMA_LEVEL, Cluster, NodeState
-from shared.vm_properties import is_deleted
+from shared.records.coordination import Replica
 
 # The members' status is left out when it takes longer than this: the page must not hang.
 MEMBERS_TIMEOUT_S = 5.0

@@ -10,16 +10,16 @@ from msgspec import Struct
 
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.node.node_rows import allocated
-from controlplane.services.recent import Recent
 from controlplane.services.schemas.node_views import Allocated
 from controlplane.services.scope import needs
+from controlplane.services.ttl_cache import Recent
 from controlplane.state import ClusterState
 from controlplane.telemetry.cluster_metrics import NodeFigures, VmFigures, cluster_text
 from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.windows import Rates, Windows
+from shared.derived.vm_properties import is_deleted
 from shared.model import Node, NodeState, Vm
-from shared.units import MIB
-from shared.vm_properties import is_deleted
+from shared.text.units import MIB
 
 # Prometheis that scrape a replica one soon after the other get the same figures of nodes and VMs.
 KEPT_S = 5.0

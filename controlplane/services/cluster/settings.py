@@ -15,7 +15,10 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.scope import needs
 from controlplane.state import ClusterState
-from shared.cluster_settings import (
+from shared.derived.states import RUNNING_POWERS
+from shared.errors import Unavailable
+from shared.model import Cluster, Node, Vm
+from shared.parts.cluster_settings import (
     AuditSettings,
     BackupSlots,
     ForecastSettings,
@@ -24,14 +27,11 @@ from shared.cluster_settings import (
     RequestLimits,
     SignOnSettings,
 )
-from shared.cpu_models import QEMU64, CpuGroup, CpuSettings, baseline, lowering
-from shared.errors import Unavailable
-from shared.model import Cluster, Node, Vm
-from shared.node_power import NodeLossSettings
-from shared.open_enum import OpenEnum
-from shared.rebalance_settings import RebalanceSettings
-from shared.states import RUNNING_POWERS
-from shared.virtualization import EMULATION, KVM
+from shared.parts.cpu_models import QEMU64, CpuGroup, CpuSettings, baseline, lowering
+from shared.parts.node_power import NodeLossSettings
+from shared.parts.rebalance_settings import RebalanceSettings
+from shared.parts.virtualization import EMULATION, KVM
+from shared.text.open_enum import OpenEnum
 
 # A page shows the first of them and the total.
 NAMES_SHOWN_MAX = 100

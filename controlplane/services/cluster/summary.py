@@ -8,11 +8,10 @@ from weakref import WeakKeyDictionary
 
 from msgspec.structs import asdict, replace
 
-from controlplane.services.cluster.room import node_rows, room_of
+from controlplane.services.cluster.capacity_totals import node_rows, room_of
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.history.failed_operations import failed_operations
 from controlplane.services.placement.headroom import Headroom, headroom_now
-from controlplane.services.recent import Recent
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.rows import NodeRow, reason_to_wait
 from controlplane.services.schemas.summary_views import (
@@ -23,13 +22,14 @@ from controlplane.services.schemas.summary_views import (
     VmCounts,
 )
 from controlplane.services.scope import needs, owners_seen
+from controlplane.services.ttl_cache import Recent
 from controlplane.services.vms_and_nodes import VmAndNode, vms_and_nodes
 from controlplane.state import ClusterState
 from controlplane.store.history_filter import owner_of
+from shared.derived.states import vm_phase
+from shared.derived.vm_properties import is_deleted
 from shared.errors import Unavailable
 from shared.model import NodeState
-from shared.states import vm_phase
-from shared.vm_properties import is_deleted
 
 # Who follows the cluster's changes asks anew after each of them.
 KEPT_S = 1.0

@@ -28,8 +28,8 @@ from controlplane.state import ClusterState
 from controlplane.telemetry.exposition import labelled
 from controlplane.telemetry.prometheus_query import node_query, vm_query
 from controlplane.telemetry.windows import WINDOW_S, Rates
+from shared.derived.vm_properties import is_deleted
 from shared.model import Node, Vm
-from shared.vm_properties import is_deleted
 
 # Agents sample every five seconds, and send what they have every ten.
 CURRENT_S = 60.0

@@ -21,10 +21,10 @@ from controlplane.services.scope import needs, object_ids, owners_seen, scope_ma
 from controlplane.store.audit_archive import AuditPage
 from controlplane.store.history_filter import EntryFilter, EntryType
 from controlplane.store.keys import MARK
-from shared.codec import to_json, unpack
-from shared.coordination import Applied
 from shared.errors import FieldError, HistoryGone, Unavailable, ValidationFailed
-from shared.history_entries import AuditRecord, HistoryEntry
+from shared.records.coordination import Applied
+from shared.records.history_entries import AuditRecord, HistoryEntry
+from shared.runtime.codec import to_json, unpack
 
 # Records in one piece of an export: about 300 KB.
 EXPORTED_AT_ONCE = 500

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from controlplane.commands.object_names import name_in
 from controlplane.state import ClusterState
-from shared.history_entries import AuditRecord, Event
 from shared.model import Operation
+from shared.records.history_entries import AuditRecord, Event
 
 Entry = TypeVar("Entry", bound=Event | AuditRecord)
 

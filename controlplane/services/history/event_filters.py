@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence, Set
 
+from shared.derived.event_kinds import EVENTS, TENANT_EVENTS, unmatched_terms
 from shared.errors import FieldError
-from shared.event_kinds import EVENTS, TENANT_EVENTS, unmatched_terms
 
 
 def event_kinds(*, of_cluster: bool) -> frozenset[str]:

@@ -17,7 +17,7 @@ from controlplane.services.revisions import seq_after
 from controlplane.state import ClusterState
 from controlplane.store.history_filter import EntryFilter, matches
 from shared.errors import HistoryGone
-from shared.history_entries import AuditRecord, Event
+from shared.records.history_entries import AuditRecord, Event
 
 Entry = Event | AuditRecord
 

@@ -12,9 +12,9 @@ from weakref import WeakKeyDictionary
 from controlplane.services.context import Context
 from controlplane.state import ClusterState
 from controlplane.store.history_filter import OperationFilter, Owners, owner_of
-from shared.history_entries import FinishedOperation, HistoryEntry
-from shared.ids import created_at_of
 from shared.model import Operation, OperationState
+from shared.records.history_entries import FinishedOperation, HistoryEntry
+from shared.runtime.ids import created_at_of
 
 KEPT_FOR = timedelta(days=1)
 # A drain may take a day before it fails; the order of ids is that of the beginnings.

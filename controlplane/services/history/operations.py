@@ -29,14 +29,14 @@ from controlplane.services.schemas.views import (
 from controlplane.services.scope import authorize, needs, object_ids, owners_seen, scope_mark, shown
 from controlplane.state import ClusterState
 from controlplane.store.history_filter import CELL, OperationFilter, owner_of
+from shared.derived.event_kinds import kind_matches
+from shared.derived.states import OPERATION_ENDS
 from shared.errors import FieldError, NotFound
-from shared.event_kinds import kind_matches
-from shared.history_entries import FinishedOperation
-from shared.ids import created_at_of, looks_like_id
-from shared.migration import DrainJournal, MigrationJournal
+from shared.journals.migration import DrainJournal, MigrationJournal
+from shared.journals.rebalancing import RebalanceJournal
 from shared.model import Operation
-from shared.rebalancing import RebalanceJournal
-from shared.states import OPERATION_ENDS
+from shared.records.history_entries import FinishedOperation
+from shared.runtime.ids import created_at_of, looks_like_id
 
 # Finished operations read for one page of a filtered list. So a page may be short, even empty,
 # although another follows.

@@ -44,10 +44,10 @@ from controlplane.services.scope import authorize, find_named, needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import ClusterState, RecordsAt, Versioned
 from shared.errors import FieldError, Forbidden, ValidationFailed
-from shared.identity import WHOLE_CLUSTER, ProviderLogin, Role, ServiceAccount, Tenant, User
 from shared.model import DEFAULT_TENANT
-from shared.names import Name, OneLine, Reference
-from shared.sign_on import IdentityProvider, ProviderKind
+from shared.records.identity import WHOLE_CLUSTER, ProviderLogin, Role, ServiceAccount, Tenant, User
+from shared.records.sign_on import IdentityProvider, ProviderKind
+from shared.text.names import Name, OneLine, Reference
 
 
 class LoginOrder(Struct, frozen=True, kw_only=True):

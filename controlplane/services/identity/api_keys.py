@@ -32,6 +32,7 @@ from controlplane.services.schemas.requests import PageQuery
 from controlplane.services.scope import authorize, needs, shown
 from controlplane.services.spec.validation import check_name
 from controlplane.tokens import digest, new_token
+from shared.derived.problems import NAMED_MAX
 from shared.errors import (
     DeletedSince,
     FieldError,
@@ -40,9 +41,8 @@ from shared.errors import (
     StateConflict,
     ValidationFailed,
 )
-from shared.identity import WHOLE_CLUSTER, Role, ServiceAccount, Tenant, User
 from shared.model import ApiKey
-from shared.problems import NAMED_MAX
+from shared.records.identity import WHOLE_CLUSTER, Role, ServiceAccount, Tenant, User
 
 Account = User | ServiceAccount
 # What a key cannot be given: a copied key must not make others, or change a password.

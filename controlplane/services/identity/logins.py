@@ -74,9 +74,9 @@ from shared.errors import (
     Unauthenticated,
     ValidationFailed,
 )
-from shared.identity import LoginLink, Session, User
 from shared.model import ApiKey
-from shared.names import normal_name
+from shared.records.identity import LoginLink, Session, User
+from shared.text.names import normal_name
 
 # What stands for the caller's own session in a path.
 CURRENT = "current"

@@ -39,9 +39,9 @@ from controlplane.services.schemas.login_views import (
 from controlplane.services.scope import needs
 from controlplane.state import ClusterState
 from shared.errors import FieldError, Forbidden, StateConflict, ValidationFailed
-from shared.identity import WHOLE_CLUSTER, Role, ServiceAccount, Session, Tenant, User
 from shared.model import DEFAULT_TENANT
-from shared.sign_on import IdentityProvider
+from shared.records.identity import WHOLE_CLUSTER, Role, ServiceAccount, Session, Tenant, User
+from shared.records.sign_on import IdentityProvider
 
 
 @needs(Permission.ME_READ)

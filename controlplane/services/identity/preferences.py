@@ -14,7 +14,6 @@ from controlplane.services.etags import ANY, strong_tags
 from controlplane.services.identity.logins import acts_as
 from controlplane.services.schemas.requests import Document
 from controlplane.services.scope import needs
-from shared.documents import parse_json
 from shared.errors import (
     FieldError,
     MalformedRequest,
@@ -22,9 +21,10 @@ from shared.errors import (
     TextUnreadable,
     ValidationFailed,
 )
-from shared.identity import Preferences
-from shared.text_files import decode_text
-from shared.units import KIB
+from shared.records.identity import Preferences
+from shared.text.documents import parse_json
+from shared.text.text_files import decode_text
+from shared.text.units import KIB
 
 BYTES_MAX = 16 * KIB
 

@@ -11,8 +11,8 @@ from controlplane.services.schemas.login_views import ProviderLoginView
 from controlplane.services.schemas.provider_views import GroupRoleView, TrustView
 from controlplane.services.schemas.record_views import view_from
 from controlplane.state import ClusterState
-from shared.identity import ServiceAccount, User
-from shared.sign_on import GroupRole, IdentityProvider
+from shared.records.identity import ServiceAccount, User
+from shared.records.sign_on import GroupRole, IdentityProvider
 
 
 def rule_view(state: ClusterState, provider: IdentityProvider, rule: GroupRole) -> GroupRoleView:

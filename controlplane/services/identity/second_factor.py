@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from controlplane.commands.identity.second_factor import Proof
 from controlplane.encryption import Encryptor, Sealed, available
 from controlplane.tokens import digest, new_secret, random_bytes
-from shared.identity import Totp
+from shared.records.identity import Totp
 
 PERIOD_S = 30
 # The clocks of phones differ from the replicas' by some seconds.

@@ -14,7 +14,7 @@ from controlplane.services.identity.signing import Signer
 from controlplane.services.schemas.login_views import SessionTokens
 from controlplane.tokens import Token, digest, new_secret
 from shared.errors import Forbidden, SecondFactorNeeded, Unauthenticated
-from shared.identity import Session, User
+from shared.records.identity import Session, User
 
 
 class Login(Struct, frozen=True):

@@ -16,10 +16,10 @@ from controlplane.rules.standbys import excluded_copies
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.scope import needs, shown
 from controlplane.state import ClusterState, name_of
+from shared.derived.sharing import pool_id, pool_of
 from shared.errors import DeletedSince, FieldError, NotFound, ValidationFailed
-from shared.identity import Share, Tenant
-from shared.names import Reference
-from shared.sharing import pool_id, pool_of
+from shared.records.identity import Share, Tenant
+from shared.text.names import Reference
 
 TENANTS_MAX = 1000
 

@@ -16,7 +16,7 @@ from controlplane.services.access_tokens import ALGORITHM, LIFETIME, Claims, sig
 from controlplane.services.context import Context
 from controlplane.services.scope import open_to_everyone
 from shared.errors import Unavailable
-from shared.identity import Session, SigningKey
+from shared.records.identity import Session, SigningKey
 
 PRIVATE_BYTES = 32
 # Returns a new access token for a session, and its end.

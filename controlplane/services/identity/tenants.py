@@ -29,13 +29,13 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import Versioned
+from shared.derived.quotas import MEASURES
 from shared.errors import FieldError, ValidationFailed
-from shared.identity import Tenant
-from shared.names import Name, OneLine
-from shared.placement_policies import PlacementPolicy
-from shared.price_lists import Money, ambiguity
-from shared.quota_limits import Quota
-from shared.quotas import MEASURES
+from shared.parts.placement_policies import PlacementPolicy
+from shared.parts.quota_limits import Quota
+from shared.records.identity import Tenant
+from shared.records.price_lists import Money, ambiguity
+from shared.text.names import Name, OneLine
 
 
 class NewTenant(Struct, frozen=True, kw_only=True):

@@ -34,7 +34,6 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import Enrolment, NewJoinToken, PageQuery, RevokeOrder
 from controlplane.services.scope import authorize, needs, open_to_everyone, shown
 from controlplane.services.spec.validation import check_name, name_faults
-from shared.admission import Admission, Issued, JoinToken, Renewal
 from shared.errors import (
     FieldError,
     Forbidden,
@@ -43,9 +42,10 @@ from shared.errors import (
     Unavailable,
     ValidationFailed,
 )
-from shared.join_token import JoinTokenText, parse_join_token
-from shared.machine_addresses import address_fault
 from shared.model import Record
+from shared.records.admission import Admission, Issued, JoinToken, Renewal
+from shared.text.join_token import JoinTokenText, parse_join_token
+from shared.text.machine_addresses import address_fault
 
 R = TypeVar("R", bound=Record)
 

@@ -21,8 +21,8 @@ from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.requests import DrainOrder
 from controlplane.services.schemas.views import OperationView, PlannedVm, PlanView, ReasonView
 from controlplane.services.scope import find_node, find_vm, needs
+from shared.derived.standby_rules import copy_nodes
 from shared.model import Node, Vm
-from shared.standby_rules import copy_nodes
 
 SKIPPED = "it is to be skipped"
 

@@ -15,9 +15,9 @@ from controlplane.services.schemas.node_views import NodeView
 from controlplane.services.schemas.views import LossView, PlannedVm, PlanView
 from controlplane.services.scope import find_node, needs
 from controlplane.state import ClusterState
+from shared.derived.vm_properties import data_elsewhere, is_deleted
 from shared.model import DiskSpec, Node, Vm
-from shared.vm_properties import data_elsewhere, is_deleted
-from shared.volumes import Volume
+from shared.records.volumes import Volume
 
 REMOVE_LOST = "node.remove_lost"
 

@@ -17,10 +17,10 @@ from controlplane.services.schemas.node_views import Allocated
 from controlplane.services.schemas.rows import MachineSize, NodeRow
 from controlplane.services.schemas.views import ReasonView
 from controlplane.state import ClusterState, Versioned
-from shared.inventory import Inventory
+from shared.derived.vm_properties import is_deleted
 from shared.model import Node, Vm
-from shared.names import Labels
-from shared.vm_properties import is_deleted
+from shared.parts.inventory import Inventory
+from shared.text.names import Labels
 
 # Twice as many nodes as the largest cell has.
 NODES_KEPT_MAX = 20_000

@@ -30,10 +30,10 @@ from controlplane.services.schemas.rows import NodeRowList
 from controlplane.services.scope import find_node, needs, strangers
 from controlplane.services.selection import carries
 from controlplane.state import ClusterState, Versioned
+from shared.derived.vm_properties import ovn_nics
 from shared.model import Node, Vm
-from shared.node_power import NodePower
-from shared.taints import Taint
-from shared.vm_properties import ovn_nics
+from shared.parts.node_power import NodePower
+from shared.parts.taints import Taint
 
 Item = TypeVar("Item")
 

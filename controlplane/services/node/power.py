@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.commands.node.power import SetPower, taken_outlets
-from controlplane.commands.node.power_test import RequestPowerTest
+from controlplane.commands.node.power_trial import RequestPowerTest
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.power.agents import device_faults
 from controlplane.power.passwords import with_password
-from controlplane.sagas.power_test import POWER_TESTING
+from controlplane.sagas.power_trial import POWER_TESTING
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.node.nodes import node_view, power_view
 from controlplane.services.operation_starts import start_operation
@@ -19,7 +19,7 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_node, needs
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Node
-from shared.node_power import PowerDevice
+from shared.parts.node_power import PowerDevice
 
 
 @needs(Permission.NODES_READ)

@@ -17,9 +17,9 @@ from controlplane.services.placement.plans import plan_view, planned_vm
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.views import PlannedVm, PlanView, ReasonView
 from controlplane.services.scope import find_node, needs
+from shared.derived.standby_rules import standby_of
 from shared.model import Node, Vm
-from shared.standby_rules import standby_of
-from shared.standbys import Standby
+from shared.records.standbys import Standby
 
 MOVE_COPIES = "move copies"
 KEEP_COPIES = "keep copies"

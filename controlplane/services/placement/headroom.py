@@ -15,9 +15,9 @@ from controlplane.scheduler.request import Ruled, unruled
 from controlplane.scheduler.snapshot import Snapshot
 from controlplane.services.context import Context
 from controlplane.services.placement.placement import snapshot_now
-from controlplane.services.recent import Recent
+from controlplane.services.ttl_cache import Recent
 from controlplane.state import ClusterState
-from shared.placement_rules import PlacementRule
+from shared.records.placement_rules import PlacementRule
 
 # Planning reads the whole cluster: 0.3 s for 50,000 VMs.
 HEADROOM_KEPT_S = 15.0

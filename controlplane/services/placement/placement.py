@@ -15,15 +15,15 @@ from controlplane.scheduler.reasons import Reason, ReasonCode
 from controlplane.scheduler.request import PlacementRequest, request_of
 from controlplane.scheduler.snapshot import Snapshot
 from controlplane.services.context import Context, Permission, Principal
-from controlplane.services.placement.room import room_moves
+from controlplane.services.placement.capacity_moves import room_moves
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.schemas.views import CandidateView, PlacementView, ReasonView
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import check_new_vm
-from shared.free_vms import is_at_rest, is_proven_stopped, tie_to_node
+from shared.derived.unpinned_vms import is_at_rest, is_proven_stopped, tie_to_node
+from shared.derived.vm_properties import may_run_elsewhere
 from shared.model import Vm
-from shared.vm_properties import may_run_elsewhere
 
 # Rules that count when a VM gets a place, and may change afterwards.
 _RULES = frozenset(

@@ -28,11 +28,11 @@ from controlplane.services.schemas.views import (
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import check_new_vm
 from controlplane.services.spec.vm_changes import check_change
-from shared.free_vms import is_at_rest
+from shared.derived.qemu_bugs import MENDED_RELEASES, loses_writes
+from shared.derived.standby_rules import kept_copies, same_node_notes
+from shared.derived.states import VmAction
+from shared.derived.unpinned_vms import is_at_rest
 from shared.model import Node, Power, Vm
-from shared.qemu_faults import MENDED_RELEASES, loses_writes
-from shared.standby_rules import kept_copies, same_node_notes
-from shared.states import VmAction
 
 # The action for a VM that is migrated live.
 MOVE = "migrate"

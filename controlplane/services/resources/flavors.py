@@ -13,9 +13,9 @@ from controlplane.services.resources.named_resources import ResourceKind, item_a
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs
 from controlplane.services.spec.validation import check_name
-from shared.flavors import Flavor
-from shared.names import Name, OneLine
-from shared.spec_parts import DiskGib, MemoryMib, Vcpus
+from shared.parts.spec_parts import DiskGib, MemoryMib, Vcpus
+from shared.records.flavors import Flavor
+from shared.text.names import Name, OneLine
 
 
 class NewFlavor(Struct, frozen=True, kw_only=True):

@@ -26,7 +26,7 @@ from controlplane.services.scope import needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import Versioned
 from shared.errors import StateConflict
-from shared.images import Image, ImageState
+from shared.records.images import Image, ImageState
 
 
 @needs(write_permission(Image))

@@ -29,8 +29,8 @@ from controlplane.services.schemas.requests import PageQuery
 from controlplane.services.scope import authorize, find_named, scope_mark, shown
 from controlplane.state import ClusterState, Versioned, name_of
 from shared.errors import DeletedSince, Forbidden, NotFound
-from shared.identity import Share
 from shared.model import Record
+from shared.records.identity import Share
 
 R = TypeVar("R", bound=Record)
 V = TypeVar("V", bound=Struct)

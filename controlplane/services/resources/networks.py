@@ -29,11 +29,11 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs_either
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState, Versioned
-from shared.attachments import UsedSubnet, clashing
+from shared.derived.problems import named
 from shared.errors import FieldError, Forbidden, ValidationFailed
-from shared.names import Name
-from shared.networks import Network
-from shared.problems import named
+from shared.parts.attachments import UsedSubnet, clashing
+from shared.records.networks import Network
+from shared.text.names import Name
 
 Subnet = ipaddress.IPv4Network | ipaddress.IPv6Network
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address

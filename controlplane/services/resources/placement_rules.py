@@ -18,8 +18,8 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import name_faults
 from shared.errors import FieldError, ValidationFailed
-from shared.names import Name, Reference
-from shared.placement_rules import EXPRESSION_MAX, PlacementRule
+from shared.records.placement_rules import EXPRESSION_MAX, PlacementRule
+from shared.text.names import Name, Reference
 
 ONE_LINE = r"^[^\x00-\x1f\x7f]*$"
 ExpressionText = Annotated[str, Meta(min_length=1, max_length=EXPRESSION_MAX, pattern=ONE_LINE)]

@@ -14,10 +14,10 @@ from controlplane.services.resources.named_resources import ResourceKind, item_a
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs
 from controlplane.services.spec.validation import check_name
-from shared import ssh_public_keys
-from shared.cloud_init import SshKey
 from shared.errors import FieldError, TextUnreadable, ValidationFailed
-from shared.names import Name
+from shared.records.cloud_init import SshKey
+from shared.text import ssh_public_keys
+from shared.text.names import Name
 
 
 class NewSshKey(Struct, frozen=True, kw_only=True):

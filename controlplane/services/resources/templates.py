@@ -13,9 +13,9 @@ from controlplane.services.resources.named_resources import ResourceKind, item_a
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs
 from controlplane.services.spec.vm_defaults import check_template
-from shared.names import Labels, Name, OneLine, Reference
-from shared.spec_patch import SpecParts
-from shared.templates import Template
+from shared.records.spec_patch import SpecParts
+from shared.records.templates import Template
+from shared.text.names import Labels, Name, OneLine, Reference
 
 
 class NewTemplate(Struct, frozen=True, kw_only=True):

@@ -8,8 +8,8 @@ from msgspec import Struct
 
 from controlplane.commands.object_names import object_kind
 from controlplane.services.revisions import event_id
-from shared.audit import FieldChange
-from shared.history_entries import AuditRecord
+from shared.parts.audit import FieldChange
+from shared.records.history_entries import AuditRecord
 
 
 class AuditView(Struct, frozen=True, kw_only=True):

@@ -10,8 +10,8 @@ from msgspec import Meta, Struct
 from controlplane.services.schemas.requests import ShutdownDeadline
 from controlplane.services.schemas.views import OperationView, PlannedVm
 from shared.model import Problem
-from shared.names import Reference
-from shared.spec_patch import LabelChanges
+from shared.records.spec_patch import LabelChanges
+from shared.text.names import Reference
 
 VMS_MAX = 100
 

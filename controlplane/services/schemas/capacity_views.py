@@ -11,7 +11,7 @@ from msgspec import Meta, Struct
 from controlplane.services.schemas.requests import VmOrder
 from controlplane.services.schemas.summary_views import LargestVmView, RoomView
 from controlplane.services.schemas.views import RoomMovesView
-from shared.names import Name
+from shared.text.names import Name
 
 
 class StrandedVmView(Struct, frozen=True, kw_only=True):

@@ -9,8 +9,8 @@ from msgspec import Struct
 from controlplane.services.revisions import epoch_of, object_revision
 from controlplane.services.schemas.record_views import view_from
 from controlplane.state import ClusterState, Versioned
-from shared.images import Image, ImageFormat, ImageState
 from shared.model import Problem
+from shared.records.images import Image, ImageFormat, ImageState
 
 
 class ImageView(Struct, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from controlplane.services.context import Permission
-from shared.names import Name, Reference
+from shared.text.names import Name, Reference
 
 # One character has up to four bytes; the service counts bytes.
 Password = Annotated[str, Meta(max_length=128)]

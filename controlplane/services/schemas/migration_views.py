@@ -7,7 +7,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from controlplane.telemetry.progress import Progress
-from shared.migration import MigrationFigures
+from shared.journals.migration import MigrationFigures
 from shared.model import OperationState, OperationStep, Problem
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from shared.free_vms import is_proven_stopped, tie_to_node
+from shared.derived.unpinned_vms import is_proven_stopped, tie_to_node
+from shared.derived.vm_properties import PLACED, condition
 from shared.model import Node, NodeState, Power, Vm
-from shared.vm_properties import PLACED, condition
 
 
 def node_loss(vm: Vm, node: Node | None) -> str:

@@ -7,16 +7,16 @@ from datetime import datetime
 from msgspec import Struct
 
 from controlplane.telemetry.progress import Progress as Progress
-from shared.admission import Issued
-from shared.fencing import Hold
-from shared.inventory import Inventory
+from shared.journals.fencing import Hold
 from shared.model import (
     NodeState,
 )
-from shared.names import Labels
-from shared.node_faults import NodeFault
-from shared.node_power import NodeOff, PowerFault
-from shared.taints import Taint
+from shared.parts.inventory import Inventory
+from shared.parts.node_faults import NodeFault
+from shared.parts.node_power import NodeOff, PowerFault
+from shared.parts.taints import Taint
+from shared.records.admission import Issued
+from shared.text.names import Labels
 
 
 class Allocated(Struct, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from shared.identity import Role
+from shared.records.identity import Role
 
 ONE_LINE = r"^[^\x00-\x1f\x7f]*$"
 Text = Annotated[str, Meta(min_length=1, max_length=255, pattern=ONE_LINE)]

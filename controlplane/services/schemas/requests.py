@@ -17,14 +17,14 @@ from controlplane.record_kinds import RESOURCES
 from controlplane.services.pages import LIMIT_DEFAULT, LIMIT_MAX, CursorText, Limit, RowLimit
 from controlplane.services.schemas.image_views import ImageView
 from controlplane.services.schemas.views import VmView
-from shared.admission import GENERATIONS_SHOWN_MAX, REQUEST_BYTES_MAX, Renewal
-from shared.flavors import Flavor
 from shared.model import OperationState, VmPhase, VmSpec
-from shared.names import Labels, Name, OneLine, Reference
-from shared.spec_parts import DiskGib
-from shared.spec_patch import LabelChanges, SpecParts
-from shared.templates import Template
-from shared.units import KIB, MIB
+from shared.parts.spec_parts import DiskGib
+from shared.records.admission import GENERATIONS_SHOWN_MAX, REQUEST_BYTES_MAX, Renewal
+from shared.records.flavors import Flavor
+from shared.records.spec_patch import LabelChanges, SpecParts
+from shared.records.templates import Template
+from shared.text.names import Labels, Name, OneLine, Reference
+from shared.text.units import KIB, MIB
 
 # Proxies cut idle requests after a minute; a client that wants to wait longer asks again.
 WAIT_MAX_S = 60

@@ -12,14 +12,8 @@ from controlplane.services.schemas.node_loss import node_loss
 from controlplane.services.schemas.node_views import Allocated
 from controlplane.services.schemas.views import ReasonView
 from controlplane.state import Versioned
-from shared.inventory import PoolFacts
-from shared.model import Node, NodeState, Power, Vm, VmPhase
-from shared.names import Labels
-from shared.node_faults import NodeFault
-from shared.node_power import NodeLoss
-from shared.states import vm_phase
-from shared.taints import Taint
-from shared.vm_properties import (
+from shared.derived.states import vm_phase
+from shared.derived.vm_properties import (
     LOCATED,
     ON_ITS_NODE,
     PLACED,
@@ -28,6 +22,12 @@ from shared.vm_properties import (
     is_watched,
     migration_of,
 )
+from shared.model import Node, NodeState, Power, Vm, VmPhase
+from shared.parts.inventory import PoolFacts
+from shared.parts.node_faults import NodeFault
+from shared.parts.node_power import NodeLoss
+from shared.parts.taints import Taint
+from shared.text.names import Labels
 
 # While one of these is false, the VM is not as its user wants it. A domain that others have changed
 # (``AsRecorded``) runs all the same.

@@ -20,11 +20,11 @@ from controlplane.state import Versioned
 from controlplane.store.port import Room
 from controlplane.telemetry.progress import Progress as Progress
 from controlplane.telemetry.progress import ProgressFrame
-from shared.adoption import Adoption
-from shared.attachments import Port, bare_address
+from shared.derived.states import OPERATION_ENDS, vm_phase
+from shared.derived.vm_properties import addresses_of, attempt_generation, cleanups_of, migration_of
 from shared.errors import FieldError
-from shared.failed_starts import FailedStarts
-from shared.history_entries import Event
+from shared.journals.kinds import Journal
+from shared.journals.standby_starts import SalvagedOn, StandbyStart
 from shared.model import (
     Condition,
     Node,
@@ -37,14 +37,14 @@ from shared.model import (
     VmPhase,
     VmSpec,
 )
-from shared.names import Labels
-from shared.next_size import NextSize
-from shared.ovn import OvnService
-from shared.placement_policies import PlacementPolicy
-from shared.saga_journals import Journal
-from shared.standby_starts import SalvagedOn, StandbyStart
-from shared.states import OPERATION_ENDS, vm_phase
-from shared.vm_properties import addresses_of, attempt_generation, cleanups_of, migration_of
+from shared.parts.adoption import Adoption
+from shared.parts.attachments import Port, bare_address
+from shared.parts.failed_starts import FailedStarts
+from shared.parts.next_size import NextSize
+from shared.parts.ovn import OvnService
+from shared.parts.placement_policies import PlacementPolicy
+from shared.records.history_entries import Event
+from shared.text.names import Labels
 
 
 class NicStatusView(Struct, frozen=True, kw_only=True):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from controlplane.encryption import available
 from controlplane.services.context import Context, Principal
 from controlplane.services.schemas.requests import CloudInit, NewVm
-from shared.cloud_init import SealedSeed, Seed, SshKey, owner_of
-from shared.codec import pack
+from shared.records.cloud_init import SealedSeed, Seed, SshKey, owner_of
+from shared.runtime.codec import pack
 
 
 def sealed_seed(context: Context, principal: Principal, new: NewVm) -> SealedSeed | None:

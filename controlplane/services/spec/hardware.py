@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shared.errors import FieldError
-from shared.hardware import DiskBus, NicModel
 from shared.model import VmSpec
-from shared.spec_parts import Firmware
+from shared.parts.hardware import DiskBus, NicModel
+from shared.parts.spec_parts import Firmware
 
 # Debian's build of the firmware has no drivers for these.
 UNSEEN_BY_UEFI = (DiskBus.PVSCSI, DiskBus.LSI_SAS)

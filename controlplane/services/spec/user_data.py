@@ -20,10 +20,10 @@ import yaml
 from msgspec.structs import replace
 
 from controlplane.services.schemas.requests import USER_DATA_MAX, CloudInit
-from controlplane.services.spec.yaml_faults import LOADER, YamlFault, check_yaml
-from shared.documents import FENCE
+from controlplane.services.spec.yaml_errors import LOADER, YamlFault, check_yaml
 from shared.errors import FieldError, TextUnreadable
-from shared.text_files import decode_as_is, unpacked, with_line_feeds, without_marks
+from shared.text.documents import FENCE
+from shared.text.text_files import decode_as_is, unpacked, with_line_feeds, without_marks
 
 _CLOUD_CONFIG = "#cloud-config"
 # First lines that are followed by YAML, and the YAML's kind; longer ones first. The last is read by

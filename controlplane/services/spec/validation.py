@@ -14,7 +14,7 @@ from controlplane.commands.resources.ovn_networks import NO_NODE_HAS_OVN
 from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.upgrade import IMAGES_LEVEL, check_spec, require_level
 from controlplane.commands.vm.cpu import node_cpus, unknown_model
-from controlplane.commands.vm.placement_faults import placement_faults
+from controlplane.commands.vm.placement_errors import placement_faults
 from controlplane.commands.vm.vm_allocation import parts_of, unknown_network
 from controlplane.commands.vm.vm_patch import partial_hugepages, too_many_labels, uneven_sockets
 from controlplane.services.schemas.requests import CloudInit, NewVm
@@ -22,11 +22,11 @@ from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.user_data import cloud_init_faults
 from controlplane.state import ClusterState
 from shared.errors import FieldError, ValidationFailed
-from shared.ids import looks_like_id
-from shared.mac_addresses import mac_fault
 from shared.model import Power, VmSpec
-from shared.networks import Network
-from shared.spec_parts import DEVICE, MEMORY_MIB_MIN, Firmware
+from shared.parts.spec_parts import DEVICE, MEMORY_MIB_MIN, Firmware
+from shared.records.networks import Network
+from shared.runtime.ids import looks_like_id
+from shared.text.mac_addresses import mac_fault
 
 
 class _Offered(Struct, frozen=True):

@@ -14,9 +14,9 @@ from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.context import Context, Principal
 from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.validation import name_faults
+from shared.derived.states import vm_phase
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Vm, VmPhase
-from shared.states import vm_phase
 
 
 def check_change(context: Context, principal: Principal, vm: Vm, patch: VmPatch) -> None:

@@ -8,15 +8,15 @@ from msgspec.structs import replace
 
 from controlplane.commands.shared_objects import usable
 from controlplane.state import ClusterState
-from shared.attachments import bare_address
-from shared.cloud_init import SshKey
+from shared.derived.vm_properties import ports_of
 from shared.errors import FieldError
-from shared.flavors import Flavor
-from shared.images import Image
 from shared.model import Power, Vm, VmSpec
-from shared.networks import Network
-from shared.spec_parts import Cdrom
-from shared.vm_properties import ports_of
+from shared.parts.attachments import bare_address
+from shared.parts.spec_parts import Cdrom
+from shared.records.cloud_init import SshKey
+from shared.records.flavors import Flavor
+from shared.records.images import Image
+from shared.records.networks import Network
 
 # These faults cannot be corrected in a request: the disks are there.
 NO_FAULTS = frozenset({"nothing_to_boot"})

@@ -21,12 +21,12 @@ from controlplane.services.spec.user_data import as_guest_reads
 from controlplane.services.spec.validation import new_vm_faults, part_faults
 from controlplane.state import ClusterState
 from shared.errors import FieldError, ValidationFailed
-from shared.flavors import Flavor
 from shared.model import DiskSpec, Record, VmSpec
-from shared.names import Labels
-from shared.spec_parts import NewDisk
-from shared.spec_patch import SpecParts, merged
-from shared.templates import Template
+from shared.parts.spec_parts import NewDisk
+from shared.records.flavors import Flavor
+from shared.records.spec_patch import SpecParts, merged
+from shared.records.templates import Template
+from shared.text.names import Labels
 
 R = TypeVar("R", bound=Record)
 FindFaults = Callable[[ClusterState, str, NewVm], tuple[FieldError, ...]]

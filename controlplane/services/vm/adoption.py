@@ -16,15 +16,15 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import AdoptOrder
 from controlplane.services.schemas.views import OperationView, PlanView
 from controlplane.services.scope import authorize, find_node, find_vm, needs, shown
-from shared.adoption_ties import data_ties
-from shared.codec import unpack
+from shared.derived.adoption_ties import data_ties
+from shared.derived.standby_rules import kept_copies
 from shared.errors import NotFound
-from shared.foreign_domains import ForeignDomain, ForeignDomains
+from shared.messages.foreign_domains import ForeignDomain, ForeignDomains
+from shared.messages.protocol import Query, QueryKind
 from shared.model import ObservedPower, Vm, VmSpec
-from shared.networks import Network
-from shared.protocol import Query, QueryKind
-from shared.standby_rules import kept_copies
-from shared.standbys import Standby
+from shared.records.networks import Network
+from shared.records.standbys import Standby
+from shared.runtime.codec import unpack
 
 
 class ForeignDomainView(Struct, frozen=True, kw_only=True):

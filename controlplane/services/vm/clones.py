@@ -36,11 +36,11 @@ from controlplane.services.spec.vm_copies import (
     kept_flavor,
     without_deleted_references,
 )
-from shared.cloud_init import SealedSeed
+from shared.derived.unpinned_vms import is_at_rest
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
-from shared.free_vms import is_at_rest
 from shared.model import Vm
-from shared.names import Name, Reference
+from shared.records.cloud_init import SealedSeed
+from shared.text.names import Name, Reference
 
 _SAME_WITH_CLOUD_INIT = (
     "cloud-init gives the clone its own host name, SSH host keys and addresses at its first start, "

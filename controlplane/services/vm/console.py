@@ -11,8 +11,8 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.schemas.requests import ConsoleQuery
 from controlplane.services.scope import find_vm, needs
 from shared.errors import NovacronError, StateConflict
+from shared.messages.protocol import Query, QueryKind
 from shared.model import Vm
-from shared.protocol import Query, QueryKind
 
 
 @needs(Permission.VMS_READ)

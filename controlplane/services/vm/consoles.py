@@ -21,13 +21,13 @@ from controlplane.services.public_urls import AskedName, url_for_client
 from controlplane.services.schemas.guest_views import ConsoleTicketView
 from controlplane.services.schemas.requests import NewConsole
 from controlplane.services.scope import find_vm, needs
-from shared.consoles import ConsoleClose, ConsoleKind, ConsolePass
+from shared.derived.states import RUNNING_POWERS, check_managed
+from shared.derived.vm_properties import is_moving
 from shared.errors import NodeUnreachable, PayloadTooLarge, StateConflict
+from shared.messages.consoles import ConsoleClose, ConsoleKind, ConsolePass
 from shared.model import Vm
-from shared.states import RUNNING_POWERS, check_managed
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.units import MIB
-from shared.vm_properties import is_moving
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.text.units import MIB
 
 # The PNG of a 4K screen full of noise has 24 MiB.
 PICTURE_BYTES_MAX = 32 * MIB

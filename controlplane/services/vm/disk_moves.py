@@ -26,15 +26,15 @@ from controlplane.services.schemas.views import (
     ReasonView,
 )
 from controlplane.services.scope import find_vm, needs
-from shared.attachments import PoolFile
-from shared.codec import pack, unpack
-from shared.disk_move_queries import AskFileSizes
+from shared.derived.vm_properties import files_with_snapshots
 from shared.errors import FieldError, MoveRefused, NovacronError
+from shared.messages.disk_move_queries import AskFileSizes
+from shared.messages.protocol import Query, QueryKind
 from shared.model import DiskSpec, Node, Vm
-from shared.names import Name
-from shared.protocol import Query, QueryKind
-from shared.units import GIB, MIB
-from shared.vm_properties import files_with_snapshots
+from shared.parts.attachments import PoolFile
+from shared.runtime.codec import pack, unpack
+from shared.text.names import Name
+from shared.text.units import GIB, MIB
 
 # For plans: what a hard disk, or a link of 1 Gbit/s, keeps up.
 ASSUMED_MIB_PER_S = 100

@@ -16,7 +16,7 @@ from controlplane.commands.vm.disks import (
     TakeSnapshot,
     snapshot_of,
 )
-from controlplane.scheduler.held_room import held_room
+from controlplane.scheduler.reserved_capacity import held_room
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.operation_starts import start_operation
@@ -29,9 +29,9 @@ from controlplane.services.schemas.requests import (
 )
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs
-from shared.attachments import VmSnapshot
 from shared.errors import NotFound, StateConflict
 from shared.model import Vm
+from shared.parts.attachments import VmSnapshot
 
 
 class SnapshotView(Struct, frozen=True, kw_only=True):

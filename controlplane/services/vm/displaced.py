@@ -9,7 +9,7 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.schemas.views import VmView
 from controlplane.services.scope import find_node, find_vm, needs
 from controlplane.services.vm.vms import get_vm
-from shared.names import Reference
+from shared.text.names import Reference
 
 
 class LocateOrder(Struct, frozen=True, kw_only=True):

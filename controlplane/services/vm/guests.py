@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.scope import find_vm, needs
-from shared.codec import unpack
+from shared.derived.states import RUNNING_POWERS, check_managed
 from shared.errors import GuestSilent, StateConflict
-from shared.guests import GuestAnswer, GuestFacts
-from shared.protocol import Query, QueryKind
-from shared.states import RUNNING_POWERS, check_managed
+from shared.messages.protocol import Query, QueryKind
+from shared.parts.guests import GuestAnswer, GuestFacts
+from shared.runtime.codec import unpack
 
 
 @needs(Permission.VMS_READ)

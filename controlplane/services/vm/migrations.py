@@ -38,13 +38,13 @@ from controlplane.services.schemas.views import (
 from controlplane.services.scope import authorize, find_node, find_vm, needs, shown
 from controlplane.services.vm.companions import with_companions
 from controlplane.state import ClusterState
+from shared.derived.standby_rules import copy_nodes
+from shared.derived.unpinned_vms import is_at_rest, local_disks
+from shared.derived.vm_properties import may_have_run
 from shared.errors import FieldError, NotFound, NovacronError
-from shared.free_vms import is_at_rest, local_disks
-from shared.migration import MigrationJournal
+from shared.journals.migration import MigrationJournal
 from shared.model import Node, Vm
-from shared.standby_rules import copy_nodes
-from shared.units import GIB
-from shared.vm_properties import may_have_run
+from shared.text.units import GIB
 
 
 @needs(Permission.VMS_WRITE)

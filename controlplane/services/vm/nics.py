@@ -16,11 +16,11 @@ from controlplane.services.schemas.views import VmView
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import network_faults
 from controlplane.services.vm import vms
-from shared.attachments import Port
+from shared.derived.unpinned_vms import tie_to_node
+from shared.derived.vm_properties import ports_of
 from shared.errors import FieldError, ValidationFailed
-from shared.free_vms import tie_to_node
 from shared.model import NicSpec, Node, Vm
-from shared.vm_properties import ports_of
+from shared.parts.attachments import Port
 
 
 class NicView(Struct, frozen=True, kw_only=True):

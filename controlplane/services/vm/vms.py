@@ -27,12 +27,12 @@ from controlplane.services.selection import carries
 from controlplane.services.spec.cloud_init import sealed_seed
 from controlplane.services.spec.validation import check_new_vm
 from controlplane.services.spec.vm_changes import check_change
-from controlplane.services.vm.kept_views import row_of, view_of
+from controlplane.services.vm.view_cache import row_of, view_of
 from controlplane.state import ClusterState, RecordsAt, Versioned
+from shared.derived.states import VmAction, vm_phase
+from shared.derived.vm_properties import is_deleted
 from shared.errors import DeletedSince
 from shared.model import Vm
-from shared.states import VmAction, vm_phase
-from shared.vm_properties import is_deleted
 
 # Records read before other tasks run: about 3 ms.
 SCAN_STEP = 2000

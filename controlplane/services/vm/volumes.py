@@ -23,11 +23,11 @@ from controlplane.services.spec.validation import name_faults, pool_faults
 from controlplane.services.vm.disks import check_room
 from controlplane.state import ClusterState, Versioned
 from shared.errors import StateConflict, ValidationFailed
+from shared.journals.standby_starts import Salvage
 from shared.model import Node, Vm
-from shared.names import Name, Reference
-from shared.spec_parts import DiskGib
-from shared.standby_starts import Salvage
-from shared.volumes import Volume
+from shared.parts.spec_parts import DiskGib
+from shared.records.volumes import Volume
+from shared.text.names import Name, Reference
 
 
 class NewVolume(Struct, frozen=True, kw_only=True):

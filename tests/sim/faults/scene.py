@@ -10,7 +10,7 @@ import random
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any
 
-from shared.vm_properties import nodes_of
+from shared.derived.vm_properties import nodes_of
 from tests.sim.cluster import SimCluster
 from tests.sim.etcd import Member
 from tests.sim.network import Link

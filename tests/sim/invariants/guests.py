@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from agent.hypervisor.standbys import CAPTURE_PREFIX
+from shared.derived.vm_properties import all_files, may_have_disks, names_volume, switches_pool
 from shared.model import Vm
-from shared.vm_properties import all_files, may_have_disks, names_volume, switches_pool
 from tests.sim.replay import (
     Committed,
     Ended,

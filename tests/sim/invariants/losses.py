@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
-from shared.fencing import FenceJournal
-from shared.history_entries import Event
+from shared.journals.fencing import FenceJournal
 from shared.model import Node, NodeState, Operation, Vm
-from shared.node_power import NodeLossSettings, ended_boot
+from shared.parts.node_power import NodeLossSettings, ended_boot
+from shared.records.history_entries import Event
 from tests.sim.replay import Committed, Replay, SimEvent
 
 WAS_NOT_OFF = "node.was_not_off"

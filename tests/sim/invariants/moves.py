@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shared.migration import MigrationClaim, MigrationStage
+from shared.journals.migration import MigrationClaim, MigrationStage
 from shared.model import AttemptState, Vm
-from shared.node_power import ended_boot
+from shared.parts.node_power import ended_boot
 from tests.sim.replay import Committed, Ended, Replay, SetOut, SimEvent, WrongArrival
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shared.history_entries import AuditRecord
 from shared.model import AttemptState, Power, Vm
+from shared.records.history_entries import AuditRecord
 from tests.sim.replay import Committed, Replay, SimEvent, attempt_is_open
 
 

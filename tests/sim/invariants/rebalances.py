@@ -9,12 +9,12 @@ from msgspec import Struct
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.commands.vm.migrations import MIGRATE, MigrationLimits
-from shared.migration import DrainJournal, MigrationClaim, MigrationJournal, MigrationStage
+from shared.derived.vm_properties import condition, keeps_reservation
+from shared.journals.migration import DrainJournal, MigrationClaim, MigrationJournal, MigrationStage
+from shared.journals.rebalancing import REBALANCE, TOO_BUSY, RebalanceJournal
 from shared.model import Cluster, NodeState, Operation, OperationState, Power, Record, Vm
-from shared.rebalance_settings import RebalanceSettings
-from shared.rebalancing import REBALANCE, TOO_BUSY, RebalanceJournal
-from shared.virtualization import KVM
-from shared.vm_properties import condition, keeps_reservation
+from shared.parts.rebalance_settings import RebalanceSettings
+from shared.parts.virtualization import KVM
 from tests.sim.invariants.records import overrun
 from tests.sim.replay import Committed, Replay, SimEvent, attempt_is_open
 

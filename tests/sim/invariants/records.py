@@ -10,12 +10,12 @@ from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.operations import CREATE, DELETE
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib
-from shared.backup_work import RestoreJournal
-from shared.backups import BackupSeries
-from shared.history_entries import AuditRecord, FinishedOperation
-from shared.idempotency import IdempotencyRecord
-from shared.identity import Session
+from shared.journals.backups import RestoreJournal
 from shared.model import Node, Operation, Vm
+from shared.records.backups import BackupSeries
+from shared.records.history_entries import AuditRecord, FinishedOperation
+from shared.records.idempotency import IdempotencyRecord
+from shared.records.identity import Session
 from tests.sim.replay import (
     Acknowledged,
     Committed,

@@ -11,11 +11,7 @@ from msgspec import Struct
 from controlplane.commands.node.fencing import FENCE
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.state import ClusterState
-from shared.migration import DrainJournal
-from shared.model import Node, NodeState, Operation, Power, Vm
-from shared.node_power import ended_boot
-from shared.standbys import copy_file
-from shared.vm_properties import (
+from shared.derived.vm_properties import (
     LOCATED,
     PLACED,
     all_files,
@@ -27,6 +23,10 @@ from shared.vm_properties import (
     own_files,
     switches_pool,
 )
+from shared.journals.migration import DrainJournal
+from shared.model import Node, NodeState, Operation, Power, Vm
+from shared.parts.node_power import ended_boot
+from shared.records.standbys import copy_file
 from tests.sim.replay import Replay, attempt_is_open
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from shared.cluster_settings import SignOnSettings
-from shared.identity import LoginLink, ServiceAccount, Session, User
 from shared.model import Cluster, Record
-from shared.sign_on import Guesses, IdentityProvider, LogOut
+from shared.parts.cluster_settings import SignOnSettings
+from shared.records.identity import LoginLink, ServiceAccount, Session, User
+from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 from tests.sign_on.own_provider import LOCKED_AFTER
 from tests.sim.invariants.teams import REFUSED_AFTER_S
 from tests.sim.replay import Committed, Replay, SimEvent

@@ -11,8 +11,8 @@ from agent.session.session import Session
 from agent.simulated.storage import SimulatedStorage
 from agent.vm import reconciler as agent_reconciler
 from agent.vm.next_action import Action, next_action
-from shared.attachments import PoolFile
-from shared.protocol import Desired, Intent
+from shared.messages.protocol import Desired, Intent
+from shared.parts.attachments import PoolFile
 
 
 def fence_forgets_generations() -> AbstractContextManager[Any]:

@@ -9,9 +9,9 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from controlplane.sagas import clone
-from controlplane.sagas.file_work import copy_files
-from shared.file_orders import FileWork
-from shared.vault import Stage
+from controlplane.sagas.file_jobs import copy_files
+from shared.messages.file_orders import FileWork
+from shared.messages.vault import Stage
 
 
 def begun_copies_are_whole() -> AbstractContextManager[Any]:

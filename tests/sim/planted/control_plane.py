@@ -28,13 +28,13 @@ from controlplane.store.etcd_pool import EtcdStore
 from controlplane.store.etcd_rpc import Txn, TxnDone
 from controlplane.store.informer import Informer
 from controlplane.store.port import CommitGuard, Committed, NotCommitted, WatchBatch, Write
-from shared.audit import ChainEnd
+from shared.derived.vm_properties import attempt_generation
 from shared.errors import OutcomeUnknown
-from shared.idempotency import IdempotencyRecord
-from shared.ids import IdSource
 from shared.model import AttemptState, NodeState, Vm
-from shared.node_power import ended_boot
-from shared.vm_properties import attempt_generation
+from shared.parts.audit import ChainEnd
+from shared.parts.node_power import ended_boot
+from shared.records.idempotency import IdempotencyRecord
+from shared.runtime.ids import IdSource
 
 # So many ids of a kind are given out before they begin anew.
 IDS_IN_ALL = 12

@@ -10,29 +10,29 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
-from controlplane.commands.vm import free_vms
-from controlplane.reconcilers.placement import free_vms as search
-from shared.free_vms import is_at_rest
+from controlplane.commands.vm import unpinned_vms
+from controlplane.reconcilers.placement import unpinned_vms as search
+from shared.derived.unpinned_vms import is_at_rest
 from shared.model import Node, Vm, VmStatus
 
 
 def old_node_is_not_awaited() -> AbstractContextManager[Any]:
     """A VM starts elsewhere although its old node still has its domain."""
-    left_node = free_vms.left_node
+    left_node = unpinned_vms.left_node
 
     def hasty(transaction: Transaction, vm: Vm, node: Node, new_node: str | None) -> VmStatus:
         status = left_node(transaction, vm, node, new_node)
         *others, left = status.leftovers
         return replace(status, leftovers=(*others, replace(left, empty=True)))
 
-    return patch.object(free_vms, "left_node", hasty)
+    return patch.object(unpinned_vms, "left_node", hasty)
 
 
 @contextmanager
 def refused_starts_are_ends() -> Iterator[None]:
     """A VM whose start was refused or not answered leaves a silent node as a stopped one does."""
     with (
-        patch.object(free_vms, "is_proven_stopped", is_at_rest),
+        patch.object(unpinned_vms, "is_proven_stopped", is_at_rest),
         patch.object(search, "is_proven_stopped", is_at_rest),
     ):
         yield

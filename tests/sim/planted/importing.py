@@ -17,8 +17,8 @@ from controlplane.features.imports.commands.starts import handover_of
 from controlplane.features.imports.sagas import rollback
 from controlplane.features.imports.sagas.source_jobs import Visit
 from shared.errors import Unavailable
+from shared.messages.source_vms import OldGuest, OldPower
 from shared.model import Vm
-from shared.source_vms import OldGuest, OldPower
 
 
 @contextlib.contextmanager

@@ -9,8 +9,8 @@ from unittest.mock import patch
 from controlplane.commands import transaction
 from controlplane.commands.holdings import Changed, NoteOrder, note_of
 from controlplane.features.ledger.reconcilers import CloseDays
-from shared.ledger import Note
 from shared.model import Vm
+from shared.records.ledger import Note
 
 
 def change_has_no_entry() -> AbstractContextManager[Any]:

@@ -15,9 +15,9 @@ from controlplane.sagas import migrate, migration_outcome
 from controlplane.sagas.context import StepContext
 from controlplane.sessions import agent_sessions
 from controlplane.sessions.desired import desired_of
-from shared.migration import EndState, MigrationClaim, MigrationStage
+from shared.journals.migration import EndState, MigrationClaim, MigrationStage
+from shared.messages.protocol import Desired, Intent, MigrationReport, MigrationRole
 from shared.model import Node, Operation, Term, Vm
-from shared.protocol import Desired, Intent, MigrationReport, MigrationRole
 from tests.sim.agent_ports import ProcessHypervisor
 
 _E = EndState

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 from agent.hypervisor.port import Caution
 from agent.storage.disk_moves import DiskMoves
-from shared.protocol import Desired
+from shared.messages.protocol import Desired
 
 
 def old_file_is_deleted_too_early() -> AbstractContextManager[Any]:

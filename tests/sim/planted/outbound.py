@@ -9,7 +9,7 @@ from unittest.mock import patch
 from controlplane.features.webhooks.reconcilers.window import Window
 from controlplane.features.webhooks.services import selection
 from controlplane.store.history_filter import Owners
-from shared.history_entries import Event
+from shared.records.history_entries import Event
 
 
 def tenants_get_events_of_others() -> AbstractContextManager[Any]:

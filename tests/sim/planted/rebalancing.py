@@ -10,9 +10,9 @@ from controlplane.features.rebalance.sagas.order import EarlierMoves
 from controlplane.reconcilers.placement import capacity
 from controlplane.scheduler import snapshot
 from controlplane.scheduler.request import Load
-from controlplane.services import kept_snapshot
+from controlplane.services import snapshot_cache
+from shared.journals.rebalancing import MoveState, PlannedMove
 from shared.model import Vm
-from shared.rebalancing import MoveState, PlannedMove
 
 
 @contextmanager
@@ -41,7 +41,7 @@ def next_move_takes_room_too_early() -> Iterator[None]:
 def freed_room_is_for_anybody() -> Iterator[None]:
     """The room that a run makes for a large VM is not held for it."""
     with (
-        patch.object(kept_snapshot, "held_room", lambda *_: None),
+        patch.object(snapshot_cache, "held_room", lambda *_: None),
         patch.object(capacity, "held_room", lambda *_: None),
     ):
         yield

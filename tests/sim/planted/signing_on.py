@@ -17,8 +17,8 @@ from controlplane.features.sign_on.commands import people, providers
 from controlplane.features.sign_on.services import directories
 from controlplane.record_kinds import IDENTITY
 from controlplane.services.identity import logins
-from shared.identity import Session
-from shared.sign_on import IdentityProvider
+from shared.records.identity import Session
+from shared.records.sign_on import IdentityProvider
 
 
 def rules_are_remembered() -> AbstractContextManager[Any]:

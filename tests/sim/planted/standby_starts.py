@@ -14,8 +14,8 @@ from controlplane.features.standbys.commands import starts
 from controlplane.features.standbys.reconcilers import transfer
 from controlplane.features.standbys.sagas import start
 from controlplane.features.standbys.services import copies
-from shared.standby_orders import ReceiveCopy, StandbyWork
-from shared.vault import Stage
+from shared.messages.standby_orders import ReceiveCopy, StandbyWork
+from shared.messages.vault import Stage
 
 
 def half_a_copy_counts() -> AbstractContextManager[Any]:

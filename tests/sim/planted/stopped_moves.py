@@ -7,8 +7,8 @@ from typing import Any
 from unittest.mock import patch
 
 from agent.files.fetcher import FileFetcher
-from agent.files.resting import RestingVms
-from shared.file_orders import InspectFiles, RestingFiles
+from agent.files.stopped_vms import RestingVms
+from shared.messages.file_orders import InspectFiles, RestingFiles
 
 
 def copies_are_not_flushed() -> AbstractContextManager[Any]:

@@ -11,8 +11,8 @@ from controlplane.commands import preconditions
 from controlplane.record_kinds import IDENTITY
 from controlplane.state import ClusterState
 from controlplane.store.freshness import Freshness
-from shared.identity import User
 from shared.model import Record
+from shared.records.identity import User
 
 
 def quotas_are_ignored() -> AbstractContextManager[Any]:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
-from shared.alerts import GIVEN_UP, Alert, AlertRoute
+from shared.records.alerts import GIVEN_UP, Alert, AlertRoute
 
 
 class NoteDelivery(Struct, frozen=True, kw_only=True):

@@ -7,9 +7,9 @@ from msgspec import Struct
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
-from shared.alerts import ROUTES_MAX, AlertRoute
 from shared.errors import StateConflict
-from shared.webhooks import Form
+from shared.records.alerts import ROUTES_MAX, AlertRoute
+from shared.records.webhooks import Form
 
 
 class CreateAlertRoute(Struct, frozen=True, kw_only=True, tag="create_alert_route"):

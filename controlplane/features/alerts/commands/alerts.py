@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from controlplane.commands.object_names import Records
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
-from shared.alerts import GIVEN_UP, Alert, AlertRoute
+from shared.records.alerts import GIVEN_UP, Alert, AlertRoute
 
 # Each is a write with its event; a transaction has room for 128 writes, with others' commands.
 ALERTS_AT_ONCE = 50

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
-from shared.alerts import SILENCES_MAX, Silence
 from shared.errors import StateConflict
+from shared.records.alerts import SILENCES_MAX, Silence
 
 # Leaves room for a number within the 63 characters of a name.
 _STEM_MAX = 58

@@ -25,8 +25,8 @@ from controlplane.features.alerts.notifications import Notice
 from controlplane.features.alerts.rules import RULE_BY_NAME, Reduction
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
-from shared.alerts import GIVEN_UP, Alert, AlertRoute, Silence, known_labels
-from shared.clock import Clock
+from shared.records.alerts import GIVEN_UP, Alert, AlertRoute, Silence, known_labels
+from shared.runtime.clock import Clock
 
 # Each is a write; a transaction has room for 128 of them, with others' commands.
 ALERTS_AT_ONCE = 50

@@ -19,7 +19,7 @@ from controlplane.features.alerts.commands.silences import ForgetSilences
 from controlplane.features.alerts.due import LeaderTimes, alerts_due
 from controlplane.features.alerts.watch import AlertWatch, FaultState
 from controlplane.reconcilers.term_parts import TermParts
-from shared.alerts import Alert, Silence
+from shared.records.alerts import Alert, Silence
 
 T = TypeVar("T")
 

@@ -18,8 +18,8 @@ from controlplane.features.alerts.notifications import Notice
 from controlplane.features.alerts.reconcilers.alert_sending import present_silences
 from controlplane.features.alerts.rules import RULE_BY_NAME, Subject
 from controlplane.state import ClusterState
-from shared.alerts import Alert, AlertRoute, is_matched
-from shared.clock import Clock
+from shared.records.alerts import Alert, AlertRoute, is_matched
+from shared.runtime.clock import Clock
 
 # Replicas see that etcd refuses writes within a minute of each other. Of two that see it in two of
 # these periods, each sends a message.

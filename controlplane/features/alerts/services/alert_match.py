@@ -9,9 +9,9 @@ from msgspec import Meta
 
 from controlplane.features.alerts.rules import RULE_BY_NAME, RULES
 from controlplane.state import ClusterState
-from shared.alerts import Severity
 from shared.errors import FieldError
-from shared.names import OneLine
+from shared.records.alerts import Severity
+from shared.text.names import OneLine
 
 # The labels of a rule's objects, its name, and its severity.
 MATCH_MAX = 8

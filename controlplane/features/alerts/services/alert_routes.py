@@ -31,11 +31,11 @@ from controlplane.services.scope import needs
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import Versioned
 from controlplane.tokens import random_bytes
-from shared.alerts import AlertRoute
-from shared.chat_urls import without_chat_path, without_path
 from shared.errors import FieldError, ValidationFailed
-from shared.names import Name
-from shared.webhooks import Form
+from shared.records.alerts import AlertRoute
+from shared.records.webhooks import Form
+from shared.text.chat_urls import without_chat_path, without_path
+from shared.text.names import Name
 
 # More people are reached by a mailing list.
 MAIL_MAX = 16

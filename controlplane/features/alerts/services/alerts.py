@@ -13,8 +13,8 @@ from controlplane.services.pages import cut, records, walk
 from controlplane.services.scope import needs, shown
 from controlplane.services.selection import carries
 from controlplane.state import ClusterState
-from shared.alerts import Alert, Severity, Silence
 from shared.errors import NotFound
+from shared.records.alerts import Alert, Severity, Silence
 
 
 @needs(Permission.CLUSTER_READ)

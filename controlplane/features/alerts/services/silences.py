@@ -15,9 +15,9 @@ from controlplane.services.resources.named_resources import ResourceKind, item_a
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs
 from controlplane.services.spec.validation import name_faults
-from shared.alerts import Silence
 from shared.errors import FieldError, ValidationFailed
-from shared.names import Name, OneLine
+from shared.records.alerts import Silence
+from shared.text.names import Name, OneLine
 
 LIFETIME_MIN_S = 60
 # Longer ones are forgotten, and hide a fault that nobody thinks of any more.

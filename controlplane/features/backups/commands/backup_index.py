@@ -9,10 +9,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
-from shared.backup_work import RestoreJournal, VerifyJournal
-from shared.backups import Backup, BackupFailure, BackupSeries, BackupTarget, Verification
 from shared.errors import NotFound, StateConflict
+from shared.journals.backups import RestoreJournal, VerifyJournal
 from shared.model import Operation, Problem, Vm
+from shared.records.backups import Backup, BackupFailure, BackupSeries, BackupTarget, Verification
 
 
 class Source(Struct, frozen=True, kw_only=True):

@@ -8,9 +8,9 @@ from msgspec.structs import asdict, replace
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
-from shared.backups import PLANS_MAX, BackupPlan, BackupTarget, Count
 from shared.errors import NotFound, StateConflict
-from shared.schedules import TimesOfDay, TimeZone, Weekdays, WindowMin
+from shared.parts.schedules import TimesOfDay, TimeZone, Weekdays, WindowMin
+from shared.records.backups import PLANS_MAX, BackupPlan, BackupTarget, Count
 
 
 class SchedulePatch(Struct, frozen=True, kw_only=True):

@@ -11,7 +11,10 @@ from msgspec.structs import replace
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
-from shared.backups import (
+from shared.errors import InUse, NameTaken, StateConflict
+from shared.messages.vault import FoundSeries
+from shared.model import DEFAULT_TENANT, Vm
+from shared.records.backups import (
     BACKUPS_MAX,
     TARGETS_MAX,
     Backup,
@@ -21,11 +24,8 @@ from shared.backups import (
     Vault,
     series_id,
 )
-from shared.errors import InUse, NameTaken, StateConflict
-from shared.identity import Tenant
-from shared.imports import ImportSource
-from shared.model import DEFAULT_TENANT, Vm
-from shared.vault import FoundSeries
+from shared.records.identity import Tenant
+from shared.records.imports import ImportSource
 
 # Of one command: a transaction has room for 128 writes, with others' commands.
 SERIES_DROPPED_AT_ONCE = 50

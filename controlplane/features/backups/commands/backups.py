@@ -19,9 +19,21 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from controlplane.commands.vm.backup_claims import free_vm, reason_to_wait
 from controlplane.features.backups.commands.backup_index import counted_failure
-from shared.backup_orders import BackupWork
-from shared.backup_work import BackupClaim, BackupJournal
-from shared.backups import (
+from shared.derived.vm_properties import (
+    AS_RECORDED,
+    condition,
+    data_elsewhere,
+    is_watched,
+    may_have_run,
+    unknown_node,
+    unrecorded_data,
+)
+from shared.errors import StateConflict
+from shared.journals.backups import BackupClaim, BackupJournal
+from shared.messages.backup_orders import BackupWork
+from shared.model import Operation, OperationState, Power, Vm
+from shared.parts.cluster_settings import BackupSlots
+from shared.records.backups import (
     BACKUPS_MAX,
     Backup,
     BackupFailure,
@@ -30,18 +42,6 @@ from shared.backups import (
     checkpoint_name,
     lack_of,
     series_id,
-)
-from shared.cluster_settings import BackupSlots
-from shared.errors import StateConflict
-from shared.model import Operation, OperationState, Power, Vm
-from shared.vm_properties import (
-    AS_RECORDED,
-    condition,
-    data_elsewhere,
-    is_watched,
-    may_have_run,
-    unknown_node,
-    unrecorded_data,
 )
 
 BACKUP = "vm.backup"

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
-from shared.backups import BackupTarget
+from shared.records.backups import BackupTarget
 
 
 class RecordKeptBackup(Struct, frozen=True, kw_only=True):

@@ -29,13 +29,13 @@ from controlplane.features.backups.commands.restores import (
     open_restore,
     restored_vm,
 )
-from shared.attachments import DiskFiles, VmSnapshot
-from shared.backup_work import BackupClaim, RestoredDisk
+from shared.derived.states import vm_phase
+from shared.derived.vm_properties import files_of, may_have_disks, next_file
 from shared.errors import StateConflict
+from shared.journals.backups import BackupClaim, RestoredDisk
 from shared.model import DisksBefore, DiskSpec, Operation, Vm, VmPhase
-from shared.states import vm_phase
-from shared.vm_properties import files_of, may_have_disks, next_file
-from shared.volumes import Volume
+from shared.parts.attachments import DiskFiles, VmSnapshot
+from shared.records.volumes import Volume
 
 FindVolume = Callable[[str], Volume | None]
 

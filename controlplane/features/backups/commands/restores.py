@@ -27,18 +27,18 @@ from controlplane.commands.vm.disks import (
 from controlplane.commands.vm.lazy_disks import with_own_files
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.features.backups.commands.backup_index import Source, backup_in
-from shared.attachments import PoolFile
-from shared.backup_work import BackupClaim, RestoredDisk, RestoreJournal
-from shared.backups import Backup, BackupSeries, lack_of, series_id
+from shared.derived.vm_properties import first_file
 from shared.errors import NameTaken, StateConflict
+from shared.journals.backups import BackupClaim, RestoredDisk, RestoreJournal
 from shared.model import (
     Operation,
     Power,
     Record,
     Vm,
 )
-from shared.vm_properties import first_file
-from shared.volumes import Volume
+from shared.parts.attachments import PoolFile
+from shared.records.backups import Backup, BackupSeries, lack_of, series_id
+from shared.records.volumes import Volume
 
 R = TypeVar("R", bound=Record)
 

@@ -8,8 +8,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
-from shared.backups import BackupTarget, Vault
-from shared.vault import VaultStatus
+from shared.messages.vault import VaultStatus
+from shared.records.backups import BackupTarget, Vault
 
 # Of the free space: each backup changes it a little, and nobody decides by that.
 FREE_CHANGE = 0.05

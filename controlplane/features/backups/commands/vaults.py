@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
-from shared.admission import JoinToken
-from shared.backups import VAULTS_MAX, BackupTarget, Vault
 from shared.errors import Conflict, Forbidden, InUse, StateConflict, Unauthenticated
+from shared.records.admission import JoinToken
+from shared.records.backups import VAULTS_MAX, BackupTarget, Vault
 
 NEW_TOKEN = "create a new one (novacron backup vault join-token NAME)"
 

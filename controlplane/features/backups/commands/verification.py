@@ -30,9 +30,9 @@ from controlplane.features.backups.commands.backup_index import (
     put_verification,
 )
 from controlplane.features.backups.commands.restores import RestoreAsVm
-from shared.backup_work import VerifyJournal
-from shared.backups import Verification, series_id
+from shared.journals.backups import VerifyJournal
 from shared.model import Operation, OperationState, Vm
+from shared.records.backups import Verification, series_id
 
 VERIFY = "backup.verify"
 # Reads 10 TiB from slow disks, and starts a guest.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from controlplane.features.backups.commands.backup_targets import DropLostSeries, is_lost
 from controlplane.reconcilers.term_parts import TermParts
-from shared.backups import BackupSeries, BackupTarget
+from shared.records.backups import BackupSeries, BackupTarget
 
 
 class DropLostIndexes:

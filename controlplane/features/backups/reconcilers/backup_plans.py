@@ -25,14 +25,14 @@ from controlplane.features.backups.sagas.verify import VERIFYING
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.state import ClusterState
-from controlplane.vaults.coverage import covers, is_bad, is_suspect, newest_good
-from controlplane.vaults.schedule import begins_after, last_due, window
-from shared.backup_work import BackupJournal, VerifyJournal
-from shared.backups import Backup, BackupPlan, BackupSeries, BackupTarget, Vault, series_id
-from shared.cluster_settings import BackupSlots
+from shared.derived.backup_coverage import covers, is_bad, is_suspect, newest_good
+from shared.derived.backup_schedule import begins_after, last_due, window
 from shared.errors import LeadershipLost, NovacronError
-from shared.ids import created_at_of
+from shared.journals.backups import BackupJournal, VerifyJournal
 from shared.model import Operation, Vm
+from shared.parts.cluster_settings import BackupSlots
+from shared.records.backups import Backup, BackupPlan, BackupSeries, BackupTarget, Vault, series_id
+from shared.runtime.ids import created_at_of
 
 log = logging.getLogger("controlplane.reconcilers.backup.backup_plans")
 

@@ -13,10 +13,10 @@ from controlplane.commands.transaction import Author
 from controlplane.features.backups.commands.backup_index import ForgetBackup, Source
 from controlplane.features.backups.retention import surplus
 from controlplane.reconcilers.term_parts import TermParts
-from shared.backup_work import BackupJournal, RestoreJournal, VerifyJournal
-from shared.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.errors import LeadershipLost, NovacronError, Unavailable
-from shared.vault import BackupsDeleted, DeleteBackups
+from shared.journals.backups import BackupJournal, RestoreJournal, VerifyJournal
+from shared.messages.vault import BackupsDeleted, DeleteBackups
+from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 
 log = logging.getLogger("controlplane.reconcilers.backup.backup_retention")
 

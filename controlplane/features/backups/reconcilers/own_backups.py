@@ -18,10 +18,10 @@ from msgspec import Struct
 
 from controlplane.features.backups.commands.own_backups import RecordKeptBackup
 from controlplane.reconcilers.term_parts import TermParts
-from shared.backups import BackupPlan, BackupTarget, Vault
 from shared.errors import NovacronError, PayloadTooLarge, Unavailable
+from shared.messages.vault import CALL_BYTES_MAX, KeepFile
 from shared.model import Cluster
-from shared.vault import CALL_BYTES_MAX, KeepFile
+from shared.records.backups import BackupPlan, BackupTarget, Vault
 
 log = logging.getLogger("controlplane.reconcilers.backup.own_backups")
 

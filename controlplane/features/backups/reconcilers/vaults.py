@@ -7,9 +7,9 @@ import asyncio
 from controlplane.commands.transaction import Author
 from controlplane.features.backups.commands.vault_state import NoteVault, noted
 from controlplane.reconcilers.term_parts import TermParts
-from shared.backups import BackupTarget, Vault
 from shared.errors import NovacronError
-from shared.vault import ReadStatus, VaultStatus
+from shared.messages.vault import ReadStatus, VaultStatus
+from shared.records.backups import BackupTarget, Vault
 
 # A vault that reboots has not failed. Backups find out by themselves.
 SILENT_LOOKS = 4

@@ -33,10 +33,16 @@ from controlplane.sagas.context import (
     StepFailed,
     Writes,
 )
-from controlplane.sagas.vault_work import ask_node, ask_vault, look_again, vault_of
-from shared.backup_orders import BackupOrder, BackupWork, EndSending, SendDisks
-from shared.backup_work import BackupJournal
-from shared.backups import (
+from controlplane.sagas.vault_jobs import ask_node, ask_vault, look_again, vault_of
+from shared.derived.problems import problem, problem_of
+from shared.derived.vm_properties import attempt_generation, disks_change
+from shared.errors import NovacronError
+from shared.journals.backups import BackupJournal
+from shared.messages.backup_orders import BackupOrder, BackupWork, EndSending, SendDisks
+from shared.messages.vault import Accepted, EndWork, SaveDisks, Stage, VaultPlace, WorkState
+from shared.model import AttemptState, Node, Problem, Vm
+from shared.parts.cluster_settings import BackupSlots
+from shared.records.backups import (
     ArchivedVm,
     BackupSeries,
     BackupTarget,
@@ -44,16 +50,10 @@ from shared.backups import (
     checkpoint_name,
     series_id,
 )
-from shared.cluster_settings import BackupSlots
-from shared.codec import to_json
-from shared.errors import NovacronError
-from shared.identity import Tenant
-from shared.model import AttemptState, Node, Problem, Vm
-from shared.problems import problem, problem_of
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.units import GIB
-from shared.vault import Accepted, EndWork, SaveDisks, Stage, VaultPlace, WorkState
-from shared.vm_properties import attempt_generation, disks_change
+from shared.records.identity import Tenant
+from shared.runtime.codec import to_json
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.text.units import GIB
 
 # Parameters.
 

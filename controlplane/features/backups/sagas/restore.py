@@ -41,18 +41,18 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.vault_work import ask_node, ask_vault, look_again, vault_of
+from controlplane.sagas.vault_jobs import ask_node, ask_vault, look_again, vault_of
 from controlplane.scheduler.volume_home import volume_home
-from shared.backup_orders import EndFetching, FetchDisks, FollowDisks
-from shared.backup_work import RestoreJournal
-from shared.backups import BackupTarget
+from shared.derived.problems import problem
+from shared.derived.vm_properties import disks_change, reverts_disks
 from shared.errors import BackupDamaged, NotFound, NovacronError, Unavailable
+from shared.journals.backups import RestoreJournal
+from shared.messages.backup_orders import EndFetching, FetchDisks, FollowDisks
+from shared.messages.vault import Accepted, EndWork, OfferDisks, Stage, VaultPlace, WorkState
 from shared.model import AttemptState, NodeState, Power, Problem, Vm
-from shared.problems import problem
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vault import Accepted, EndWork, OfferDisks, Stage, VaultPlace, WorkState
-from shared.vm_properties import disks_change, reverts_disks
-from shared.volumes import Volume
+from shared.records.backups import BackupTarget
+from shared.records.volumes import Volume
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger("controlplane.sagas.restore")
 

@@ -41,19 +41,12 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.vault_work import ask_vault, look_again, vault_of
-from shared.backup_work import VerifyJournal
-from shared.backups import ArchivedVm, series_id
-from shared.codec import unpack
+from controlplane.sagas.vault_jobs import ask_vault, look_again, vault_of
+from shared.derived.problems import problem
 from shared.errors import BackupDamaged, NovacronError, Unavailable
-from shared.guests import GuestAnswer
-from shared.history_entries import FinishedOperation
-from shared.model import AttemptState, Node, Operation, Problem, Vm, VmSpec
-from shared.problems import problem
-from shared.protocol import Query, QueryKind
-from shared.spec_parts import HaSpec
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vault import (
+from shared.journals.backups import VerifyJournal
+from shared.messages.protocol import Query, QueryKind
+from shared.messages.vault import (
     Accepted,
     EndWork,
     KeepFile,
@@ -63,6 +56,13 @@ from shared.vault import (
     VerifyBackup,
     WorkState,
 )
+from shared.model import AttemptState, Node, Operation, Problem, Vm, VmSpec
+from shared.parts.guests import GuestAnswer
+from shared.parts.spec_parts import HaSpec
+from shared.records.backups import ArchivedVm, series_id
+from shared.records.history_entries import FinishedOperation
+from shared.runtime.codec import unpack
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger("controlplane.sagas.verify")
 

@@ -25,8 +25,8 @@ from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.dry_run import dry_run
 from controlplane.services.resources.named_resources import item_after
 from controlplane.services.scope import needs
-from shared.backups import BackupTarget
-from shared.vault import AdoptTarget, TargetAdopted
+from shared.messages.vault import AdoptTarget, TargetAdopted
+from shared.records.backups import BackupTarget
 
 # The vault opens the repository of each VM, some 5 in a second.
 ADOPT_LIMIT_S = 900.0

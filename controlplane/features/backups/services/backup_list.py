@@ -22,9 +22,8 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
 from controlplane.services.pages import records, walk
 from controlplane.services.scope import find_named, needs, scope_mark, shown
-from shared.backups import Backup, BackupSeries, BackupTarget, Vault
 from shared.errors import NotFound, SourceUnreachable, StateConflict, Unavailable
-from shared.vault import (
+from shared.messages.vault import (
     BackupsDeleted,
     DeleteBackups,
     FileRead,
@@ -32,6 +31,7 @@ from shared.vault import (
     VaultAnswer,
     VaultRequest,
 )
+from shared.records.backups import Backup, BackupSeries, BackupTarget, Vault
 
 A = TypeVar("A", bound=VaultAnswer)
 

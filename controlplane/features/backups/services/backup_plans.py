@@ -28,14 +28,14 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs, shown
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState, Versioned, name_of
-from controlplane.vaults.coverage import covers
-from controlplane.vaults.schedule import next_due
-from shared.backups import BackupPlan, BackupTarget, Keep
+from shared.derived.backup_coverage import covers
+from shared.derived.backup_schedule import next_due
 from shared.errors import FieldError, ValidationFailed
-from shared.identity import Tenant
 from shared.model import Record
-from shared.names import Labels, Name, OneLine, Reference
-from shared.schedules import Schedule, schedule_faults
+from shared.parts.schedules import Schedule, schedule_faults
+from shared.records.backups import BackupPlan, BackupTarget, Keep
+from shared.records.identity import Tenant
+from shared.text.names import Labels, Name, OneLine, Reference
 
 # More places make each backup dearer and none safer.
 PLAN_TARGETS_MAX = 4

@@ -10,10 +10,10 @@ from controlplane.services.operation_starts import start_operation
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs, shown
 from controlplane.state import ClusterState
-from controlplane.vaults.coverage import covers
-from shared.backups import BackupPlan, BackupTarget
+from shared.derived.backup_coverage import covers
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Vm
+from shared.records.backups import BackupPlan, BackupTarget
 
 
 @needs(Permission.VMS_WRITE)

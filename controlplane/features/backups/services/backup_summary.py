@@ -12,14 +12,14 @@ from msgspec import Struct
 
 from controlplane.features.backups.commands.backups import backup_blocker
 from controlplane.services.context import Context, Permission, Principal
-from controlplane.services.recent import Recent
 from controlplane.services.scope import needs
+from controlplane.services.ttl_cache import Recent
 from controlplane.state import ClusterState
-from controlplane.vaults.coverage import covers, is_overdue, newest_good
-from controlplane.vaults.schedule import last_due, next_due, window
-from shared.backups import BackupPlan, BackupSeries, BackupTarget, series_id
+from shared.derived.backup_coverage import covers, is_overdue, newest_good
+from shared.derived.backup_schedule import last_due, next_due, window
+from shared.derived.vm_properties import is_deleted, may_have_run
 from shared.model import Vm
-from shared.vm_properties import is_deleted, may_have_run
+from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, series_id
 
 # A person who has made a backup sees it at the next look.
 KEPT_S = 3.0

@@ -25,11 +25,11 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs, shown
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import Versioned
-from shared.backups import BackupTarget, Vault
 from shared.errors import FieldError, NovacronError, ValidationFailed
-from shared.names import Name, Reference
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vault import ForgetTarget, MakeTarget, TargetMade
+from shared.messages.vault import ForgetTarget, MakeTarget, TargetMade
+from shared.records.backups import BackupTarget, Vault
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.text.names import Name, Reference
 
 log = logging.getLogger("controlplane.services.backup.backup_targets")
 

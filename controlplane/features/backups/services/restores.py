@@ -53,16 +53,16 @@ from controlplane.services.spec.vm_copies import (
 )
 from controlplane.services.vm.disks import check_room
 from controlplane.state import ClusterState
-from shared.backups import ArchivedVm, Backup, BackupSeries, BackupTarget, lack_of
-from shared.cloud_init import SealedSeed
 from shared.errors import FieldError, NotFound, Unavailable, ValidationFailed
-from shared.imports import Import, is_import_id
+from shared.messages.vault import ReadRecord, RecordRead
 from shared.model import Vm, VmSpec
-from shared.names import Labels
-from shared.nic_places import NicPlaces
-from shared.spec_patch import merged
-from shared.vault import ReadRecord, RecordRead
-from shared.volumes import Volume
+from shared.parts.nic_places import NicPlaces
+from shared.records.backups import ArchivedVm, Backup, BackupSeries, BackupTarget, lack_of
+from shared.records.cloud_init import SealedSeed
+from shared.records.imports import Import, is_import_id
+from shared.records.spec_patch import merged
+from shared.records.volumes import Volume
+from shared.text.names import Labels
 
 NAME_MAX = 63
 # Names that a new VM may get if that of the backed-up one is taken.

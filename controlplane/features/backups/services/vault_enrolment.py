@@ -13,12 +13,12 @@ from controlplane.services.node.admission import issuer_of
 from controlplane.services.schemas.requests import VaultEnrolment
 from controlplane.services.scope import open_to_everyone
 from controlplane.services.spec.validation import name_faults
-from shared.addresses import host_and_port
-from shared.admission import IssuedToVault
 from shared.errors import FieldError, Unauthenticated, ValidationFailed
-from shared.join_token import parse_join_token
-from shared.machine_addresses import address_fault, in_url
-from shared.vault import VAULT_PORT
+from shared.messages.vault import VAULT_PORT
+from shared.records.admission import IssuedToVault
+from shared.text.addresses import host_and_port
+from shared.text.join_token import parse_join_token
+from shared.text.machine_addresses import address_fault, in_url
 
 
 class VaultEnrolmentView(Struct, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ from controlplane.services.context import Context
 from controlplane.services.resources.named_resources import ResourceKind
 from controlplane.services.schemas.record_views import view_from
 from controlplane.state import Versioned
-from shared.backups import Vault
+from shared.records.backups import Vault
 
 
 class VaultView(Struct, frozen=True, kw_only=True):

@@ -21,10 +21,9 @@ from controlplane.services.scope import needs
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState
 from shared.errors import FieldError
-from shared.flavors import Flavor
 from shared.model import Node, Vm
-from shared.names import Name, OneLine
-from shared.price_lists import (
+from shared.records.flavors import Flavor
+from shared.records.price_lists import (
     Currency,
     Money,
     Month,
@@ -36,6 +35,7 @@ from shared.price_lists import (
     decimals_of,
     month_of,
 )
+from shared.text.names import Name, OneLine
 
 
 class NewPriceList(Struct, frozen=True, kw_only=True):

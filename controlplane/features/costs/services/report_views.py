@@ -29,7 +29,7 @@ from controlplane.features.costs.schemas import (
     HeldView,
     UnusedRoomView,
 )
-from shared.ledger import moment_of
+from shared.records.ledger import moment_of
 
 # Enough to show one second of an hour.
 _DIGITS = 4

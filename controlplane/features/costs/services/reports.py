@@ -15,11 +15,11 @@ from controlplane.features.costs.services.report_views import Report, costs_csv,
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.scope import needs
 from shared.errors import FieldError, StateConflict, ValidationFailed
-from shared.identity import Tenant
-from shared.ledger import Day, seconds_of
-from shared.ledger_head import LEDGER, LedgerHead
 from shared.model import DEFAULT_TENANT
-from shared.price_lists import PriceList, ambiguity, first_day_of, month_of
+from shared.records.identity import Tenant
+from shared.records.ledger import Day, seconds_of
+from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.price_lists import PriceList, ambiguity, first_day_of, month_of
 
 T = TypeVar("T")
 

@@ -17,7 +17,7 @@ from controlplane.features.forecast.cpu_use import (
 )
 from controlplane.services.context import Context
 from controlplane.telemetry.points import FIGURES, MINUTE_S, Points
-from shared.ledger import Room, seconds_of
+from shared.records.ledger import Room, seconds_of
 
 # Each node's four weeks are 150 kB. Of more nodes, so many stand for all.
 NODES_MAX = 200

@@ -27,12 +27,12 @@ from controlplane.features.forecast.simulation import YEAR
 from controlplane.scheduler.request import memory_needed_mib
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.scope import needs
-from shared.cluster_settings import ForecastSettings
 from shared.errors import FieldError, ValidationFailed
-from shared.flavors import Flavor
-from shared.ledger import ONE_DAY, Room, seconds_of
-from shared.placement_policies import SpareNodes
-from shared.spec_parts import DEFAULT_POOL
+from shared.parts.cluster_settings import ForecastSettings
+from shared.parts.placement_policies import SpareNodes
+from shared.parts.spec_parts import DEFAULT_POOL
+from shared.records.flavors import Flavor
+from shared.records.ledger import ONE_DAY, Room, seconds_of
 
 # A day is closed six hours after its end. From then on, all replicas have the same room for it.
 MADE_AT = timedelta(hours=7)

@@ -7,7 +7,7 @@ from datetime import date
 
 from controlplane.features.forecast.schemas import ForecastQuery, ForecastView
 from controlplane.features.forecast.simulation import DAYS_MIN, HALF_YEAR, YEAR
-from shared.spec_parts import DEFAULT_POOL
+from shared.parts.spec_parts import DEFAULT_POOL
 
 
 def outlook_text(

@@ -32,13 +32,13 @@ from controlplane.features.imports.commands.status import (
     why_busy,
     why_not_again,
 )
-from shared.backup_work import BackupJournal
-from shared.backups import BACKUPS_MAX, Backup, BackupSeries, BackupTarget, series_id
-from shared.cluster_settings import BackupSlots
 from shared.errors import NameTaken, StateConflict
-from shared.imports import IMPORTS_MAX, Import, ImportSource
+from shared.journals.backups import BackupJournal
+from shared.messages.source_vms import keys_in
 from shared.model import Operation, OperationState
-from shared.source_vms import keys_in
+from shared.parts.cluster_settings import BackupSlots
+from shared.records.backups import BACKUPS_MAX, Backup, BackupSeries, BackupTarget, series_id
+from shared.records.imports import IMPORTS_MAX, Import, ImportSource
 
 
 class RequestCopy(Struct, frozen=True, kw_only=True, tag="request_import_copy"):

@@ -20,12 +20,12 @@ from controlplane.features.imports.commands.status import (
     why_busy,
     with_hold,
 )
+from shared.derived.source_commands import to_start
 from shared.errors import StateConflict
-from shared.import_work import Hold
-from shared.imports import Import, Runs
+from shared.journals.imports import Hold
+from shared.messages.source_vms import OldPower
 from shared.model import Operation, Vm
-from shared.source_commands import to_start
-from shared.source_vms import OldPower
+from shared.records.imports import Import, Runs
 
 # A person's word that an old guest is off counts so long for the end of its import.
 CONFIRMED_FOR = timedelta(minutes=5)

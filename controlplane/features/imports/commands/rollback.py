@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from controlplane.commands.object_names import Records
 from controlplane.commands.operations import end_operation, put_vm
-from controlplane.commands.rest import LATE_START_MAX
 from controlplane.commands.sagas import Effect, new_saga, open_saga
+from controlplane.commands.stop_proof import LATE_START_MAX
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.vms import ActOnVm
@@ -27,13 +27,13 @@ from controlplane.features.imports.commands.status import (
     why_busy,
     with_hold,
 )
+from shared.derived.problems import problem
+from shared.derived.states import OperationEvent, VmAction, vm_phase
+from shared.derived.vm_properties import PLACED, may_run_elsewhere, unknown_node
 from shared.errors import StateConflict
-from shared.import_work import Hold, WayBackJournal
-from shared.imports import Import, Runs
+from shared.journals.imports import Hold, WayBackJournal
 from shared.model import AttemptState, Node, Operation, Power, Vm, VmPhase
-from shared.problems import problem
-from shared.states import OperationEvent, VmAction, vm_phase
-from shared.vm_properties import PLACED, may_run_elsewhere, unknown_node
+from shared.records.imports import Import, Runs
 
 # Each step has a shorter limit of its own.
 BACK_DEADLINE = timedelta(hours=3)

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
-from shared.backups import BackupTarget
+from shared.derived.problems import named
 from shared.errors import InUse, NameTaken, StateConflict
-from shared.imports import SOURCES_MAX, Import, ImportSource
-from shared.problems import named
+from shared.records.backups import BackupTarget
+from shared.records.imports import SOURCES_MAX, Import, ImportSource
 
 NETWORKS_MAX = 500
 

@@ -32,15 +32,15 @@ from controlplane.features.imports.commands.status import (
     why_not_again,
     with_hold,
 )
-from shared.backup_work import BackupClaim, RestoredDisk, RestoreJournal
+from shared.derived.source_commands import to_start
+from shared.derived.vm_properties import first_file
 from shared.errors import StateConflict
-from shared.identity import Tenant
-from shared.import_work import Handover, Hold, OldSelf
-from shared.imports import Blueprint, Import, Runs
+from shared.journals.backups import BackupClaim, RestoredDisk, RestoreJournal
+from shared.journals.imports import Handover, Hold, OldSelf
+from shared.messages.source_vms import OldGuest, OldPower
 from shared.model import Operation, Vm
-from shared.source_commands import to_start
-from shared.source_vms import OldGuest, OldPower
-from shared.vm_properties import first_file
+from shared.records.identity import Tenant
+from shared.records.imports import Blueprint, Import, Runs
 
 
 class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):

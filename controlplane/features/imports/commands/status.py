@@ -9,16 +9,16 @@ from msgspec.structs import replace
 from controlplane.commands.object_names import Records
 from controlplane.commands.restored import RECOVERING, is_recovering
 from controlplane.commands.transaction import Transaction
-from shared.backup_work import RestoreJournal
-from shared.backups import ArchivedVm, BackupSeries, series_id
+from shared.derived.source_commands import to_start
+from shared.derived.vm_properties import is_deleted
 from shared.errors import StateConflict
-from shared.identity import Tenant
-from shared.import_work import Hold
-from shared.imports import Import, ImportSource, Runs, SourceKind
+from shared.journals.backups import RestoreJournal
+from shared.journals.imports import Hold
+from shared.messages.source_vms import FoundVm, OldGuest, OldPower
 from shared.model import DEFAULT_TENANT, Operation, Vm
-from shared.source_commands import to_start
-from shared.source_vms import FoundVm, OldGuest, OldPower
-from shared.vm_properties import is_deleted
+from shared.records.backups import ArchivedVm, BackupSeries, series_id
+from shared.records.identity import Tenant
+from shared.records.imports import Import, ImportSource, Runs, SourceKind
 
 COPY, START, BACK = "import.copy", "vm.import", "import.back"
 # Begins the note of an operation that waits for a source or a vault.

@@ -18,10 +18,10 @@ from controlplane.features.imports.commands.copies import (
 from controlplane.features.imports.commands.status import COPY
 from controlplane.features.imports.sagas.source_jobs import Visit, is_waiting, waited_for
 from controlplane.sagas.context import Done, Outcome, Saga, Step, StepContext, StepFailed, Writes
-from controlplane.sagas.vault_work import look_again
-from shared.cluster_settings import BackupSlots
+from controlplane.sagas.vault_jobs import look_again
+from shared.derived.problems import problem_of
 from shared.errors import Unavailable
-from shared.problems import problem_of
+from shared.parts.cluster_settings import BackupSlots
 
 # The data needs no replica: it goes on while only these cannot reach the vault.
 AWAY_LIMIT = timedelta(minutes=15)

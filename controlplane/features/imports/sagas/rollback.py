@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from controlplane.commands.rest import LATE_START_MAX
 from controlplane.commands.sagas import note_delay
+from controlplane.commands.stop_proof import LATE_START_MAX
 from controlplane.features.imports.commands.copies import note_failure
 from controlplane.features.imports.commands.rollback import (
     hand_back,
@@ -32,13 +32,13 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
+from shared.derived.problems import problem, problem_of
+from shared.derived.source_commands import to_start
+from shared.derived.states import vm_phase
 from shared.errors import Unavailable
-from shared.imports import SourceKind
+from shared.messages.source_calls import ListVms
 from shared.model import Power, Vm, VmPhase
-from shared.problems import problem, problem_of
-from shared.source_calls import ListVms
-from shared.source_commands import to_start
-from shared.states import vm_phase
+from shared.records.imports import SourceKind
 
 # The guest runs here meanwhile, and somebody waits for the answer.
 ASK_LIMIT = timedelta(seconds=30)

@@ -13,14 +13,11 @@ from controlplane.features.imports.commands.status import (
     source_of,
 )
 from controlplane.sagas.context import Outcome, StepContext, StepFailed, Writes
-from controlplane.sagas.vault_work import ask_vault, look_again, vault_of
-from shared.codec import to_json
+from controlplane.sagas.vault_jobs import ask_vault, look_again, vault_of
+from shared.derived.problems import problem
 from shared.errors import NovacronError, StateConflict
-from shared.imports import Import, ImportSource
-from shared.model import StepState
-from shared.problems import problem
-from shared.protocol import MigrationProgress
-from shared.source_calls import (
+from shared.messages.protocol import MigrationProgress
+from shared.messages.source_calls import (
     CopyDisks,
     Decided,
     GuestsSeen,
@@ -30,8 +27,11 @@ from shared.source_calls import (
     ReleaseGuest,
     VmsFound,
 )
-from shared.source_vms import FoundVm, OldGuest, OldPower
-from shared.vault import Accepted, EndWork, Stage, VaultAnswer, VaultRequest, WorkState
+from shared.messages.source_vms import FoundVm, OldGuest, OldPower
+from shared.messages.vault import Accepted, EndWork, Stage, VaultAnswer, VaultRequest, WorkState
+from shared.model import StepState
+from shared.records.imports import Import, ImportSource
+from shared.runtime.codec import to_json
 
 A = TypeVar("A", bound=VaultAnswer)
 

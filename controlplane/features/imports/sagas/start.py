@@ -35,16 +35,16 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.vault_work import look_again
+from controlplane.sagas.vault_jobs import look_again
+from shared.derived.problems import problem, problem_of
+from shared.derived.source_commands import to_start
+from shared.derived.vm_properties import PLACED, condition
 from shared.errors import SourceUnreachable, Unavailable
-from shared.import_work import Handover
-from shared.imports import Import, SourceKind
+from shared.journals.imports import Handover
+from shared.messages.source_calls import GuestsSeen, LockGuest, ShutDownGuest
+from shared.messages.source_vms import FoundVm, OldGuest, OldPower
 from shared.model import Vm
-from shared.problems import problem, problem_of
-from shared.source_calls import GuestsSeen, LockGuest, ShutDownGuest
-from shared.source_commands import to_start
-from shared.source_vms import FoundVm, OldGuest, OldPower
-from shared.vm_properties import PLACED, condition
+from shared.records.imports import Import, SourceKind
 
 # Parameters.
 

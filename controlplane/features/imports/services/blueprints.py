@@ -20,17 +20,17 @@ from controlplane.services.spec.hardware import UNSEEN_BY_UEFI
 from controlplane.services.spec.validation import new_vm_faults
 from controlplane.services.spec.vm_copies import NO_FAULTS
 from controlplane.state import ClusterState
-from shared.boot_entries import KNOWN_LOADERS
 from shared.errors import FieldError
-from shared.flavors import Flavor
-from shared.hardware import DiskBus, HardwareSpec, NicModel
-from shared.import_sources import DiskToCopy
-from shared.imports import Blueprint, Choices
+from shared.firmware.boot_entries import KNOWN_LOADERS
+from shared.messages.source_vms import BARE_DISK, FoundNic, FoundVm, Loss
 from shared.model import NICS_MAX, BootSpec, DiskSpec, NicSpec, VmSpec
-from shared.networks import Network
-from shared.source_vms import BARE_DISK, FoundNic, FoundVm, Loss
-from shared.spec_parts import Firmware
-from shared.units import GIB, KIB
+from shared.parts.hardware import DiskBus, HardwareSpec, NicModel
+from shared.parts.import_sources import DiskToCopy
+from shared.parts.spec_parts import Firmware
+from shared.records.flavors import Flavor
+from shared.records.imports import Blueprint, Choices
+from shared.records.networks import Network
+from shared.text.units import GIB, KIB
 
 NAME_MAX = 63
 # As for those that agents report.

@@ -60,6 +60,7 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import needs
 from controlplane.state import Versioned
+from shared.derived.source_commands import to_release, to_start
 from shared.errors import (
     Conflict,
     FieldError,
@@ -70,15 +71,14 @@ from shared.errors import (
     Unavailable,
     ValidationFailed,
 )
-from shared.identity import Tenant
-from shared.import_work import Handover
-from shared.imports import Blueprint, Import, ImportSource, Runs, SourceKind
+from shared.journals.imports import Handover
+from shared.messages.source_calls import Decided, GuestsSeen, LookAtGuests
+from shared.messages.source_vms import KEY_SEPARATOR, OldPower
+from shared.messages.vault import BackupsDeleted, DeleteBackups
 from shared.model import DEFAULT_TENANT, Operation
-from shared.networks import Network
-from shared.source_calls import Decided, GuestsSeen, LookAtGuests
-from shared.source_commands import to_release, to_start
-from shared.source_vms import KEY_SEPARATOR, OldPower
-from shared.vault import BackupsDeleted, DeleteBackups
+from shared.records.identity import Tenant
+from shared.records.imports import Blueprint, Import, ImportSource, Runs, SourceKind
+from shared.records.networks import Network
 
 _WRITES = write_permission(Import)
 _RUNS = (OldPower.RUNNING, OldPower.PAUSED)

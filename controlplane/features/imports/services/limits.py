@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shared.errors import FieldError
+from shared.messages.source_vms import BARE_DISK, FoundVm
 from shared.model import DISKS_MAX, NICS_MAX, VmSpec
-from shared.source_vms import BARE_DISK, FoundVm
-from shared.spec_parts import MEMORY_MIB_MAX, MEMORY_MIB_MIN, VCPUS_MAX
+from shared.parts.spec_parts import MEMORY_MIB_MAX, MEMORY_MIB_MIN, VCPUS_MAX
 
 
 def limit_faults(found: FoundVm, spec: VmSpec) -> Iterator[FieldError]:

@@ -10,8 +10,8 @@ from controlplane.features.imports.services.sources import source_vms
 from controlplane.services.context import Context
 from controlplane.services.scope import shown
 from shared.errors import FieldError, NotFound, ValidationFailed
-from shared.imports import Import, ImportSource
-from shared.source_vms import BARE_DISK, KEY_SEPARATOR, FoundVm, keys_in
+from shared.messages.source_vms import BARE_DISK, KEY_SEPARATOR, FoundVm, keys_in
+from shared.records.imports import Import, ImportSource
 
 # A source cuts off longer texts.
 KEY_MAX = 1000

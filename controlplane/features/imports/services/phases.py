@@ -16,11 +16,11 @@ from controlplane.features.imports.commands.status import (
 )
 from controlplane.features.imports.schemas import ImportPhase
 from controlplane.state import ClusterState
-from shared.backup_work import BackupJournal
-from shared.import_work import Hold
-from shared.imports import Import, Runs
+from shared.derived.source_commands import to_start
+from shared.journals.backups import BackupJournal
+from shared.journals.imports import Hold
 from shared.model import Operation
-from shared.source_commands import to_start
+from shared.records.imports import Import, Runs
 
 
 def phase_of(state: ClusterState, record: Import) -> ImportPhase:

@@ -26,12 +26,12 @@ from controlplane.services.placement.placement import hypothetical_vm, planned
 from controlplane.services.placement.plans import planned_vm
 from controlplane.services.schemas.requests import NewVm
 from controlplane.state import ClusterState
-from shared.backups import Backup, BackupMode, BackupTarget
+from shared.derived.source_commands import to_stop
 from shared.errors import FieldError
-from shared.imports import Blueprint, Choices, Import, ImportSource
-from shared.source_commands import to_stop
-from shared.source_vms import FoundVm
-from shared.units import GIB, MIB
+from shared.messages.source_vms import FoundVm
+from shared.records.backups import Backup, BackupMode, BackupTarget
+from shared.records.imports import Blueprint, Choices, Import, ImportSource
+from shared.text.units import GIB, MIB
 
 # Where no copy tells: a link of 1 Gbit/s, and disks that are read and compared at the source.
 SENT_BYTES_PER_S = 100 * MIB

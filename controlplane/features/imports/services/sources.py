@@ -36,11 +36,11 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs, shown
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState, Versioned
-from shared.backups import BackupTarget
 from shared.errors import FieldError, ValidationFailed
-from shared.imports import Import, ImportSource
-from shared.source_calls import HostKeyRead, ListVms, ReadHostKey, VmsFound
-from shared.source_vms import KEY_SEPARATOR, FoundVm, keys_in
+from shared.messages.source_calls import HostKeyRead, ListVms, ReadHostKey, VmsFound
+from shared.messages.source_vms import KEY_SEPARATOR, FoundVm, keys_in
+from shared.records.backups import BackupTarget
+from shared.records.imports import Import, ImportSource
 
 # Clients and proxies wait a minute for an answer. Proxmox VE takes seconds for each question.
 LIST_LIMIT_S = 50.0

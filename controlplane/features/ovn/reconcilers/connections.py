@@ -10,7 +10,7 @@ from controlplane.features.ovn.projection import is_admitted, places_of
 from controlplane.features.ovn.reconcilers.service import ServeOvn
 from controlplane.state import ClusterState
 from shared.model import Node, Vm
-from shared.ovn import NOT_CONNECTED_YET, WHY_CHANGES_WAIT, OvnState
+from shared.parts.ovn import NOT_CONNECTED_YET, WHY_CHANGES_WAIT, OvnState
 
 _NOWHERE = Binding()
 

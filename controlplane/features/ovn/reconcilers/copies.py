@@ -9,11 +9,11 @@ from collections.abc import AsyncIterator, Callable, Mapping
 
 from controlplane.features.ovn.port import Databases
 from controlplane.state import ClusterState
-from shared.addresses import host_and_port
-from shared.coordination import Replica
 from shared.errors import Unavailable
 from shared.model import Cluster, Record
-from shared.ovn import OvnState
+from shared.parts.ovn import OvnState
+from shared.records.coordination import Replica
+from shared.text.addresses import host_and_port
 
 log = logging.getLogger("controlplane.reconcilers.ovn.copies")
 

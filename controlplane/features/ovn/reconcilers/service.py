@@ -17,11 +17,11 @@ from controlplane.features.ovn.port import Central, Databases
 from controlplane.features.ovn.projection import nodes_cut_off_by, tunnels_of, wiring_of
 from controlplane.features.ovn.reconcilers.writer import WiringWriter, wired_part
 from controlplane.state import Changes, ClusterState
-from shared.admission import Admission
 from shared.errors import Unavailable
 from shared.model import Cluster, Node, Record, Vm
-from shared.networks import Network
-from shared.ovn import OvnState
+from shared.parts.ovn import OvnState
+from shared.records.admission import Admission
+from shared.records.networks import Network
 
 log = logging.getLogger("controlplane.reconcilers.ovn.service")
 

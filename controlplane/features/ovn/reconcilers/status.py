@@ -14,11 +14,11 @@ from controlplane.features.ovn.projection import has_older_ovn, is_admitted, ovn
 from controlplane.features.ovn.reconcilers.connections import Connections
 from controlplane.features.ovn.reconcilers.service import ServeOvn
 from controlplane.features.ovn.reconcilers.writer import WiringWriter
+from controlplane.reconcilers.batching import submit_together
 from controlplane.reconcilers.term_parts import TermParts
-from controlplane.reconcilers.together import submit_together
+from shared.derived.vm_properties import CONNECTED, condition
 from shared.model import AttemptState, Node, NodeState, Vm
-from shared.ovn import OvnState
-from shared.vm_properties import CONNECTED, condition
+from shared.parts.ovn import OvnState
 
 # A node finds a new leader within 10 s, and takes in 5,000 NICs within a few more.
 BEHIND_AFTER_S = 30.0

@@ -21,10 +21,10 @@ from controlplane.features.ovn.projection import (
 )
 from controlplane.features.ovn.wiring import Rewiring, Wiring, difference, rewire
 from controlplane.state import ClusterState
-from shared.admission import Admission
+from shared.derived.vm_properties import ovn_nics
 from shared.model import AttemptState, Node, Record, Vm
-from shared.networks import Network
-from shared.vm_properties import ovn_nics
+from shared.records.admission import Admission
+from shared.records.networks import Network
 
 log = logging.getLogger("controlplane.reconcilers.ovn.writer")
 

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
 from controlplane.features.rebalance.commands.requests import RequestRebalance
-from shared.balancer_status import WINDOWS_KEPT, RebalanceAdvice
 from shared.errors import StateConflict
 from shared.model import Cluster
-from shared.rebalance_settings import RebalanceSettings
+from shared.parts.balancer_status import WINDOWS_KEPT, RebalanceAdvice
+from shared.parts.rebalance_settings import RebalanceSettings
 
 
 class BeginAutomaticRun(Struct, frozen=True, kw_only=True):

@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from controlplane.commands.restored import is_recovering
-from controlplane.vaults.schedule import last_due, window
+from shared.derived.backup_schedule import last_due, window
+from shared.journals.rebalancing import RebalanceOrder
 from shared.model import Cluster
-from shared.rebalance_settings import RebalanceMode
-from shared.rebalancing import RebalanceOrder
+from shared.parts.rebalance_settings import RebalanceMode
 
 # The VMs of a lost node start elsewhere first, and the node may be back by then.
 PAUSE_AFTER_LOSS = timedelta(minutes=15)

@@ -21,11 +21,11 @@ from controlplane.commands.vm.migration_queue import why_balancer_waits
 from controlplane.commands.vm.migrations import MigrationLimits, NodeCheck, RequestMigration
 from controlplane.features.rebalance.commands.holds import why_over, why_paused
 from controlplane.state import ClusterState
+from shared.derived.vm_properties import is_deleted
 from shared.errors import StateConflict
-from shared.migration import MigrationJournal
+from shared.journals.migration import MigrationJournal
+from shared.journals.rebalancing import MoveState, PlannedMove, RebalanceJournal
 from shared.model import Node, Operation, Vm
-from shared.rebalancing import MoveState, PlannedMove, RebalanceJournal
-from shared.vm_properties import is_deleted
 
 
 def note_plan(

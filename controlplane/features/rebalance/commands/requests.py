@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from controlplane.commands.sagas import new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, require_level
-from controlplane.scheduler.held_room import Records, waits_for_room
+from controlplane.scheduler.reserved_capacity import Records, waits_for_room
 from controlplane.state import ClusterState
 from shared.errors import NotFound, StateConflict, Unavailable
+from shared.journals.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
 from shared.model import Cluster, Node, Operation, Power, Vm
-from shared.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
 
 # 200 moves, five at a time, take hours; a plan that is a day old is of another cluster.
 REBALANCE_DEADLINE = timedelta(hours=24)

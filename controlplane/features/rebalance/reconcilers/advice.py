@@ -18,12 +18,12 @@ from controlplane.features.rebalance.reconcilers.planning import (
 )
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
+from controlplane.scheduler.balance.exclusions import why_stays
 from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import BalancePlan, BrokenRule, Situation, StayReason
-from controlplane.scheduler.balance.stays import why_stays
-from shared.balancer_status import BUSY_ABOVE, RebalanceAdvice
-from shared.rebalance_settings import RebalanceMode
-from shared.rebalancing import MovePurpose, RebalanceOrder
+from shared.journals.rebalancing import MovePurpose, RebalanceOrder
+from shared.parts.balancer_status import BUSY_ABOVE, RebalanceAdvice
+from shared.parts.rebalance_settings import RebalanceMode
 
 EVERY_S = 3600.0
 NAMED_MAX = 3

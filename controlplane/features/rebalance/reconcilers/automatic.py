@@ -20,10 +20,10 @@ from controlplane.features.rebalance.sagas.rebalance import REBALANCING
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.scheduler.balance.plan import plan_balance
-from controlplane.vaults.schedule import last_due, window
+from shared.derived.backup_schedule import last_due, window
+from shared.journals.rebalancing import MoveState, RebalanceOrder
 from shared.model import Cluster
-from shared.rebalance_settings import RebalanceMode, RebalanceSettings
-from shared.rebalancing import MoveState, RebalanceOrder
+from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings
 
 LEADER = Author("leader")
 PERIOD_S = 60.0

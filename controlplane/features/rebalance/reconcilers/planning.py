@@ -9,8 +9,8 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.rules.situation import cpu_figures, situation_of
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.state import ClusterState
+from shared.journals.rebalancing import RebalanceJournal, RebalanceOrder
 from shared.model import Cluster
-from shared.rebalancing import RebalanceJournal, RebalanceOrder
 
 
 def balanced_cluster(term: TermParts) -> Cluster | None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from controlplane.commands.rebalance_journal import OPEN
-from shared.rebalancing import MoveState, PlannedMove
+from shared.journals.rebalancing import MoveState, PlannedMove
 
 # The outcomes of a waiting move that did not fit or help when it was checked ahead of its turn.
 AFTER_NEIGHBOURS = "it waits for earlier moves of its nodes"

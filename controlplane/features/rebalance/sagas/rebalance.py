@@ -44,10 +44,10 @@ from controlplane.sagas.migrate import MIGRATION
 from controlplane.scheduler.balance.plan import WARNINGS, plan_balance
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.scheduler.balance.recheck import why_dropped
+from shared.derived.problems import problem
 from shared.errors import FieldError
+from shared.journals.rebalancing import REBALANCE, MoveState, PlannedMove, RebalanceJournal
 from shared.model import Node, Operation, Problem, Vm
-from shared.problems import problem
-from shared.rebalancing import REBALANCE, MoveState, PlannedMove, RebalanceJournal
 
 # Parameters.
 

@@ -50,11 +50,11 @@ from controlplane.services.spec.vm_changes import check_change
 from controlplane.state import ClusterState
 from controlplane.telemetry.vm_days import DAYS
 from shared.errors import DeletedSince, NotFound, StateConflict
-from shared.flavors import Flavor
-from shared.ledger import DAY_S
 from shared.model import Vm
-from shared.price_lists import PriceList
-from shared.recommendations import (
+from shared.records.flavors import Flavor
+from shared.records.ledger import DAY_S
+from shared.records.price_lists import PriceList
+from shared.records.recommendations import (
     Dismissal,
     Dismissals,
     Premise,
@@ -63,7 +63,7 @@ from shared.recommendations import (
     record_kind_of,
     why_outdated,
 )
-from shared.volumes import Volume
+from shared.records.volumes import Volume
 
 # Begin the results that ``answer_to`` takes.
 RESULT_PREFIXES = (APPLIED, DISMISSED)

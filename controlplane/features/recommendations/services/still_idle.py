@@ -7,8 +7,8 @@ from controlplane.services.context import Context
 from controlplane.telemetry.points import MINUTE_S, Points
 from controlplane.telemetry.vm_days import QUARTER_MIN, usage_in
 from shared.errors import StateConflict
-from shared.ledger import DAY_S
 from shared.model import Vm
+from shared.records.ledger import DAY_S
 
 # A recommendation's figures are usually some hours old, and may lack the whole last day.
 LOOKED_BACK_S = DAY_S

@@ -20,14 +20,14 @@ from controlplane.features.recommendations.rules import Recommendation, for_vm, 
 from controlplane.features.recommendations.sizes import has_enough_figures
 from controlplane.features.recommendations.usage_history import Past, first_day, past_of
 from controlplane.services.context import Context
-from controlplane.services.recent import Recent
+from controlplane.services.ttl_cache import Recent
 from controlplane.state import ClusterState
 from controlplane.telemetry.vm_days import usage_of
-from shared.flavors import Flavor
-from shared.ledger import DAY_S, seconds_of
+from shared.messages.vm_day_rows import GatheredRows
 from shared.model import Vm
-from shared.vm_day_rows import GatheredRows
-from shared.volumes import Volume
+from shared.records.flavors import Flavor
+from shared.records.ledger import DAY_S, seconds_of
+from shared.records.volumes import Volume
 
 # Replicas renew their figures every six hours.
 KEPT = timedelta(hours=1)

@@ -21,11 +21,11 @@ from controlplane.features.recommendations.sizes import memory_used_mib
 from controlplane.services.authentication import tenant_name
 from controlplane.state import ClusterState
 from controlplane.telemetry.vm_days import QUARTERS_A_DAY, Usage
-from shared.ledger import Holding
 from shared.model import Vm
-from shared.recommendations import SIZE_KINDS, Dismissal, RecommendationKind
-from shared.units import MIB
-from shared.volumes import Volume
+from shared.records.ledger import Holding
+from shared.records.recommendations import SIZE_KINDS, Dismissal, RecommendationKind
+from shared.records.volumes import Volume
+from shared.text.units import MIB
 
 Kind = RecommendationKind
 _MIB_IN_GIB = 1024

@@ -42,13 +42,13 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from shared.backups import BackupSeries, BackupTarget, series_id
-from shared.images import Image, ImageState
+from shared.derived.problems import problem
+from shared.derived.vm_properties import nodes_of
+from shared.journals.selftests import SELFTEST, CheckKind, CheckState, SelftestCase
 from shared.model import Node, NodeState, Vm
-from shared.problems import problem
-from shared.selftests import SELFTEST, CheckKind, CheckState, SelftestCase
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vm_properties import nodes_of
+from shared.records.backups import BackupSeries, BackupTarget, series_id
+from shared.records.images import Image, ImageState
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # Parameters.
 

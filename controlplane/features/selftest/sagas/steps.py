@@ -1,7 +1,7 @@
 """Makes the checks of a self-test, with the commands that users' requests also execute.
 
 A check starts its operation and waits for it. Then the guest writes one more block and reports the
-checksums of its memory and disk (``shared/selftest_guest.py``); only the right ones pass the check.
+checksums of its memory and disk (``shared/firmware/selftest_guest.py``); only the right ones pass the check.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ from controlplane.features.selftest.commands import author_of, name_prefix, star
 from controlplane.sagas.context import StepContext, Waits, Writes
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.move_disk import MOVING_DISK
-from shared import selftest_guest
-from shared.backups import BackupTarget, series_id
+from shared.derived.problems import problem_of
+from shared.derived.vm_properties import files_of
 from shared.errors import NovacronError
+from shared.firmware import selftest_guest
+from shared.journals.selftests import TEST_DISK, CheckKind, CheckState, SelftestCase
+from shared.messages.protocol import Query, QueryKind
 from shared.model import AttemptState, DiskSpec, Node, NodeState, Operation, Vm, VmSpec
-from shared.problems import problem_of
-from shared.protocol import Query, QueryKind
-from shared.selftests import TEST_DISK, CheckKind, CheckState, SelftestCase
-from shared.spec_parts import DiskSource, HaSpec, MigrationSpec, PlacementSpec
-from shared.taints import TAINTS_MAX, Toleration
-from shared.vm_properties import files_of
+from shared.parts.spec_parts import DiskSource, HaSpec, MigrationSpec, PlacementSpec
+from shared.parts.taints import TAINTS_MAX, Toleration
+from shared.records.backups import BackupTarget, series_id
 
 MEMORY_MIB = 32
 DISK_GIB = 1

@@ -8,13 +8,19 @@ from controlplane.commands.shared_objects import may_use_pool
 from controlplane.features.selftest.schemas import CASES_MAX, NewSelftest
 from controlplane.services.scope import shown
 from controlplane.state import ClusterState
-from shared.backups import BackupTarget
+from shared.derived.sharing import may_use
 from shared.errors import FieldError, StateConflict, ValidationFailed
-from shared.identity import Share
+from shared.journals.selftests import (
+    CheckKind,
+    CheckState,
+    SelftestCase,
+    SelftestCheck,
+    SelftestNode,
+)
 from shared.model import Node, NodeState
-from shared.selftests import CheckKind, CheckState, SelftestCase, SelftestCheck, SelftestNode
-from shared.sharing import may_use
-from shared.spec_parts import DEFAULT_POOL
+from shared.parts.spec_parts import DEFAULT_POOL
+from shared.records.backups import BackupTarget
+from shared.records.identity import Share
 
 
 def plan_cases(state: ClusterState, tenant: str, new: NewSelftest) -> tuple[SelftestCase, ...]:

@@ -31,8 +31,14 @@ from controlplane.services.schemas.requests import OperationQuery, PageQuery
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import needs, shown
 from shared.errors import NotFound
-from shared.selftest_guest import disk_image
-from shared.selftests import SELFTEST, CheckState, SelftestCase, SelftestCheck, SelftestJournal
+from shared.firmware.selftest_guest import disk_image
+from shared.journals.selftests import (
+    SELFTEST,
+    CheckState,
+    SelftestCase,
+    SelftestCheck,
+    SelftestJournal,
+)
 
 
 @needs(Permission.NODES_WRITE, Permission.VMS_WRITE)

@@ -19,11 +19,11 @@ from controlplane.commands.identity.second_factor import Proof, with_code_used
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.transaction import Author, Transaction
 from shared.errors import SignOnRefused
-from shared.identity import ProviderLogin, Session, SignedOn, User
-from shared.ids import looks_like_id
 from shared.model import ApiKey
-from shared.sign_on import IdentityProvider, LogOut, Person
-from shared.user_names import ascii_name
+from shared.records.identity import ProviderLogin, Session, SignedOn, User
+from shared.records.sign_on import IdentityProvider, LogOut, Person
+from shared.runtime.ids import looks_like_id
+from shared.text.user_names import ascii_name
 
 # Where a person of a directory has logged in last.
 PLACES_MAX = 10

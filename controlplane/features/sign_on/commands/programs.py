@@ -12,8 +12,8 @@ from controlplane.commands.identity.logins import has_lost_provider, store_sessi
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import require_sign_on
 from shared.errors import Conflict, NotFound, SignOnRefused, TooManyAttempts
-from shared.identity import ServiceAccount, Session, Trust
-from shared.sign_on import IdentityProvider
+from shared.records.identity import ServiceAccount, Session, Trust
+from shared.records.sign_on import IdentityProvider
 
 TRUSTS_MAX = 20
 LIFETIME = timedelta(hours=1)

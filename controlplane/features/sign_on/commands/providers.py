@@ -14,8 +14,8 @@ from controlplane.commands.upgrade import (
     require_sign_on,
 )
 from shared.errors import Conflict, NotFound
-from shared.identity import WHOLE_CLUSTER, Role
-from shared.sign_on import Directory, GroupRole, IdentityProvider
+from shared.records.identity import WHOLE_CLUSTER, Role
+from shared.records.sign_on import Directory, GroupRole, IdentityProvider
 
 # Each replica asks each of them once a minute.
 PROVIDERS_MAX = 50

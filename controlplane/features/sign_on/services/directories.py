@@ -40,8 +40,8 @@ from shared.errors import (
     ValidationFailed,
     WrongPassword,
 )
-from shared.identity import User
-from shared.sign_on import Directory, Guesses, IdentityProvider, Person
+from shared.records.identity import User
+from shared.records.sign_on import Directory, Guesses, IdentityProvider, Person
 
 # A password is sent right after it was counted, or not at all: its answer must come before the next
 # one may go.

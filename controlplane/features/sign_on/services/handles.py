@@ -16,8 +16,8 @@ from controlplane.features.sign_on.client_secret import WHAT
 from controlplane.features.sign_on.commands.people import Joining
 from controlplane.features.sign_on.oidc import Secrets
 from controlplane.services.context import Context
-from shared.codec import pack, unpack
 from shared.errors import RecordUnreadable, SignOnRefused, Unavailable
+from shared.runtime.codec import pack, unpack
 
 _OWNER = "a sign-on"
 

@@ -21,8 +21,8 @@ from controlplane.services.identity.signing import signer
 from controlplane.services.schemas.login_views import NewSession, SignOnAnswer
 from controlplane.services.scope import open_to_everyone
 from shared.errors import FieldError, SignOnRefused, ValidationFailed
-from shared.identity import User
-from shared.sign_on import IdentityProvider
+from shared.records.identity import User
+from shared.records.sign_on import IdentityProvider
 
 _PASSWORD = ("user", "password", "code", "browser")
 

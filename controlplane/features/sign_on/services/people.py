@@ -34,6 +34,7 @@ from controlplane.services.schemas.login_views import SignOnAnswer
 from controlplane.services.schemas.requests import NoBody
 from controlplane.services.scope import needs, open_to_everyone
 from controlplane.tokens import digest, new_secret
+from shared.derived.problems import NAMED_MAX
 from shared.errors import (
     FieldError,
     Forbidden,
@@ -44,9 +45,8 @@ from shared.errors import (
     TooManyAttempts,
     ValidationFailed,
 )
-from shared.identity import Session
-from shared.problems import NAMED_MAX
-from shared.sign_on import IdentityProvider, LogOut, Person, ProviderKind
+from shared.records.identity import Session
+from shared.records.sign_on import IdentityProvider, LogOut, Person, ProviderKind
 
 # Time for a password, a second factor and a first consent.
 LIFETIME = timedelta(minutes=15)

@@ -21,11 +21,11 @@ from controlplane.services.identity.signing import signer
 from controlplane.services.identity.trust_claims import names_an_owner, owner_claims
 from controlplane.services.resources.named_resources import find_item, item_after, narrowed
 from controlplane.services.scope import needs, shown
-from shared.codec import to_json
 from shared.errors import FieldError, ProviderFailed, SignOnRefused
-from shared.identity import WHOLE_CLUSTER, ServiceAccount, Trust
-from shared.names import normal_name
-from shared.sign_on import IdentityProvider
+from shared.records.identity import WHOLE_CLUSTER, ServiceAccount, Trust
+from shared.records.sign_on import IdentityProvider
+from shared.runtime.codec import to_json
+from shared.text.names import normal_name
 
 
 @needs(SERVICE_ACCOUNTS.writes, Permission.ME_WRITE)

@@ -16,8 +16,8 @@ from controlplane.features.sign_on.issuer import DISCOVERY
 from controlplane.features.sign_on.schemas import ProviderPatch, ProviderSettings
 from controlplane.features.sign_on.urls import parse_url
 from shared.errors import FieldError, TextUnreadable, ValidationFailed
-from shared.pem import certificates
-from shared.sign_on import IdentityProvider, ProviderKind
+from shared.records.sign_on import IdentityProvider, ProviderKind
+from shared.text.pem import certificates
 
 # The settings that only one kind has, and what that kind is.
 _OWN = {

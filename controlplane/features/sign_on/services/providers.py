@@ -44,8 +44,8 @@ from controlplane.services.scope import find_named, needs, open_to_everyone
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import Versioned
 from shared.errors import FieldError, StateConflict, Unavailable, ValidationFailed
-from shared.identity import WHOLE_CLUSTER, Role, ServiceAccount
-from shared.sign_on import SUBJECT_CLAIM, Directory, IdentityProvider, ProviderKind
+from shared.records.identity import WHOLE_CLUSTER, Role, ServiceAccount
+from shared.records.sign_on import SUBJECT_CLAIM, Directory, IdentityProvider, ProviderKind
 
 BACK_CHANNEL = "/identity-providers/{identity_provider}/back-channel-logout"
 

@@ -14,8 +14,8 @@ from controlplane.services.resources.named_resources import item_after
 from controlplane.services.schemas.login_views import PasswordCheck
 from controlplane.services.scope import needs
 from shared.errors import Forbidden, SignOnRefused, WrongPassword
-from shared.identity import User
-from shared.sign_on import IdentityProvider
+from shared.records.identity import User
+from shared.records.sign_on import IdentityProvider
 
 
 @needs(Permission.ME_WRITE)

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.resources.volumes import forget_volume
 from controlplane.commands.transaction import Author, Transaction
-from shared.attachments import DiskState
+from shared.derived.vm_properties import all_files, change_of_file, files_of
+from shared.journals.standby_starts import Salvage, SalvagedOn
 from shared.model import DiskSpec, Vm
-from shared.standby_starts import Salvage, SalvagedOn
-from shared.vm_properties import all_files, change_of_file, files_of
-from shared.volumes import Volume
+from shared.parts.attachments import DiskState
+from shared.records.volumes import Volume
 
 BY = Author("leader")
 _NAME_CHARS_MAX = 63

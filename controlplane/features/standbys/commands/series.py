@@ -16,10 +16,10 @@ from controlplane.commands.resources.quotas import check_quotas
 from controlplane.commands.standby_series import delete_series, put_series, retire
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from shared.derived.standby_rules import present_series
 from shared.errors import StateConflict
 from shared.model import Node, Vm
-from shared.standby_rules import present_series
-from shared.standbys import Standby, StandbyCopy, StandbyDisk, StandbySeries, gib_by_pool
+from shared.records.standbys import Standby, StandbyCopy, StandbyDisk, StandbySeries, gib_by_pool
 
 BY = Author("leader")
 # Of what a node says about a failed transfer.

@@ -9,13 +9,13 @@ from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.resources.quotas import check_quota_for
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from shared.derived.quotas import MEASURES
+from shared.derived.standby_rules import covers, present_series, why_without_copies
 from shared.errors import StateConflict
-from shared.identity import Tenant
 from shared.model import Node, Vm
-from shared.node_power import NodeLoss
-from shared.quotas import MEASURES
-from shared.standby_rules import covers, present_series, why_without_copies
-from shared.standbys import STANDBYS_MAX, Standby
+from shared.parts.node_power import NodeLoss
+from shared.records.identity import Tenant
+from shared.records.standbys import STANDBYS_MAX, Standby
 
 
 class StandbyChanges(Struct, frozen=True, kw_only=True):

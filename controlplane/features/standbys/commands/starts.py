@@ -26,11 +26,7 @@ from controlplane.commands.vm.backup_claims import without_backup_claim
 from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.disks import with_new_overlays
 from controlplane.features.standbys.commands.salvage import salvage_disks
-from shared.attachments import DiskFiles, DiskState, PoolFile
-from shared.errors import NotFound, StateConflict
-from shared.free_vms import is_at_rest
-from shared.model import DisksBefore, DiskSpec, Node, Operation, Power, Vm
-from shared.standby_rules import (
+from shared.derived.standby_rules import (
     REWOUND,
     KeptCopy,
     copies_elsewhere,
@@ -39,17 +35,21 @@ from shared.standby_rules import (
     standby_of,
     why_not_by_itself,
 )
-from shared.standby_starts import StandbyJournal, StandbyStart
-from shared.standby_words import missing_words
-from shared.standbys import Standby, StandbyCopy, StandbySeries
-from shared.vm_properties import (
+from shared.derived.unpinned_vms import is_at_rest
+from shared.derived.vm_properties import (
     AS_RECORDED,
     backup_tie,
     data_elsewhere,
     present_origins,
     unknown_node,
 )
-from shared.volumes import Volume
+from shared.errors import NotFound, StateConflict
+from shared.journals.standby_starts import StandbyJournal, StandbyStart
+from shared.model import DisksBefore, DiskSpec, Node, Operation, Power, Vm
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.records.standbys import Standby, StandbyCopy, StandbySeries
+from shared.records.volumes import Volume
+from shared.text.standby_text import missing_words
 
 STANDBY_START = "vm.standby_start"
 # The standby's node may have to finish a merge of large files first.

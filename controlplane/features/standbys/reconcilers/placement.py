@@ -29,10 +29,7 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.rules.masks import PlacementRules
 from controlplane.rules.standbys import node_search
 from controlplane.scheduler.standbys import share_rack
-from shared.errors import Conflict, NotFound
-from shared.migration import DrainJournal
-from shared.model import AttemptState, Node, Vm
-from shared.standby_rules import (
+from shared.derived.standby_rules import (
     disks_to_copy,
     kept_copies,
     lacks_nothing,
@@ -41,8 +38,11 @@ from shared.standby_rules import (
     why_not_by_itself,
     why_without_copies,
 )
-from shared.standbys import Standby, StandbySeries
-from shared.vm_properties import disks_change, is_being_released
+from shared.derived.vm_properties import disks_change, is_being_released
+from shared.errors import Conflict, NotFound
+from shared.journals.migration import DrainJournal
+from shared.model import AttemptState, Node, Vm
+from shared.records.standbys import Standby, StandbySeries
 
 log = logging.getLogger("controlplane.reconcilers.standby.placement")
 

@@ -12,7 +12,7 @@ from controlplane.rules.standbys import next_starts
 from controlplane.scheduler.reasons import ReasonCode
 from controlplane.scheduler.standby_starts import CopyStart, StartCheck, StartChecker
 from shared.model import Node, Vm
-from shared.standbys import StandbySeries
+from shared.records.standbys import StandbySeries
 
 PERIOD = timedelta(seconds=5)
 # In one period, in a thread. The next period continues with the following nodes.

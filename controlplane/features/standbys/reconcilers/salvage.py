@@ -12,13 +12,13 @@ from controlplane.commands.restored import is_recovering
 from controlplane.features.standbys.commands.salvage import NoteSalvaged
 from controlplane.features.standbys.sagas.jobs import ask_standby_node
 from controlplane.reconcilers.term_parts import TermParts
-from shared.attachments import PoolFile
 from shared.errors import DiskMissing, NovacronError
+from shared.journals.standby_starts import Salvage
+from shared.messages.standby_orders import SalvageDisk
+from shared.messages.vault import Stage
 from shared.model import Node, Vm
-from shared.standby_orders import SalvageDisk
-from shared.standby_starts import Salvage
-from shared.vault import Stage
-from shared.volumes import Volume
+from shared.parts.attachments import PoolFile
+from shared.records.volumes import Volume
 
 log = logging.getLogger("controlplane.reconcilers.standby.salvage")
 

@@ -25,18 +25,18 @@ from shared.errors import (
     Overloaded,
     StateConflict,
 )
-from shared.model import AttemptState, Node, Problem, Vm
-from shared.standby_orders import (
+from shared.journals.standby_starts import StandbyJournal
+from shared.messages.standby_orders import (
     CaptureDisks,
     EndCapture,
     ReceiveCopy,
     StandbyOrder,
     StandbyWork,
 )
-from shared.standby_starts import StandbyJournal
-from shared.standbys import StandbyCopy, StandbySeries
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vault import Stage
+from shared.messages.vault import Stage
+from shared.model import AttemptState, Node, Problem, Vm
+from shared.records.standbys import StandbyCopy, StandbySeries
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger("controlplane.reconcilers.standby.transfer")
 

@@ -27,13 +27,13 @@ from controlplane.features.standbys.reconcilers.transfer import (
 )
 from controlplane.features.standbys.sagas.jobs import pools_of
 from controlplane.reconcilers.term_parts import TermParts
+from shared.derived.standby_rules import disks_to_copy, lacks_nothing, present_series, why_outdated
+from shared.derived.vm_properties import data_elsewhere
 from shared.errors import DiskMissing, LeadershipLost, NovacronError
+from shared.messages.standby_orders import KeepCopies
 from shared.model import AttemptState, Node, Power, Vm
-from shared.standby_orders import KeepCopies
-from shared.standby_rules import disks_to_copy, lacks_nothing, present_series, why_outdated
-from shared.standbys import Standby, StandbyCopy, StandbySeries
-from shared.tracing import bind
-from shared.vm_properties import data_elsewhere
+from shared.records.standbys import Standby, StandbyCopy, StandbySeries
+from shared.runtime.tracing import bind
 
 log = logging.getLogger("controlplane.reconcilers.standby.transfers")
 

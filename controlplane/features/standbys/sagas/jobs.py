@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 
 from controlplane.sagas.preflight import Ask
-from shared.codec import pack, unpack
-from shared.protocol import Query, QueryKind
-from shared.standby_orders import StandbyOrder, StandbyWork
-from shared.standbys import StandbySeries
+from shared.messages.protocol import Query, QueryKind
+from shared.messages.standby_orders import StandbyOrder, StandbyWork
+from shared.records.standbys import StandbySeries
+from shared.runtime.codec import pack, unpack
 
 
 async def ask_standby_node(ask: Ask, node_id: str, order: StandbyOrder) -> StandbyWork:

@@ -26,15 +26,15 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.vault_work import look_again
+from controlplane.sagas.vault_jobs import look_again
+from shared.derived.problems import problem, problem_of
 from shared.errors import DiskMissing, NovacronError, StateConflict
+from shared.messages.standby_orders import ConfirmCopy
+from shared.messages.vault import Stage
 from shared.model import AttemptState, Node, Power, Vm
-from shared.problems import problem, problem_of
-from shared.standby_orders import ConfirmCopy
-from shared.standbys import StandbySeries
-from shared.timeouts import TIMEOUT_FACTOR
-from shared.vault import Stage
-from shared.volumes import Volume
+from shared.records.standbys import StandbySeries
+from shared.records.volumes import Volume
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # An agent that restarts is back by then.
 BEGIN_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR

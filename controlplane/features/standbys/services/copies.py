@@ -21,18 +21,18 @@ from controlplane.services.resources.named_resources import find_seen
 from controlplane.services.scope import find_vm, needs
 from controlplane.state import ClusterState
 from controlplane.telemetry.standby_coverage import CoveredVm, covered_vm, covered_vms
-from shared.model import Node, Vm
-from shared.names import Reference
-from shared.node_power import NodeLoss
-from shared.standby_rules import (
+from shared.derived.standby_rules import (
     KeptCopy,
     kept_copies,
     missing_time,
     standby_of,
     why_not_by_itself,
 )
-from shared.standbys import Standby, StandbySeries
-from shared.volumes import Volume
+from shared.model import Node, Vm
+from shared.parts.node_power import NodeLoss
+from shared.records.standbys import Standby, StandbySeries
+from shared.records.volumes import Volume
+from shared.text.names import Reference
 
 # More than a person reads; the counts are of all.
 ITEMS_MAX = 200

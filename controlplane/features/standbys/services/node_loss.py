@@ -16,9 +16,9 @@ from controlplane.scheduler.moves import loss_blocker, needs_standby
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.placement.headroom import ruled_now
 from controlplane.services.scope import find_vm, needs
+from shared.derived.standby_rules import copies_elsewhere, why_not_by_itself
+from shared.derived.vm_properties import PLACED, condition
 from shared.model import Node, Power, Vm
-from shared.standby_rules import copies_elsewhere, why_not_by_itself
-from shared.vm_properties import PLACED, condition
 
 _NO_PLACE = "no other node can run it at present"
 

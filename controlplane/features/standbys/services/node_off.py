@@ -16,9 +16,9 @@ from controlplane.services.placement.plans import plan_view, planned_vm
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.views import PlannedVm, PlanView
 from controlplane.services.scope import find_node, needs
+from shared.derived.standby_rules import KeptCopy, copies_elsewhere, missing_time, why_not_by_itself
 from shared.model import Node, Power, Vm
-from shared.standby_rules import KeptCopy, copies_elsewhere, missing_time, why_not_by_itself
-from shared.standby_words import missing_words
+from shared.text.standby_text import missing_words
 
 START = "start from standby"
 WAIT = "wait"

@@ -22,15 +22,15 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import authorize, needs, shown
 from controlplane.services.spec.validation import name_faults, pool_faults
 from controlplane.state import ClusterState, Versioned
+from shared.derived.sharing import may_use
+from shared.derived.standby_rules import covers
+from shared.derived.vm_properties import is_deleted
 from shared.errors import FieldError, ValidationFailed
-from shared.identity import Share
 from shared.model import Node, Vm
-from shared.names import Labels, Name, Reference
-from shared.node_power import NodeLoss
-from shared.sharing import may_use
-from shared.standby_rules import covers
-from shared.standbys import EVERY_S, KEEP, EverySeconds, KeptCopies, MibPerSecond, Standby
-from shared.vm_properties import is_deleted
+from shared.parts.node_power import NodeLoss
+from shared.records.identity import Share
+from shared.records.standbys import EVERY_S, KEEP, EverySeconds, KeptCopies, MibPerSecond, Standby
+from shared.text.names import Labels, Name, Reference
 
 AfterLoss = Literal["restart", "wait"]
 

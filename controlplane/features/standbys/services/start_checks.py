@@ -15,11 +15,11 @@ from controlplane.scheduler.reasons import ReasonCode
 from controlplane.scheduler.standby_starts import CopyStart, StartCheck, StartChecker
 from controlplane.services.context import Context
 from controlplane.services.placement.headroom import COST_FACTOR, ruled_now
-from controlplane.services.recent import Recent
+from controlplane.services.ttl_cache import Recent
 from controlplane.state import ClusterState
 from controlplane.telemetry.standby_coverage import CoveredVm
+from shared.derived.standby_rules import KeptCopy
 from shared.model import Node, Vm
-from shared.standby_rules import KeptCopy
 
 # Up to this many VMs are checked for each request. For more, one check of the whole cluster is
 # cached for so long that it takes at most a twentieth of a thread.

@@ -21,11 +21,11 @@ from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.views import OperationView, PlanView, ReasonView
 from controlplane.services.scope import find_vm, needs, shown
 from controlplane.state import ClusterState
+from shared.derived.standby_rules import kept_copies
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Vm
-from shared.names import Reference
-from shared.standby_rules import kept_copies
-from shared.standby_words import stamp
+from shared.text.names import Reference
+from shared.text.standby_text import stamp
 
 
 class StandbyStartOrder(Struct, frozen=True, kw_only=True):

@@ -15,8 +15,8 @@ from controlplane.features.webhooks.commands.deliveries import (
     set_confirmed,
 )
 from shared.errors import StateConflict
-from shared.event_sinks import SINKS_MAX, EventSink, SinkType
-from shared.webhooks import Backlog, Position
+from shared.records.event_sinks import SINKS_MAX, EventSink, SinkType
+from shared.records.webhooks import Backlog, Position
 
 
 class CreateSink(Struct, frozen=True, kw_only=True, tag="create_event_sink"):

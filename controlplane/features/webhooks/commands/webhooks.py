@@ -17,9 +17,9 @@ from controlplane.features.webhooks.commands.deliveries import (
     set_confirmed,
 )
 from shared.errors import StateConflict
-from shared.identity import Tenant
 from shared.model import DEFAULT_TENANT
-from shared.webhooks import (
+from shared.records.identity import Tenant
+from shared.records.webhooks import (
     DEAD_LETTERS_KEPT,
     DEAD_LETTERS_MAX,
     WEBHOOKS_MAX,

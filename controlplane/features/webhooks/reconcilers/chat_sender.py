@@ -21,10 +21,10 @@ from controlplane.features.webhooks.reconcilers.sender import Outside
 from controlplane.features.webhooks.reconcilers.window import may_be_the_cause
 from controlplane.features.webhooks.webhook_client import message_id
 from controlplane.reconcilers.term_parts import TermParts
-from shared.history_entries import Event
-from shared.identity import Tenant
 from shared.model import DEFAULT_TENANT, Node
-from shared.webhooks import Position, Webhook
+from shared.records.history_entries import Event
+from shared.records.identity import Tenant
+from shared.records.webhooks import Position, Webhook
 
 log = logging.getLogger("controlplane.reconcilers.outbound.chat_sender")
 

@@ -19,8 +19,8 @@ from controlplane.features.webhooks.reconcilers.webhook_sender import Courier
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.record_kinds import SUBSCRIPTIONS
 from shared.errors import LeadershipLost, NovacronError
-from shared.event_sinks import EventSink, SinkType
-from shared.webhooks import POSITIONS, Form, Positions, Subscription, Webhook
+from shared.records.event_sinks import EventSink, SinkType
+from shared.records.webhooks import POSITIONS, Form, Positions, Subscription, Webhook
 
 log = logging.getLogger("controlplane.reconcilers.outbound.sending")
 

@@ -12,11 +12,11 @@ from controlplane.services.history.earlier_names import with_name
 from controlplane.state import ClusterState
 from controlplane.store.history import time_of
 from controlplane.store.history_reader import HistoryReader
-from shared.clock import Clock
 from shared.errors import Unavailable
-from shared.history_entries import AuditRecord, Event, HistoryEntry
-from shared.restores import ENTRIES_PER_S
-from shared.webhooks import GAP, Position
+from shared.parts.restores import ENTRIES_PER_S
+from shared.records.history_entries import AuditRecord, Event, HistoryEntry
+from shared.records.webhooks import GAP, Position
+from shared.runtime.clock import Clock
 
 log = logging.getLogger("controlplane.reconcilers.outbound.feed")
 

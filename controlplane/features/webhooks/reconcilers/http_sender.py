@@ -13,7 +13,7 @@ from controlplane.features.webhooks.reconcilers.sender import Outside, Sender
 from controlplane.features.webhooks.services.selection import selection_of
 from controlplane.features.webhooks.webhook_client import WebhookClient, hosts_for
 from controlplane.reconcilers.term_parts import TermParts
-from shared.webhooks import Trouble, Webhook
+from shared.records.webhooks import Trouble, Webhook
 
 # With 200 idle webhooks, the leader makes three TLS handshakes a second.
 PROBE_AFTER_S = 60.0

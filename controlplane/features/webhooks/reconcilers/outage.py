@@ -7,8 +7,8 @@ import math
 from datetime import timedelta
 
 from controlplane.features.webhooks.port import NotTaken
-from shared.clock import Clock
-from shared.webhooks import Trouble
+from shared.records.webhooks import Trouble
+from shared.runtime.clock import Clock
 
 PAUSE_MIN_S = 1.0
 # With the 20 s for an answer, a receiver is asked at least every five minutes.

@@ -15,7 +15,7 @@ from controlplane.features.webhooks.reconcilers.outage import Outage
 from controlplane.features.webhooks.sink_port import NoSinks, SinkWire
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.store.history_reader import HistoryReader
-from shared.webhooks import (
+from shared.records.webhooks import (
     POSITIONS,
     Backlog,
     Position,

@@ -11,8 +11,8 @@ from controlplane.features.webhooks.reconcilers.feed import GATHER_S, Entry, Sel
 from controlplane.features.webhooks.reconcilers.sender import Outside, Sender
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.store.history_filter import EntryFilter, EntryType, Owners, matches
-from shared.event_sinks import EventSink
-from shared.history_entries import AuditRecord, Event
+from shared.records.event_sinks import EventSink
+from shared.records.history_entries import AuditRecord, Event
 
 # A long backlog leaves the event loop, and its threads, time for other work.
 BETWEEN_READS_S = 0.002

@@ -23,9 +23,9 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.views import event_views
 from shared.errors import NovacronError
-from shared.event_sinks import EventSink
-from shared.history_entries import Event
-from shared.webhooks import Position
+from shared.records.event_sinks import EventSink
+from shared.records.history_entries import Event
+from shared.records.webhooks import Position
 
 # Without events, the stream is asked this often whether it still ends as it did.
 LOOK_S = 10.0

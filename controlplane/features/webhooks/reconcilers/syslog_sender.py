@@ -27,9 +27,9 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.audit_views import audit_view
 from controlplane.services.schemas.views import event_view
-from shared.event_sinks import EventSink
-from shared.history_entries import Event
-from shared.webhooks import GAP, Position
+from shared.records.event_sinks import EventSink
+from shared.records.history_entries import Event
+from shared.records.webhooks import GAP, Position
 
 # Up to two rounds come twice after a failure.
 ROUND_S = 5.0

@@ -24,8 +24,8 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.views import event_view
 from shared.errors import Unavailable
-from shared.history_entries import Event
-from shared.webhooks import GAP, REFUSED_MAX, Missed, Position, Webhook
+from shared.records.history_entries import Event
+from shared.records.webhooks import GAP, REFUSED_MAX, Missed, Position, Webhook
 
 AT_ONCE_MAX = 8
 # Refused messages that hang must leave room for new ones.

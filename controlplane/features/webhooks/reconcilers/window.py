@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from controlplane.features.alerts.notifications import PAUSES_S
 from controlplane.features.webhooks.port import NotTaken
-from shared.history_entries import Event
+from shared.records.history_entries import Event
 
 # If so many different messages fail in a row, the receiver takes none.
 DOUBTS_MAX = 8

@@ -28,8 +28,8 @@ from controlplane.services.scope import needs, shown
 from controlplane.store.history import time_of
 from controlplane.store.history_reader import HistoryReader
 from shared.errors import FieldError, NotFound, ValidationFailed
-from shared.history_entries import Event, HistoryEntry
-from shared.webhooks import GAP, DeadLetters, Form, Missed, Position, Webhook
+from shared.records.history_entries import Event, HistoryEntry
+from shared.records.webhooks import GAP, DeadLetters, Form, Missed, Position, Webhook
 
 # Each is looked up in history while the caller waits.
 EVENTS_MAX = 100

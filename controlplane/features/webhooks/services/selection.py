@@ -7,10 +7,10 @@ from functools import partial
 
 from controlplane.services.history.event_filters import event_kinds
 from controlplane.store.history_filter import KINDS_OF_CELL, EntryFilter, Owners, matches
-from shared.event_kinds import AUDIT_ACTIONS
-from shared.event_sinks import EventSink
-from shared.history_entries import AuditRecord, Event
-from shared.webhooks import GAP, Subscription, Webhook
+from shared.derived.event_kinds import AUDIT_ACTIONS
+from shared.records.event_sinks import EventSink
+from shared.records.history_entries import AuditRecord, Event
+from shared.records.webhooks import GAP, Subscription, Webhook
 
 _TENANT_ACTIONS = frozenset(each for each in AUDIT_ACTIONS if not each.startswith(KINDS_OF_CELL))
 

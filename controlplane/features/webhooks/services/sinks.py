@@ -42,10 +42,10 @@ from controlplane.services.scope import needs, shown
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import Versioned
 from shared.errors import FieldError, Forbidden, NotFound, StateConflict, ValidationFailed
-from shared.event_sinks import STREAM_BYTES, STREAM_DAYS, EventSink, SinkType
-from shared.names import Name
-from shared.units import GIB, MIB
-from shared.webhooks import Position
+from shared.records.event_sinks import STREAM_BYTES, STREAM_DAYS, EventSink, SinkType
+from shared.records.webhooks import Position
+from shared.text.names import Name
+from shared.text.units import GIB, MIB
 
 WRITES = write_permission(EventSink)
 # A log server has its messages at once, but they count as sent only after two rounds.

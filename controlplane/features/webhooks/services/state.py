@@ -17,9 +17,16 @@ from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context
 from controlplane.state import ClusterState
 from controlplane.store.history import time_of
+from shared.derived.event_kinds import unmatched_terms
 from shared.errors import NovacronError
-from shared.event_kinds import unmatched_terms
-from shared.webhooks import POSITIONS, REFUSED_MAX, Backlog, Positions, Subscription, position_of
+from shared.records.webhooks import (
+    POSITIONS,
+    REFUSED_MAX,
+    Backlog,
+    Positions,
+    Subscription,
+    position_of,
+)
 
 # The leader notes positions once a second, so every subscription is a moment behind.
 BEHIND_MIN = timedelta(seconds=5)

@@ -59,11 +59,11 @@ from controlplane.services.scope import authorize, needs
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import Versioned
 from controlplane.tokens import random_bytes
-from shared.chat_urls import HIDDEN_PATH, without_chat_path, without_path
 from shared.errors import FieldError, Forbidden, NameTaken, StateConflict, ValidationFailed
-from shared.history_entries import Event
-from shared.names import Name
-from shared.webhooks import DeadLetters, Form, Position, Webhook
+from shared.records.history_entries import Event
+from shared.records.webhooks import DeadLetters, Form, Position, Webhook
+from shared.text.chat_urls import HIDDEN_PATH, without_chat_path, without_path
+from shared.text.names import Name
 
 # After a rotation, a receiver has so long to learn the new secret.
 BOTH_SECRETS = timedelta(days=1)

@@ -1,4 +1,4 @@
-/** Says what follows the end of a console, by its close code (shared/consoles.py has them all). */
+/** Says what follows the end of a console, by its close code (shared/messages/consoles.py has them all). */
 
 import { sentence } from "../core/format.js";
 

@@ -1,0 +1,157 @@
+"""Tells which files hold the disks of a stopped VM, so that they can move to another node.
+
+It only reads. The files count only if the VM would start with them here: whatever else has its
+newest data would stay behind, or be deleted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import zlib
+from collections.abc import Callable, Iterator, Mapping
+
+from agent.drift.guard import DriftGuard, check_at_rest
+from agent.fence import Fence
+from agent.guest.uefi_variables import PACKED_BYTES_MAX
+from agent.hypervisor.disk_plan import PoolVolumes, wanted_disks
+from agent.hypervisor.disks import GuestDisks
+from agent.hypervisor.image_pool import image_of_file
+from agent.hypervisor.port import UEFI_QUIET_S, Hypervisor
+from agent.storage.disk_changes import DiskChanges
+from agent.storage.disk_obstacles import merged_by_others
+from shared.derived.states import RUNNING_POWERS
+from shared.derived.vm_properties import files_of
+from shared.errors import (
+    DiskElsewhere,
+    DiskMissing,
+    HypervisorError,
+    HypervisorUnavailable,
+    StateConflict,
+)
+from shared.journals.migration import MovedFile
+from shared.messages.file_orders import InspectFiles, RestingFiles
+from shared.messages.protocol import Desired
+from shared.model import ObservedPower
+from shared.parts.attachments import PoolFile
+from shared.parts.spec_parts import Firmware
+from shared.runtime.codec import pack
+
+
+class RestingVms:
+    """``desired`` returns the desired states of the node's VMs by id."""
+
+    def __init__(
+        self,
+        hypervisor: Hypervisor,
+        disks: GuestDisks,
+        changes: DiskChanges,
+        fence: Fence,
+        desired: Callable[[], Mapping[str, Desired]],
+    ) -> None:
+        self._hypervisor = hypervisor
+        self._disks = disks
+        self._changes = changes
+        self._fence = fence
+        self._guard = DriftGuard(disks, fence)
+        self._desired = desired
+
+    async def inspect(self, order: InspectFiles) -> RestingFiles:
+        """Raises HypervisorUnavailable, and another NovacronError with why the VM cannot move."""
+        desired = self._desired().get(order.vm)
+        if desired is None or desired.disks != order.state or desired.migration is not None:
+            raise HypervisorUnavailable("the node does not have the VM's latest record yet")
+        await self._check_stopped(desired)
+        await self._check_newest(desired)
+        names = {disk.pool for disk in desired.spec.disks if disk.name in order.disks}
+        pools = {name: await self._disks.content(name) for name in sorted(names)}
+        files = tuple(dict.fromkeys(_files(desired, order.disks, pools)))
+        variables = await self._uefi_variables(desired) if order.for_move else b""
+        stamps = [
+            await self._disks.stamp(PoolFile(pool=file.pool, name=file.name)) for file in files
+        ]
+        await self._check_stopped(desired)  # a guest need not write at once
+        return RestingFiles(
+            files=files,
+            stamp=hashlib.sha256(pack((files, stamps))).hexdigest(),
+            size_bytes=sum(pools[file.pool].taken_bytes[file.name] for file in files),
+            uefi_variables=variables,
+        )
+
+    async def _check_stopped(self, desired: Desired) -> None:
+        domain = await self._hypervisor.domain(desired.domain_name)
+        if domain is not None and domain.power is ObservedPower.UNKNOWN:
+            raise HypervisorUnavailable("libvirt does not tell whether the guest runs")
+        if domain is not None and domain.power in RUNNING_POWERS:
+            raise StateConflict("its guest runs: it was started meanwhile, perhaps with virsh")
+
+    async def _check_newest(self, desired: Desired) -> None:
+        """Raise HypervisorError unless the recorded files have the VM's newest data."""
+        wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
+        await check_at_rest(self._disks, desired.domain_name, wanted, adopted=False)
+        await self._guard.check_start(desired, self._fence.facts(desired.vm_id).foreign_files)
+        if files := await self._guard.merged(desired):
+            raise DiskElsewhere(merged_by_others(files))
+        await self._changes.check_newest(desired)
+
+    async def _uefi_variables(self, desired: Desired) -> bytes:
+        """Return the guest's variables, compressed; empty if the record has the right ones."""
+        name = desired.domain_name
+        is_uefi = desired.spec.boot.firmware is Firmware.UEFI
+        if not is_uefi or desired.uefi_restored or await self._hypervisor.domain(name) is None:
+            return b""
+        found = await self._hypervisor.uefi_variables({name: 0.0})
+        if name not in found:  # they may have been written a moment ago
+            await asyncio.sleep(UEFI_QUIET_S)
+            found = await self._hypervisor.uefi_variables({name: 0.0})
+        packed = zlib.compress(found[name].content) if name in found else b""
+        if len(packed) > PACKED_BYTES_MAX:
+            raise HypervisorError(
+                "it has too many UEFI variables to take along: start it, and migrate it live"
+            )
+        return packed
+
+
+def _files(
+    desired: Desired, disks: tuple[str, ...], pools: Mapping[str, PoolVolumes]
+) -> Iterator[MovedFile]:
+    """Yield the files of disks and of their snapshots, each after its backing file.
+
+    A recorded file that was merged just before the guest stopped is no longer among them.
+    """
+    pool_of = {disk.name: disk.pool for disk in desired.spec.disks}
+    images = {each.disk: each.image for each in desired.origins}
+    chains = [*files_of(desired.vm_id, desired.spec, desired.disks)]
+    chains += [each for snapshot in desired.disks.snapshots for each in snapshot.files]
+    for chain in chains:
+        if chain.disk not in disks:
+            continue
+        pool = pool_of[chain.disk]
+        # A start that nobody has heard of may have ended before it made the disks.
+        is_made = desired.has_run or any(each.disk == chain.disk for each in desired.disks.files)
+        if is_made or chain.files[-1] in pools[pool].sizes_bytes:
+            yield from reversed(list(_down(pool, chain.files, images.get(chain.disk), pools[pool])))
+
+
+def _down(
+    pool: str, recorded: tuple[str, ...], image: str | None, volumes: PoolVolumes
+) -> Iterator[MovedFile]:
+    """Yield a backing chain from its top, as far as it is recorded. Raises HypervisorError."""
+    name = recorded[-1]
+    while True:
+        if name not in volumes.sizes_bytes:
+            raise DiskMissing(
+                f"pool {pool!r} has no volume {name!r}: mount the pool's file system, or restore "
+                "the volume"
+            )
+        below = volumes.below.get(name)
+        if below is None or image_of_file(below) == image:
+            yield MovedFile(pool=pool, name=name, image=None if below is None else image)
+            return
+        if below not in recorded[: recorded.index(name)]:
+            raise HypervisorError(
+                f"volume {name!r} in pool {pool!r} lies over {below!r}, which is not in the VM's "
+                "record and would stay behind: start the VM, and migrate it live"
+            )
+        yield MovedFile(pool=pool, name=name, below=below)
+        name = below

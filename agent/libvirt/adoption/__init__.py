@@ -1,0 +1,1 @@
+"""Adopts domains that other tools created, and releases them."""

@@ -1,0 +1,104 @@
+"""Reads and writes the files in which libvirt keeps guests' UEFI variables.
+
+Only QEMU may open such a file, so libvirt transfers it, as a volume of a pool.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import libvirt
+from lxml import etree
+
+from agent.hypervisor.port import UEFI_QUIET_S, UefiVariables
+from agent.libvirt.connection import LibvirtLink
+from agent.libvirt.storage import volumes
+from agent.libvirt.storage.streams import download
+from shared.runtime.clock import Clock
+
+# Half a MiB each: a fraction of a second.
+READ_MAX = 20
+_TEMPORARY_POOL = "novacron-uefi"
+
+
+class LibvirtUefiVariables:
+    def __init__(self, link: LibvirtLink, directory: Path, clock: Clock) -> None:
+        self._link = link
+        self._directory = directory
+        self._clock = clock
+        # There can be one pool of a directory.
+        self._lock = asyncio.Lock()
+
+    async def changed(self, seen: Mapping[str, float]) -> dict[str, UefiVariables]:
+        now = self._clock.now().timestamp()
+        read = functools.partial(_read_changed, directory=self._directory, seen=seen, now=now)
+        async with self._lock:
+            return await self._link.read(read)
+
+    async def put(self, domain_name: str, content: bytes) -> None:
+        def put(connection: libvirt.virConnect) -> None:
+            with _files(connection, self._directory) as pool:
+                name = _file_name(domain_name)
+                volumes.put_volume(connection, pool, name, content, read_only=False)
+
+        async with self._lock:
+            await self._link.act(put)
+
+
+def _read_changed(
+    connection: libvirt.virConnect, directory: Path, seen: Mapping[str, float], now: float
+) -> dict[str, UefiVariables]:
+    found: dict[str, UefiVariables] = {}
+    with _files(connection, directory) as pool:
+        for name, seen_at in seen.items():
+            volume = volumes.known_volume(pool, _file_name(name))
+            if volume is None:
+                continue
+            written_at = _written_at(volume)
+            if written_at == seen_at or now - written_at < UEFI_QUIET_S:
+                continue
+            pieces: list[bytes] = []
+            download(connection, volume, 0, 0, pieces.append)
+            found[name] = UefiVariables(written_at, b"".join(pieces))
+            if len(found) == READ_MAX:
+                break
+    return found
+
+
+@contextmanager
+def _files(connection: libvirt.virConnect, directory: Path) -> Iterator[libvirt.virStoragePool]:
+    """Have libvirt treat the directory as a pool for the length of the block.
+
+    It stays one where virt-manager has made it one to copy a guest.
+    """
+    known = _pool_of(connection, directory)
+    if known is not None:
+        volumes.refresh(known)
+        yield known
+        return
+    pool = connection.storagePoolCreateXML(volumes.pool_xml(_TEMPORARY_POOL, directory), 0)
+    try:
+        yield pool
+    finally:
+        pool.destroy()
+
+
+def _pool_of(connection: libvirt.virConnect, directory: Path) -> libvirt.virStoragePool | None:
+    for pool in connection.listAllStoragePools(libvirt.VIR_CONNECT_LIST_STORAGE_POOLS_DIR):
+        with suppress(libvirt.libvirtError):  # it was removed since
+            if volumes.target_of(pool) == directory:
+                return volumes.find_pool(connection, pool.name())
+    return None
+
+
+def _file_name(domain_name: str) -> str:
+    return f"{domain_name}_VARS.fd"
+
+
+def _written_at(volume: libvirt.virStorageVol) -> float:
+    found = etree.fromstring(volume.XMLDesc(0)).findtext("./target/timestamps/mtime")
+    return float(found or 0)

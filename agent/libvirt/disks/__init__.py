@@ -1,0 +1,1 @@
+"""Block jobs on the disks of VMs: merges, copies, backups, restores."""

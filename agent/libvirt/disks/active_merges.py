@@ -1,0 +1,68 @@
+"""Merges the file that a guest writes to into one below it, while the guest runs.
+
+Blocks; runs in the driver's threads. libvirt copies the data down, and then has the guest write to
+the lower file alone. An agent that dies meanwhile leaves a job that its successor completes.
+"""
+
+from __future__ import annotations
+
+import libvirt
+
+from agent.libvirt.disks.disk_copies import begin_still, has_length
+from agent.libvirt.domains.hung import xml_of
+from agent.libvirt.xml.domain import parse_xml
+from shared.errors import HypervisorError
+
+_FLAGS = libvirt.VIR_DOMAIN_BLOCK_COMMIT_ACTIVE | libvirt.VIR_DOMAIN_BLOCK_COMMIT_DELETE
+
+
+def merge_down(domain: libvirt.virDomain, target: str, lower: str, *, begins: bool) -> None:
+    """Begin to merge a disk's files into ``lower``, or complete that once all data is there."""
+    job = domain.blockJobInfo(target, 0)
+    if not job and not begins:
+        raise HypervisorError(
+            f"the merge of disk {target} has ended early: check whether its pool is full, and read "
+            "QEMU's log. The guest goes on in the upper file; or another tool has made a new one"
+        )
+    if not job:
+
+        def start() -> None:
+            # The base is always named: below it may be an image that other VMs read.
+            domain.blockCommit(target, lower, None, 0, _FLAGS)
+
+        if not begin_still(domain, target, start):
+            raise HypervisorError(
+                f"disk {target} cannot be merged while the guest runs: its QEMU would leave out "
+                "what the guest writes as the merge begins. Update QEMU on its node, stop the VM "
+                "and start it again, then merge"
+            )
+        return
+    if job["type"] != libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_ACTIVE_COMMIT:
+        raise HypervisorError(
+            f"another tool works on disk {target} (virsh blockjob {domain.name()} {target}): wait "
+            "until that has ended"
+        )
+    root = parse_xml(xml_of(domain))
+    disk = None if root is None else root.find(f"./devices/disk/target[@dev='{target}']/..")
+    mirror = None if disk is None else disk.find("./mirror")
+    if mirror is None or mirror.get("ready") != "yes":
+        return
+    try:
+        domain.blockJobAbort(target, libvirt.VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT)
+    except libvirt.libvirtError as error:
+        if error.get_error_code() != libvirt.VIR_ERR_BLOCK_COPY_ACTIVE:
+            raise
+
+
+def end_early(domain: libvirt.virDomain) -> None:
+    """End merges of a paused guest of which QEMU does not know yet what to copy.
+
+    An agent that died while the guest stood still for one has left it so.
+    """
+    root = parse_xml(xml_of(domain))
+    mirrors = () if root is None else root.iterfind("./devices/disk/mirror[@job='active-commit']")
+    for target in (mirror.find("../target") for mirror in mirrors):
+        name = "" if target is None else str(target.get("dev"))
+        job = domain.blockJobInfo(name, 0) if name else None
+        if job and not has_length(job):
+            domain.blockJobAbort(name, libvirt.VIR_DOMAIN_BLOCK_JOB_ABORT_ASYNC)

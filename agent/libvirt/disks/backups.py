@@ -1,0 +1,518 @@
+"""Implements the port ``GuestBackups`` over libvirt, in its pull mode.
+
+A stopped VM has no QEMU, so a helper domain opens its disks. Nothing here outlives its use: not the
+helper, not the scratch files, in which QEMU keeps what the guest overwrites meanwhile, and not
+libvirt's records of checkpoints.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import logging
+import os
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import TypeVar
+from weakref import WeakValueDictionary
+
+import libvirt
+from lxml import etree
+from msgspec import Struct
+
+from agent.hypervisor.backups import BackupSource, OpenDisks
+from agent.hypervisor.definitions import layers_of
+from agent.hypervisor.disk_names import disk_target
+from agent.hypervisor.disk_plan import WantedDisk, chain_of_disk
+from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
+from agent.hypervisor.image_pool import KEPT_FREE_BYTES
+from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
+from agent.libvirt.connection_pool import Work
+from agent.libvirt.disks import checkpoints
+from agent.libvirt.disks.capture_jobs import STUCK, backup_job, is_stuck
+from agent.libvirt.disks.checkpoints import LiveDisk
+from agent.libvirt.disks.disk_copies import qemu_version
+from agent.libvirt.domains.hung import xml_of
+from agent.libvirt.domains.lifecycle import act_on, find_domain, metadata_of
+from agent.libvirt.settings import LibvirtSettings
+from agent.libvirt.storage import volumes
+from agent.libvirt.storage.helper_domains import HELPER_PREFIX, MERGE_HELPER_PREFIX, helper_xml
+from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.xml.domain import disk_element, parse_xml
+from shared.errors import (
+    GuestSilent,
+    HypervisorError,
+    HypervisorUnavailable,
+    PoolAtWork,
+    PoolSilent,
+)
+from shared.parts.attachments import PoolFile
+from shared.parts.spec_parts import IoLimits
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.text.units import GIB
+
+T = TypeVar("T")
+
+log = logging.getLogger("agent.libvirt.backups")
+
+# A backup may have to wait for a QEMU that hangs, and must not hold up the start of a VM meanwhile.
+CALLS_AT_ONCE_MAX = 2
+# QEMU ends a backup within milliseconds, unless the disk is slow.
+CLOSE_LIMIT_S = 10.0 * TIMEOUT_FACTOR
+_CLOSE_PERIOD_S = 0.02
+
+_HELPER_PREFIX = f"{HELPER_PREFIX}backup-"
+CAPTURE_HELPER_PREFIX = f"{HELPER_PREFIX}capture-"
+_SCRATCH_PREFIX = "novacron-scratch-"
+# A file's name has 255 bytes at most, and an adopted domain's can have nearly as many.
+_NAME_MAX = 63
+_SOCKET_NAME = "novacron-backup.sock"
+# By this name QEMU tells the reader of a disk what has changed.
+_BITMAP = "dirty"
+
+_NOT_MARKED = (
+    "its changes are not marked: the disk is new, or was changed while the VM was off, or QEMU was "
+    "killed"
+)
+_BROKEN = "the marks of its changes are broken: QEMU or the node stopped without closing the disk"
+_NO_ROOM = (
+    "the format of its file has no room for marks of changes (if it is a qcow2 file of an earlier "
+    "release, run qemu-img amend -o compat=1.1 FILE on its node while the VM is stopped)"
+)
+
+
+class _Prepared(Struct, frozen=True, kw_only=True):
+    """The disks of a domain by their names in the spec, and those whose changes are marked."""
+
+    disks: Mapping[str, LiveDisk]
+    sizes_bytes: Mapping[str, int]
+    marked: frozenset[str]
+    full: Mapping[str, str]
+
+
+class LibvirtBackups:
+    def __init__(
+        self,
+        link: LibvirtLink,
+        pools: LibvirtPools,
+        settings: LibvirtSettings,
+        agents: GuestAgents,
+    ) -> None:
+        self._link = link
+        self._connections = link.add_connection_pool("backup", CALLS_AT_ONCE_MAX)
+        self._pools = pools
+        self._settings = settings
+        self._agents = agents
+        # In a shared pool, other nodes have theirs.
+        self._own_scratch = f"{_SCRATCH_PREFIX}{settings.node}@"
+        self._scratch: dict[str, tuple[PoolFile, ...]] = {}
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    def starts(self, name: str) -> asyncio.Lock:
+        """Return the lock under which a domain's QEMU or helper starts: both write to its disks."""
+        return self._locks.setdefault(name, asyncio.Lock())
+
+    async def begin(self, source: BackupSource) -> OpenDisks:
+        await self._check_room({disk.pool for disk in source.disks})
+        domain = source.name
+        if not source.generation:
+            domain = await self.start_helper(_HELPER_PREFIX, source.name, source.disks)
+
+        async def on_it(work: Callable[[libvirt.virDomain], T]) -> T:
+            return await self._act(
+                functools.partial(on_domain, name=domain, generation=source.generation, work=work)
+            )
+
+        prefix, suffix = self._own_scratch + source.name[:_NAME_MAX], await on_it(profile_suffix)
+        scratch = {
+            disk.name: PoolFile(pool=disk.pool, name=f"{prefix}.{disk.name}{suffix}")
+            for disk in source.disks
+        }
+        await self._delete(dict.fromkeys((*self._scratch.get(source.name, ()), *scratch.values())))
+        self._scratch[source.name] = tuple(scratch.values())
+        paths = {disk: await self._path(file) for disk, file in scratch.items()}
+        prepared = await on_it(functools.partial(_prepare, source=source))
+        await self._make_scratch(scratch, prepared.sizes_bytes)
+        directory = await on_it(self._directory)
+        socket = str(directory / _SOCKET_NAME)
+        begin = functools.partial(
+            _begin,
+            backup=_backup_xml(prepared, socket, paths, source.base),
+            checkpoint=new_checkpoint(prepared.disks.values(), source.checkpoint),
+        )
+        quiesced = await self._frozen(source, lambda: on_it(begin))
+        await on_it(checkpoints.forget_records)
+        return OpenDisks(
+            sockets=dict.fromkeys(paths, socket), full=prepared.full, quiesced=quiesced
+        )
+
+    async def check(self, name: str) -> None:
+        if not await self._is_open(name):
+            raise HypervisorError(
+                "QEMU no longer offers the disks: the VM has stopped or started since, or another "
+                "tool has ended the backup (virsh domjobabort)"
+            )
+        await self._check_room({file.pool for file in self._scratch.get(name, ())})
+
+    async def end(self, name: str, keep: Collection[str] | None) -> None:
+        await self._close(name, keep)
+        await self._delete(self._scratch.get(name, ()))
+        self._scratch.pop(name, None)
+
+    async def end_leftovers(self) -> None:
+        for name in await self._link.read(lambda connection: sorted({*_leftovers(connection)})):
+            log.warning("%s: a backup is ended that an earlier agent has begun", name)
+            await self._close(name, None)
+        for pool in self._settings.pools:
+            try:
+                names = await self._pools.call(
+                    pool, functools.partial(volumes.list_volumes, pool=pool)
+                )
+                left = (name for name in names if name.startswith(self._own_scratch))
+                await self._delete(PoolFile(pool=pool, name=name) for name in left)
+            except (PoolAtWork, PoolSilent) as error:
+                log.info("pool %s is not searched for leftovers of backups: %s", pool, error)
+            except HypervisorUnavailable:
+                raise
+            except HypervisorError as error:
+                log.info("pool %s is not searched for leftovers of backups: %s", pool, error)
+
+    async def _act(self, work: Work[T]) -> T:
+        return await self._link.call(self._connections, work, CALL_TIMEOUT_S)
+
+    async def _close(self, name: str, keep: Collection[str] | None) -> None:
+        """End a backup, and delete all checkpoints but ``keep``; None keeps them all."""
+        await self._act(functools.partial(_close, name=name, keep=keep))
+        try:
+            async with asyncio.timeout(CLOSE_LIMIT_S):
+                while await self._is_open(name):  # noqa: ASYNC110 - libvirt's events tell no more
+                    await asyncio.sleep(_CLOSE_PERIOD_S)
+        except TimeoutError:
+            raise HypervisorUnavailable(
+                f"libvirt has not ended the backup in {CLOSE_LIMIT_S:g} s"
+            ) from None
+
+    async def _is_open(self, name: str) -> bool:
+        return await self._link.read(
+            lambda connection: any(_is_open(domain) for domain in _domains(connection, name))
+        )
+
+    async def start_helper(self, prefix: str, name: str, wanted: tuple[WantedDisk, ...]) -> str:
+        """Start the helper that opens a stopped domain's disks, and return its name."""
+        paths = [await self._path(PoolFile(pool=disk.pool, name=disk.files[-1])) for disk in wanted]
+
+        def start(connection: libvirt.virConnect) -> None:
+            known = find_domain(connection, name)
+            if known is not None and known.isActive():
+                raise HypervisorError("the VM has started meanwhile")
+            end_helper(connection, name)
+            formats = {} if known is None else _formats(known)
+            disks = _helper_disks(wanted, paths, formats)
+            xml = helper_xml(prefix + name, disks)
+            connection.createXML(xml, libvirt.VIR_DOMAIN_START_PAUSED)
+
+        async with self.starts(name):
+            await self._act(start)
+        return prefix + name
+
+    async def _frozen(self, source: BackupSource, begin: Callable[[], Awaitable[None]]) -> bool:
+        """Call ``begin`` while the guest's file systems are frozen, if its agent answers.
+
+        Returns whether they were. A guest that cannot be frozen is backed up all the same.
+        """
+        entered = False
+        if source.generation:
+            try:
+                async with frozen(self._agents, source.name, source.generation):
+                    entered = True
+                    await begin()
+                return True
+            except TimeoutError as error:
+                raise HypervisorUnavailable(
+                    f"the backup has not begun within {FROZEN_LIMIT_S:g} s"
+                ) from error
+            except GuestSilent as silent:
+                log.info("%s: not frozen for its backup: %s", source.name, silent)
+            except HypervisorError as error:
+                if entered or isinstance(error, HypervisorUnavailable):
+                    raise
+                log.warning("%s: not frozen for its backup: %s", source.name, error)
+        await begin()
+        return False
+
+    def _directory(self, domain: libvirt.virDomain) -> Path:
+        """Return libvirt's directory for a running domain: only there may its QEMU make a socket,
+        where AppArmor confines it.
+        """
+        found = next(self._settings.qemu_dir.glob(f"domain-{domain.ID()}-*"), None)
+        if found is None:
+            raise HypervisorError(
+                f"{self._settings.qemu_dir} cannot be read: add the agent's user to QEMU's group "
+                "(see novacron-agent doctor)"
+            )
+        return found
+
+    async def _path(self, file: PoolFile) -> str:
+        return str(await self._pools.target(file.pool) / file.name)
+
+    async def free_bytes(self, pool: str) -> int:
+        directory = await self._pools.target(pool)
+        return await self._pools.call(
+            pool, functools.partial(_free_bytes, pool=pool, directory=directory)
+        )
+
+    async def _check_room(self, pools: Iterable[str]) -> None:
+        for pool in sorted(pools):
+            free_bytes = await self.free_bytes(pool)
+            if free_bytes < KEPT_FREE_BYTES:
+                raise HypervisorError(
+                    f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and a backup needs room "
+                    f"there for what the guest overwrites meanwhile; {KEPT_FREE_BYTES / GIB:g} GiB "
+                    "must stay free for guests"
+                )
+
+    async def _make_scratch(
+        self, files: Mapping[str, PoolFile], sizes_bytes: Mapping[str, int]
+    ) -> None:
+        """Make the scratch file of each disk, which libvirt must find there.
+
+        It would have QEMU make them otherwise. QEMU 7.2 then aborts, and its guest with it, if
+        anyone asks for figures of its disks at that moment.
+        """
+        for disk, file in files.items():
+            make = functools.partial(
+                volumes.create_disk, pool=file.pool, name=file.name, size_bytes=sizes_bytes[disk]
+            )
+            await self._pools.call(file.pool, make)
+
+    async def _delete(self, files: Iterable[PoolFile]) -> None:
+        by_pool: dict[str, list[str]] = {}
+        for file in files:
+            by_pool.setdefault(file.pool, []).append(file.name)
+        for pool, names in by_pool.items():
+            await self._pools.call(
+                pool, functools.partial(volumes.delete_volumes, pool=pool, names=names)
+            )
+
+
+def profile_suffix(domain: libvirt.virDomain) -> str:
+    """Return how the names of the files must end that QEMU writes for a backup or a capture.
+
+    When one disk's job ends, libvirt drops all these files from the domain's AppArmor profile. The
+    role `agent` lets QEMU reopen those whose names end with the name of its own profile.
+    """
+    return f".libvirt-{domain.UUIDString()}"
+
+
+def end_helper(connection: libvirt.virConnect, name: str, only: str = "") -> None:
+    """End the helper that has a stopped domain's disks open, if there is one; ``only`` the one
+    with this prefix.
+    """
+    for prefix in (only,) if only else (_HELPER_PREFIX, CAPTURE_HELPER_PREFIX, MERGE_HELPER_PREFIX):
+        _end_helper(connection, prefix + name)
+
+
+def _end_helper(connection: libvirt.virConnect, name: str) -> None:
+    helper = find_domain(connection, name)
+    if helper is None:
+        return
+    try:
+        # Only a QEMU that ends by itself leaves whole checkpoints.
+        helper.destroyFlags(libvirt.VIR_DOMAIN_DESTROY_GRACEFUL)
+    except libvirt.libvirtError:
+        if find_domain(connection, name) is not None:
+            helper.destroy()
+
+
+def on_domain(
+    connection: libvirt.virConnect,
+    name: str,
+    generation: int,
+    work: Callable[[libvirt.virDomain], T],
+) -> T:
+    """Return the result of ``work`` with a domain; a helper has no generation."""
+    results: list[T] = []
+
+    def act(domain: libvirt.virDomain) -> None:
+        results.append(work(domain))
+
+    if generation:
+        act_on(connection, name, generation, act)
+        return results[0]
+    helper = find_domain(connection, name)
+    if helper is None:
+        raise HypervisorError("the VM has started meanwhile")
+    return work(helper)
+
+
+def _prepare(domain: libvirt.virDomain, source: BackupSource) -> _Prepared:
+    """Find a backup's disks, and record its base for those whose changes are marked."""
+    if _is_open(domain):  # libvirt has begun it after the agent had given up waiting
+        domain.abortJob()
+    _check_io_threads(domain)
+    disks = find_disks(domain, source.disks)
+    if any(source.checkpoint in disk.checkpoints for disk in disks.values()):
+        # The vault may have read all by now. A new checkpoint of this name would hide from the next
+        # backup what the guest has written since.
+        raise HypervisorError("this backup has begun before")
+    checkpoints.delete_all_but(domain, checkpoints.read_disks(domain), {source.base, *source.keep})
+    sizes_bytes = {name: int(domain.blockInfo(disk.target)[0]) for name, disk in disks.items()}
+    if not source.base:
+        return _Prepared(disks=disks, sizes_bytes=sizes_bytes, marked=frozenset(), full={})
+    full = record_base(domain, disks, source.base)
+    marked = frozenset(disks.keys() - full.keys())
+    return _Prepared(disks=disks, sizes_bytes=sizes_bytes, marked=marked, full=full)
+
+
+def _check_io_threads(domain: libvirt.virDomain) -> None:
+    """Raise HypervisorError for a guest that a backup would crash; only adopted ones can be."""
+    root = parse_xml(xml_of(domain))
+    if root is None:
+        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+    has_io_thread = root.find("./devices/*/driver[@iothread]") is not None
+    if has_io_thread and qemu_version(domain).startswith("7."):
+        raise HypervisorError(
+            "the guest's disks have an I/O thread, with which QEMU 7 crashes at the end of a "
+            "backup: back the VM up while it is stopped, or remove iothread from its domain "
+            "(virsh edit), and stop and start the VM"
+        )
+
+
+def find_disks(domain: libvirt.virDomain, wanted: Iterable[WantedDisk]) -> dict[str, LiveDisk]:
+    """Return a domain's disks by their names in the spec. Raises PoolAtWork."""
+    if is_stuck(domain):
+        raise HypervisorError(STUCK)
+    live = {(*disk.below, disk.file): disk for disk in checkpoints.read_disks(domain)}
+    disks = {}
+    for each in wanted:
+        found = live.get(chain_of_disk(each, live))
+        if found is None:
+            raise HypervisorError(f"the guest does not have its disk {each.name!r}")
+        if domain.blockJobInfo(found.target, 0):
+            raise PoolAtWork(f"files of disk {each.name!r} are being merged or copied")
+        disks[each.name] = found
+    return disks
+
+
+def record_base(
+    domain: libvirt.virDomain, disks: Mapping[str, LiveDisk], base: str
+) -> dict[str, str]:
+    """Record a checkpoint for the disks whose changes since then are marked; return why those of
+    the others are not.
+    """
+    full = {name: reason for name, disk in disks.items() if (reason := _fault(disk, base))}
+    candidates = {disk.target: name for name, disk in disks.items() if name not in full}
+    whole = checkpoints.record(domain, base, tuple(candidates)) if candidates else ()
+    return full | {name: _BROKEN for target, name in candidates.items() if target not in whole}
+
+
+def _fault(disk: LiveDisk, base: str) -> str:
+    """Return why a disk's changes since ``base`` are not known; empty if they seem to be."""
+    if not disk.has_room:
+        return _NO_ROOM
+    is_whole = disk.checkpoints.get(base)
+    if is_whole is None:
+        return _NOT_MARKED
+    return "" if is_whole else _BROKEN
+
+
+def _begin(domain: libvirt.virDomain, backup: str, checkpoint: str | None) -> None:
+    domain.backupBegin(backup, checkpoint, libvirt.VIR_DOMAIN_BACKUP_BEGIN_REUSE_EXTERNAL)
+
+
+def _backup_xml(
+    prepared: _Prepared, socket: str, scratch_paths: Mapping[str, str], base: str
+) -> str:
+    root = etree.Element("domainbackup", mode="pull")
+    etree.SubElement(root, "server", transport="unix", socket=socket)
+    disks = etree.SubElement(root, "disks")
+    for name, found in prepared.disks.items():
+        disk = etree.SubElement(disks, "disk", name=found.target, backup="yes", type="file")
+        disk.set("exportname", name)
+        if name in prepared.marked:
+            disk.set("backupmode", "incremental")
+            disk.set("incremental", base)
+            disk.set("exportbitmap", _BITMAP)
+        else:
+            disk.set("backupmode", "full")
+        etree.SubElement(disk, "scratch", file=scratch_paths[name])
+    return str(etree.tostring(root, encoding="unicode"))
+
+
+def new_checkpoint(disks: Iterable[LiveDisk], name: str) -> str | None:
+    """Return the XML of the new checkpoint; None if no disk has room for one."""
+    targets = [disk.target for disk in disks if disk.has_room]
+    return checkpoints.checkpoint_xml(name, targets) if targets else None
+
+
+def _helper_disks(
+    wanted: Iterable[WantedDisk], paths: Iterable[str], formats: Mapping[str, str]
+) -> Iterator[etree._Element]:
+    for index, (disk, path) in enumerate(zip(wanted, paths, strict=True)):
+        element = disk_element(disk_target(index), path, disk.name, IoLimits())
+        driver = element.find("driver")
+        assert driver is not None, "each disk has a driver"
+        driver.set("type", formats.get(Path(path).name, "qcow2"))
+        yield element
+
+
+def _formats(domain: libvirt.virDomain) -> dict[str, str]:
+    """Return the format of each disk's file, by its name, as the domain's definition says it.
+
+    Adopted VMs may have raw disks. A format is never guessed from data that a guest wrote.
+    """
+    root = parse_xml(xml_of(domain, libvirt.VIR_DOMAIN_XML_INACTIVE))
+    found = {}
+    for disk in () if root is None else root.iterfind("./devices/disk"):
+        layers, driver = layers_of(disk), disk.find("driver")
+        if layers and driver is not None:
+            found[Path(layers[-1].path).name] = str(driver.get("type", "raw"))
+    return found
+
+
+def _close(connection: libvirt.virConnect, name: str, keep: Collection[str] | None) -> None:
+    for domain in _domains(connection, name):
+        if _is_open(domain):
+            domain.abortJob()
+        if keep is None:
+            checkpoints.forget_records(domain)
+        else:
+            checkpoints.delete_all_but(domain, checkpoints.read_disks(domain), keep)
+    end_helper(connection, name, _HELPER_PREFIX)
+
+
+def _domains(connection: libvirt.virConnect, name: str) -> Iterator[libvirt.virDomain]:
+    """Yield the running domains that have a VM's disks: its own, or a helper."""
+    own, helper = find_domain(connection, name), find_domain(connection, _HELPER_PREFIX + name)
+    if own is not None and own.isActive() and metadata_of(own) is not None:
+        yield own
+    if helper is not None:
+        yield helper
+
+
+def _is_open(domain: libvirt.virDomain) -> bool:
+    """Return whether a backup of NovaCron's is open; other tools' are theirs."""
+    root = backup_job(domain)
+    server = None if root is None else root.find("./server")
+    return server is not None and Path(server.get("socket", "")).name == _SOCKET_NAME
+
+
+def _leftovers(connection: libvirt.virConnect) -> Iterator[str]:
+    """Yield the domains of which an earlier agent has begun a backup."""
+    for domain in connection.listAllDomains(libvirt.VIR_CONNECT_LIST_DOMAINS_ACTIVE):
+        name = domain.name()
+        if name.startswith(_HELPER_PREFIX):
+            yield name.removeprefix(_HELPER_PREFIX)
+        elif metadata_of(domain) is None:
+            continue
+        elif _is_open(domain) or checkpoints.has_records(domain):
+            yield name
+
+
+def _free_bytes(connection: libvirt.virConnect, pool: str, directory: Path) -> int:
+    """Return the free space of a pool, without reading all its files where possible."""
+    try:
+        found = os.statvfs(directory)
+    except OSError:  # the agent may not look there
+        return volumes.free_bytes(connection, pool)
+    return found.f_bavail * found.f_frsize

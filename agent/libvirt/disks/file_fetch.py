@@ -1,0 +1,282 @@
+"""Copies files of VMs' disks from another node or within this one, through libvirt.
+
+All bytes stay the same except the path of the backing file, which differs between nodes. The copy
+is read back and compared; see ``local_copies.py`` for large files within one node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable
+from typing import TypeVar
+
+import libvirt
+from msgspec import Struct
+
+from agent.hypervisor.disks import OnProgress
+from agent.hypervisor.image_pool import KEPT_FREE_BYTES, ROOM_PERIOD_S
+from agent.libvirt.connection import LibvirtLink
+from agent.libvirt.connection_pool import close_quietly, is_alive, open_connection
+from agent.libvirt.disks.local_copies import copy_by_helper
+from agent.libvirt.storage import volumes
+from agent.libvirt.storage.images import file_of_copy
+from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.qcow2_header import (
+    HEAD_BYTES,
+    backing_name,
+    with_backing,
+    with_first_backing,
+)
+from agent.libvirt.storage.streams import OpenVolume, copy, digest, read, upload
+from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork
+from shared.messages.file_orders import FileCopy
+from shared.parts.attachments import PoolFile
+from shared.text.units import GIB, MIB
+
+T = TypeVar("T")
+
+# Progress is reported every 16 MiB.
+_PROGRESS_STEP_BYTES = 16 * 1024 * 1024
+# After a pause, a limited copy catches up with at most this time.
+_BURST_S = 0.5
+# Within a node, streams copy less than this before a helper domain has started.
+_HELPER_BYTES_MIN = 32 * MIB
+# A helper ends within a second.
+_GIVE_WAY_LIMIT_S = 10.0
+
+
+class _Original(Struct, frozen=True):
+    """A file to copy; ``allocated_bytes`` is the space that it uses where it is."""
+
+    file: FileCopy
+    size_bytes: int
+    allocated_bytes: int
+
+
+class LibvirtFetch:
+    """One transfer from one node; ``image_pool`` is the pool of this node's copies of images."""
+
+    def __init__(
+        self,
+        link: LibvirtLink,
+        pools: LibvirtPools,
+        image_pool: str,
+        on_progress: OnProgress,
+        mib_per_s: int,
+    ) -> None:
+        self._link = link
+        self._pools = pools
+        self._image_pool = image_pool
+        self._on_progress = on_progress
+        self._mib_per_s = mib_per_s
+        self._cancelled = threading.Event()
+        self._is_local = False
+        self._ended = asyncio.Event()
+        self._paths: set[str] = set()
+        self._done_bytes = 0
+        self._total_bytes = 0
+
+    async def run(self, uri: str | None, files: tuple[FileCopy, ...]) -> None:
+        """Copy files one after the other; nothing is written any more once this has returned."""
+        self._is_local = uri is None
+        try:
+            for file in files if self._is_local else ():
+                directory = await self._pools.target(file.original.pool)
+                self._paths.add(str(directory / file.original.name))
+            await self._run(uri or self._link.uri, files)
+        finally:
+            self._ended.set()
+
+    async def give_way(self, written: Collection[str]) -> None:
+        """Fail, if this reads one of the files of this node that a guest is about to write to."""
+        if self._paths.intersection(written):
+            self._cancelled.set()
+            with contextlib.suppress(TimeoutError):  # the new pool may hang
+                async with asyncio.timeout(_GIVE_WAY_LIMIT_S):
+                    await self._ended.wait()
+
+    async def _run(self, uri: str, files: tuple[FileCopy, ...]) -> None:
+        peer = await asyncio.to_thread(open_connection, uri)
+        try:
+            originals = await self._through(peer, lambda _: _look_at(peer, files))
+            needed: Counter[str] = Counter()
+            for each in originals:
+                needed[each.file.copy.pool] += each.allocated_bytes
+            for pool, size_bytes in needed.items():
+                await self._check_room(pool, size_bytes)
+            self._total_bytes = sum(each.size_bytes for each in originals)
+            self._on_progress(0, self._total_bytes)
+            for original in originals:
+                await self._fetch(peer, original)
+            self._on_progress(self._total_bytes, self._total_bytes)
+        finally:
+            await asyncio.shield(asyncio.to_thread(close_quietly, peer))
+
+    async def _check_room(self, pool: str, size_bytes: int = 0) -> None:
+        """Raise HypervisorError unless a pool has room for more: guests pause when it is full."""
+        free_bytes = await self._pools.call(pool, functools.partial(volumes.free_bytes, pool=pool))
+        if free_bytes - KEPT_FREE_BYTES < size_bytes:
+            taken = f", and the files take {size_bytes / GIB:.1f}" if size_bytes else " by now"
+            raise HypervisorError(
+                f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free{taken}; "
+                f"{KEPT_FREE_BYTES / GIB:g} GiB must stay free for guests"
+            )
+
+    async def _fetch(self, peer: libvirt.virConnect, original: _Original) -> None:
+        file, pool = original.file, original.file.copy.pool
+        below = await self._path_below(file)
+        xml = volumes.file_xml(file.copy.name, original.size_bytes, read_only=False)
+
+        def make(here: libvirt.virConnect) -> None:
+            volumes.find_pool(here, pool).createXML(xml, 0)
+
+        await self._pools.call(pool, make)
+        loop = asyncio.get_running_loop()
+        pace = _Pace(self._mib_per_s, self._cancelled)
+
+        def count(more_bytes: int) -> None:
+            if self._cancelled.is_set():
+                raise HypervisorError("the transfer was cancelled")
+            before, self._done_bytes = self._done_bytes, self._done_bytes + more_bytes
+            if before // _PROGRESS_STEP_BYTES != self._done_bytes // _PROGRESS_STEP_BYTES:
+                # Each file is read twice: the original, and the copy to verify it.
+                done_bytes = self._done_bytes // 2
+                loop.call_soon_threadsafe(self._on_progress, done_bytes, self._total_bytes)
+
+        is_large = original.allocated_bytes >= _HELPER_BYTES_MIN
+        work = _copy_by_helper if self._is_local and is_large else _copy
+        await self._through(peer, lambda here: work(here, peer, file, below, count, pace), pool)
+        # libvirt takes the file for a raw one until it has read it again.
+        with contextlib.suppress(PoolAtWork):
+            await self._check_room(pool)
+
+    async def _path_below(self, file: FileCopy) -> str | None:
+        """Return the path of a copy's backing file; None if it has none."""
+        pool, name = file.copy.pool, file.below
+        if file.image is not None:
+            pool, name = self._image_pool, file_of_copy(file.image)
+        if name is None:
+            return None
+        return str(await self._pools.target(pool) / name)
+
+    async def _through(
+        self, peer: libvirt.virConnect, work: Callable[[libvirt.virConnect], T], pool: str = ""
+    ) -> T:
+        """Run ``work``, which takes long, and watch the room in the pool that it writes to.
+
+        A cancelled caller still waits until it has ended.
+        """
+        working = asyncio.ensure_future(self._link.run_long(work))
+        try:
+            while not (await asyncio.wait({working}, timeout=ROOM_PERIOD_S))[0]:
+                if pool:
+                    with contextlib.suppress(PoolAtWork):
+                        await self._check_room(pool)
+            return working.result()
+        except HypervisorError as error:
+            if is_alive(peer):
+                raise
+            raise HypervisorUnavailable(
+                f"the connection to the libvirtd that has the files is lost: {error}"
+            ) from error
+        finally:
+            if not working.done():
+                self._cancelled.set()
+                with contextlib.suppress(HypervisorError):
+                    await working
+
+
+class _Pace:
+    """Keeps a copy below ``mib_per_s``, unless that is 0; it waits no more once ``cancelled``."""
+
+    def __init__(self, mib_per_s: int, cancelled: threading.Event) -> None:
+        self.bytes_per_s = mib_per_s * MIB
+        self._cancelled = cancelled
+        self._next_s = time.monotonic()
+
+    def wait_after(self, sent_bytes: int) -> None:
+        if self.bytes_per_s:
+            now_s = time.monotonic()
+            self._next_s = max(self._next_s, now_s - _BURST_S) + sent_bytes / self.bytes_per_s
+            self._cancelled.wait(self._next_s - now_s)
+
+
+def _look_at(peer: libvirt.virConnect, files: Iterable[FileCopy]) -> list[_Original]:
+    """Find the originals. Raises HypervisorError for a missing one."""
+    found = []
+    for file in files:
+        volume = _original(peer, file.original)
+        _, _, allocated_bytes = volume.info()
+        _, _, size_bytes = volume.infoFlags(libvirt.VIR_STORAGE_VOL_GET_PHYSICAL)
+        found.append(_Original(file, size_bytes, allocated_bytes))
+    return found
+
+
+def _original(peer: libvirt.virConnect, file: PoolFile) -> libvirt.virStorageVol:
+    volume = volumes.find_volume(volumes.find_pool(peer, file.pool), file.name)
+    if volume is None:
+        raise HypervisorError(f"the VM's node has no volume {file.name!r} in pool {file.pool!r}")
+    return volume
+
+
+def _copy(
+    here: libvirt.virConnect,
+    peer: libvirt.virConnect,
+    file: FileCopy,
+    below: str | None,
+    count: Callable[[int], None],
+    pace: _Pace,
+) -> None:
+    """Fill the volume created for a file, and verify it. Raises HypervisorError."""
+    original, target = _open(here, peer, file)
+    head = _with_local_path(read(original, 0, HEAD_BYTES), file, below)
+    if copy(original, target, head, count, pace.wait_after) != digest(target, count):
+        raise HypervisorError(
+            f"volume {file.copy.name!r} differs from the original after the transfer"
+        )
+
+
+def _copy_by_helper(
+    here: libvirt.virConnect,
+    peer: libvirt.virConnect,
+    file: FileCopy,
+    below: str | None,
+    count: Callable[[int], None],
+    pace: _Pace,
+) -> None:
+    """Do the same as ``_copy``, within this node."""
+    original, target = _open(here, peer, file)
+    head = _with_local_path(read(original, 0, HEAD_BYTES), file, below)
+    copy_by_helper(original, target, file.copy, pace.bytes_per_s, lambda more: count(2 * more))
+    upload(here, target.volume, 0, [head])
+
+
+def _open(
+    here: libvirt.virConnect, peer: libvirt.virConnect, file: FileCopy
+) -> tuple[OpenVolume, OpenVolume]:
+    """Return the original and its copy."""
+    target = volumes.find_pool(here, file.copy.pool).storageVolLookupByName(file.copy.name)
+    return OpenVolume(peer, _original(peer, file.original)), OpenVolume(here, target)
+
+
+def _with_local_path(head: bytes, file: FileCopy, below: str | None) -> bytes:
+    """Return a file's first bytes with ``below`` as the path of its backing file, if it has one.
+
+    A disk created from an image may hold a full copy instead.
+    """
+    if file.adds_backing and below is not None:
+        return with_first_backing(head, below)
+    known = backing_name(head)
+    if known is None and file.original_below is None:
+        return head
+    expected = file.original_below or (file.image and file_of_copy(file.image))
+    if below is None or known != expected:
+        raise HypervisorError(
+            f"volume {file.original.name!r} has the backing file {known!r}, not {expected!r}"
+        )
+    return with_backing(head, below)

@@ -1,0 +1,502 @@
+"""Implements the port ``GuestDisks`` over libvirt."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import libvirt
+from lxml import etree
+from msgspec import Struct
+from msgspec.structs import replace
+
+from agent.hypervisor.definitions import Definitions, layers_of
+from agent.hypervisor.disk_names import SEED_TARGET, disk_target
+from agent.hypervisor.disk_plan import (
+    WHOLE_COPY,
+    AttachedDisk,
+    CopyMode,
+    DiskCopy,
+    Merge,
+    PoolVolumes,
+    WantedDisk,
+)
+from agent.hypervisor.disks import NO_FREE_PORT, PAUSED, OnProgress
+from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
+from agent.hypervisor.image_pool import image_of_file
+from agent.libvirt.connection import UNREADABLE, LibvirtLink
+from agent.libvirt.definitions.reader import (
+    DefinitionReader,
+    Directories,
+    file_name,
+    has_foreign_files,
+    may_exist,
+    resolved,
+    with_pool_files,
+)
+from agent.libvirt.disks import checkpoints, disk_copies, offline_merges
+from agent.libvirt.disks.active_merges import end_early, merge_down
+from agent.libvirt.disks.backups import end_helper
+from agent.libvirt.disks.file_fetch import LibvirtFetch
+from agent.libvirt.disks.leases import note_new_leases
+from agent.libvirt.domains import lifecycle as libvirt_domains
+from agent.libvirt.domains.hung import xml_of
+from agent.libvirt.storage import volumes
+from agent.libvirt.storage.direct_io import BTRFS
+from agent.libvirt.storage.helper_domains import HELPER_PREFIX, MERGE_HELPER_PREFIX, running_helper
+from agent.libvirt.storage.images import file_of_copy
+from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.qcow2_header import HEAD_BYTES, cluster_table
+from agent.libvirt.storage.streams import download
+from agent.libvirt.xml.domain import (
+    cdrom_element,
+    disk_element,
+    has_free_port,
+    parse_xml,
+    set_cache_mode,
+)
+from shared.errors import DomainNotFound, HypervisorError, HypervisorUnavailable
+from shared.messages.file_orders import FileCopy
+from shared.parts.attachments import PoolFile
+from shared.parts.spec_parts import IoLimits
+from shared.text.units import GIB
+
+T = TypeVar("T")
+
+_log = logging.getLogger("agent.libvirt.disks")
+
+# Block jobs of other tools: NovaCron only merges files that no guest writes to.
+_JOBS_OF_OTHERS: dict[int, str] = {
+    libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_PULL: "a pull of blocks",
+    libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_COPY: "a copy",
+    libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_ACTIVE_COMMIT: "a commit",
+    libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_BACKUP: "a backup",
+}
+
+# QEMU's word for a mark of changes that a killed QEMU has left.
+_BROKEN = "inconsistent"
+
+_SNAPSHOT_FLAGS = (
+    libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_DISK_ONLY
+    | libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_ATOMIC
+    # libvirt refuses to migrate a domain with snapshot metadata.
+    | libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_NO_METADATA
+)
+
+
+class _LiveDisk(Struct, frozen=True):
+    """``paths``: the backing chain of a disk, with the file that is written to first."""
+
+    target: str
+    paths: tuple[str, ...]
+
+
+class LibvirtDisks:
+    def __init__(
+        self, link: LibvirtLink, pools: LibvirtPools, image_pool: str, agents: GuestAgents
+    ) -> None:
+        self._link = link
+        self._agents = agents
+        self._pools = pools
+        self._image_pool = image_pool
+        self._definitions = DefinitionReader()
+        self._fetches: dict[LibvirtFetch, bool] = {}
+
+    async def attached(self, name: str, generation: int) -> tuple[AttachedDisk, ...]:
+        directories = await self._pools.directories(())
+        return await self._of(name, generation, lambda domain: _attached(domain, directories))
+
+    async def definitions(self, name: str, wanted: tuple[WantedDisk, ...]) -> Definitions:
+        directories = await self._pools.directories(sorted({disk.pool for disk in wanted}))
+        found = await self._link.read(lambda connection: self._definitions.read(connection, name))
+        seen = with_pool_files(found, directories)
+        if has_foreign_files(seen, wanted):
+            # This may block while the storage behind a file does not answer, as libvirt does.
+            seen = await self._pools.ask_all(
+                lambda connection: resolved(connection, found, wanted, directories)
+            )
+        return replace(seen, directories={pool: str(each) for pool, each in directories.items()})
+
+    async def attach(self, name: str, generation: int, disk: WantedDisk) -> None:
+        path = await self._path(disk.pool, disk.files[-1])
+        direct = self._pools.takes_direct_io(disk.pool, self._image_pool)
+        await self._of(name, generation, lambda domain: _attach(domain, path, disk, direct=direct))
+
+    async def detach(self, name: str, generation: int, target: str) -> None:
+        await self._of(name, generation, lambda domain: _detach(domain, target))
+
+    async def cdroms(self, name: str, generation: int) -> tuple[str | None, ...]:
+        return await self._of(name, generation, _cdroms)
+
+    async def change_cd(self, name: str, generation: int, drive: int, image: str | None) -> None:
+        path = None
+        if image is not None:
+            path = await self._path(self._image_pool, file_of_copy(image))
+        xml = etree.tostring(cdrom_element(drive, path), encoding="unicode")
+        flags = libvirt.VIR_DOMAIN_AFFECT_LIVE | libvirt.VIR_DOMAIN_DEVICE_MODIFY_FORCE
+        await self._of(name, generation, lambda domain: domain.updateDeviceFlags(xml, flags))
+
+    async def switch_to_overlays(
+        self, name: str, generation: int, files: Mapping[str, PoolFile], *, quiesced: bool
+    ) -> None:
+        paths = {target: await self._path(file.pool, file.name) for target, file in files.items()}
+        # Later, they would be in a lower file, where libvirt finds them no more.
+        await self._of(name, generation, checkpoints.delete_broken)
+
+        def begin(domain: libvirt.virDomain) -> None:
+            note_new_leases(domain, *paths.values())
+            domain.snapshotCreateXML(_snapshot_xml(_live_disks(domain), paths), _SNAPSHOT_FLAGS)
+
+        if not quiesced:
+            await self._of(name, generation, begin)
+            return
+        # libvirt's own quiesce flag is not used: libvirt does not thaw a guest whose freeze took
+        # too long.
+        try:
+            async with frozen(self._agents, name, generation):
+                await self._of(name, generation, begin)
+        except TimeoutError as error:
+            raise HypervisorUnavailable(
+                f"the snapshot was not complete within {FROZEN_LIMIT_S:g} s"
+            ) from error
+
+    async def resize(self, name: str, generation: int, target: str, size_gib: int) -> None:
+        def resize(domain: libvirt.virDomain) -> None:
+            checkpoints.delete_broken(domain)
+            flags = libvirt.VIR_DOMAIN_BLOCK_RESIZE_BYTES
+            domain.blockResize(target, size_gib * GIB, flags)
+
+        await self._of(name, generation, resize)
+
+    async def merge(self, name: str, generation: int, merge: Merge) -> None:
+        def begin(domain: libvirt.virDomain) -> None:
+            paths = next(d.paths for d in _live_disks(domain) if d.target == merge.target)
+            by_name = {Path(path).name: path for path in paths}
+            if not {merge.lower, merge.upper} <= by_name.keys():
+                raise HypervisorError(f"disk {merge.target} does not use {merge.upper!r}")
+            # Never blockPull: QEMU 7.2 crashes if disk statistics are read while it ends.
+            lower, upper = by_name[merge.lower], by_name[merge.upper]
+            domain.blockCommit(merge.target, lower, upper, 0, 0)
+
+        await self._of(name, generation, begin)
+
+    async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
+        await offline_merges.merge_stopped(self._link, self._pools, name, disk, merge)
+
+    async def end_stopped_merge(self, name: str) -> None:
+        await self._link.act(partial(end_helper, name=name, only=MERGE_HELPER_PREFIX))
+
+    async def merge_down(
+        self, name: str, generation: int, target: str, lower: str, *, begins: bool
+    ) -> None:
+        await self._of(name, generation, note_new_leases)
+        await self._of(
+            name, generation, lambda domain: merge_down(domain, target, lower, begins=begins)
+        )
+
+    async def end_early_merges(self, name: str, generation: int) -> None:
+        await self._of(name, generation, end_early)
+
+    async def begin_copy(
+        self, name: str, generation: int, target: str, file: PoolFile, mode: CopyMode = WHOLE_COPY
+    ) -> None:
+        path = await self._path(file.pool, file.name)
+        if self._pools.file_system(file.pool) == BTRFS:
+            await self._of(name, generation, partial(disk_copies.check_cached, target=target))
+        size_bytes = await self._of(name, generation, lambda domain: domain.blockInfo(target)[0])
+        over = None
+        if mode.below is not None:
+            over = volumes.Backing(await self._path(file.pool, mode.below), "qcow2")
+        elif mode.shallow:
+            over = await self._of(name, generation, partial(disk_copies.backing_of, target=target))
+        create = partial(
+            volumes.create_disk,
+            pool=file.pool,
+            name=file.name,
+            size_bytes=int(size_bytes),
+            over=over,
+        )
+        await self._pools.call(file.pool, create)
+        await self._of(name, generation, disk_copies.keep_spare_threads)
+        await self._of(
+            name, generation, lambda domain: disk_copies.begin(domain, target, path, mode)
+        )
+
+    async def copy_of(self, name: str, generation: int, target: str) -> DiskCopy | None:
+        directories = await self._pools.directories(())
+
+        def look(domain: libvirt.virDomain) -> DiskCopy | None:
+            found = disk_copies.find(domain, target)
+            return found and replace(found, file=file_name(found.file, directories))
+
+        return await self._of(name, generation, look)
+
+    async def switch_to_copy(self, name: str, generation: int, target: str) -> None:
+        direct = {
+            directory
+            for pool, directory in (await self._pools.directories(())).items()
+            if self._pools.takes_direct_io(pool, self._image_pool)
+        }
+
+        def switch(domain: libvirt.virDomain) -> None:
+            copy = disk_copies.find(domain, target)
+            note_new_leases(domain)
+            disk_copies.switch(domain, target)
+            if copy is not None and Path(copy.file).parent in direct:
+                disk_copies.bypass_page_cache(domain, copy.file)
+
+        await self._of(name, generation, switch)
+
+    async def end_copy(self, name: str, generation: int, target: str) -> None:
+        await self._of(name, generation, lambda domain: disk_copies.end(domain, target))
+
+    async def redefine(self, name: str, old: Collection[PoolFile], new: PoolFile) -> None:
+        directories = await self._pools.directories({file.pool for file in (*old, new)})
+        paths = {str(directories[file.pool] / file.name) for file in old}
+
+        def redefine(connection: libvirt.virConnect) -> None:
+            domain = libvirt_domains.find_domain(connection, name)
+            if domain is not None:
+                disk_copies.redefine(domain, paths, str(directories[new.pool] / new.name))
+
+        await self._link.act(redefine)
+
+    async def content(self, pool: str) -> PoolVolumes:
+        return await self._pools.call(pool, lambda connection: _content(connection, pool))
+
+    async def may_exist(self, path: str) -> bool:
+        return await self._pools.ask_all(lambda connection: may_exist(connection, path))
+
+    async def is_blank(self, pool: str, volume: str) -> bool:
+        return await self._pools.call(
+            pool,
+            lambda connection: _is_blank(connection, volumes.find_pool(connection, pool), volume),
+        )
+
+    async def create_overlay(self, disk: WantedDisk) -> None:
+        below = volumes.Backing(await self._path(disk.pool, disk.files[-2]), "qcow2")
+        xml = volumes.volume_xml(disk.files[-1], disk.size_gib, below)
+        await self._pools.call(
+            disk.pool,
+            lambda connection: volumes.find_pool(connection, disk.pool).createXML(xml, 0),
+        )
+
+    async def resize_volume(self, pool: str, volume: str, size_gib: int) -> None:
+        def resize(connection: libvirt.virConnect) -> None:
+            found = volumes.find_volume(volumes.find_pool(connection, pool), volume)
+            if found is None:
+                raise HypervisorError(f"pool {pool!r} has no volume {volume!r}")
+            try:
+                found.resize(size_gib * GIB, 0)
+            except libvirt.libvirtError as error:
+                if _BROKEN not in str(error):
+                    raise
+                _delete_broken_checkpoints(connection, found.path(), volume)
+                found.resize(size_gib * GIB, 0)
+
+        await self._pools.call(pool, resize)
+
+    async def fetch(
+        self,
+        uri: str | None,
+        files: tuple[FileCopy, ...],
+        on_progress: OnProgress,
+        mib_per_s: int = 0,
+    ) -> None:
+        fetch = LibvirtFetch(self._link, self._pools, self._image_pool, on_progress, mib_per_s)
+        self._fetches[fetch] = uri is None
+        try:
+            await fetch.run(uri, files)
+        finally:
+            del self._fetches[fetch]
+
+    async def end_copies_of(self, name: str) -> None:
+        """End the copies within this node that would lock a domain's disks against its start."""
+        if local := [fetch for fetch, is_local in self._fetches.items() if is_local]:
+            disks = await self._link.read(lambda found: _live_disks(found.lookupByName(name)))
+            for fetch in local:
+                await fetch.give_way([disk.paths[0] for disk in disks])
+
+    async def stamp(self, file: PoolFile) -> str:
+        return await self._pools.call(file.pool, partial(volumes.stamp, file=file))
+
+    async def flush(self) -> None:
+        await asyncio.to_thread(os.sync)  # libvirt has no call for it
+
+    async def _path(self, pool: str, volume: str) -> str:
+        return str(await self._pools.target(pool) / volume)
+
+    async def _of(self, name: str, generation: int, work: Callable[[libvirt.virDomain], T]) -> T:
+        """Call ``work`` with a running domain of exactly that generation."""
+
+        def find(connection: libvirt.virConnect) -> T:
+            domain = libvirt_domains.find_domain(connection, name)
+            if domain is None:
+                raise DomainNotFound(f"this node has no domain {name!r}")
+            libvirt_domains.check_generation(domain, name, generation)
+            return work(domain)
+
+        return await self._link.read(find)
+
+
+def _attached(domain: libvirt.virDomain, directories: Directories) -> tuple[AttachedDisk, ...]:
+    found = []
+    for disk in _live_disks(domain):
+        job = domain.blockJobInfo(disk.target, 0)
+        found.append(
+            AttachedDisk(
+                target=disk.target,
+                size_bytes=domain.blockInfo(disk.target)[0],
+                files=tuple(file_name(path, directories) for path in reversed(disk.paths)),
+                busy=bool(job),
+                job=_JOBS_OF_OTHERS.get(job["type"], "") if job else "",
+            )
+        )
+    return tuple(found)
+
+
+def _cdroms(domain: libvirt.virDomain) -> tuple[str | None, ...]:
+    root = parse_xml(xml_of(domain))
+    if root is None:
+        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+    sources = (drive.find("source") for drive in root.iterfind("./devices/disk[@device='cdrom']"))
+    # An empty drive may also have a source element, without a file.
+    files = ("" if source is None else source.get("file", "") for source in sources)
+    return tuple(image_of_file(file) if file else None for file in files)
+
+
+def _attach(domain: libvirt.virDomain, path: str, disk: WantedDisk, *, direct: bool) -> None:
+    # The new disk comes last: migration identifies disks by their order in the spec.
+    last = max((ord(disk.target[-1]) - ord("a") for disk in _live_disks(domain)), default=-1)
+    target = disk_target(last + 1)
+    if target == SEED_TARGET:
+        raise HypervisorError(
+            "no device name is free for another disk: stop the VM and start it again"
+        )
+    element = disk_element(target, path, disk.name, disk.limits)
+    set_cache_mode(element, direct=direct)
+    xml = etree.tostring(element, encoding="unicode")
+    note_new_leases(domain, path)
+    try:
+        domain.attachDeviceFlags(xml, libvirt.VIR_DOMAIN_AFFECT_LIVE)
+    except libvirt.libvirtError as error:
+        if has_free_port(xml_of(domain)):
+            raise
+        raise HypervisorError(NO_FREE_PORT) from error
+    _add_to_persistent(domain, target, xml)
+
+
+def _add_to_persistent(domain: libvirt.virDomain, target: str, xml: str) -> None:
+    """Add a disk to the persistent definition too, although the next start rewrites it.
+
+    After the guest has stopped, only this definition shows overlays that other tools created.
+    """
+    if not domain.isPersistent():
+        return
+    persistent = libvirt.VIR_DOMAIN_AFFECT_CONFIG
+    root = parse_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    before = None if root is None else root.find(f"./devices/disk/target[@dev='{target}']/..")
+    try:
+        if before is not None:  # left over from a disk that the guest has released
+            domain.detachDeviceFlags(etree.tostring(before, encoding="unicode"), persistent)
+        domain.attachDeviceFlags(xml, persistent)
+    except libvirt.libvirtError as error:
+        _log.warning(
+            "domain %s: cannot add disk %s to its persistent definition: %s",
+            domain.name(),
+            target,
+            error,
+        )
+
+
+def _detach(domain: libvirt.virDomain, target: str) -> None:
+    disk = next((each for each in _live_disks(domain) if each.target == target), None)
+    if disk is None:
+        return
+    if domain.state()[0] == libvirt.VIR_DOMAIN_PAUSED:
+        # QEMU would accept the request, and the guest release the disk when it is resumed, perhaps
+        # long after the caller has given up.
+        raise HypervisorError(PAUSED)
+    xml = etree.tostring(disk_element(target, disk.paths[0], "", IoLimits()), encoding="unicode")
+    try:
+        domain.detachDeviceFlags(xml, libvirt.VIR_DOMAIN_AFFECT_LIVE)
+    except libvirt.libvirtError as error:
+        # Without ACPI's hot-plug, a guest takes five seconds for the last request, or still powers
+        # the slot up. It is asked again.
+        if "power indicator blinking" not in str(error):
+            raise
+
+
+def _live_disks(domain: libvirt.virDomain) -> list[_LiveDisk]:
+    root = parse_xml(xml_of(domain))
+    if root is None:
+        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+    found = []
+    for disk in root.findall("./devices/disk"):
+        if disk.get("device") == "cdrom":
+            continue
+        target = str(disk.find("target").get("dev"))  # type: ignore[union-attr]
+        paths = tuple(layer.path for layer in reversed(layers_of(disk)))
+        # An adopted guest may have an empty drive.
+        if target != SEED_TARGET and paths:
+            found.append(_LiveDisk(target, paths))
+    return found
+
+
+def _snapshot_xml(disks: list[_LiveDisk], paths: Mapping[str, str]) -> str:
+    root = etree.Element("domainsnapshot")
+    listed = etree.SubElement(root, "disks")
+    for target in (disk.target for disk in disks):
+        if target not in paths:
+            etree.SubElement(listed, "disk", name=target, snapshot="no")
+            continue
+        disk = etree.SubElement(listed, "disk", name=target, snapshot="external", type="file")
+        etree.SubElement(disk, "driver", type="qcow2")
+        etree.SubElement(disk, "source", file=paths[target])
+    return str(etree.tostring(root, encoding="unicode"))
+
+
+def _delete_broken_checkpoints(connection: libvirt.virConnect, path: str, volume: str) -> None:
+    """Delete what a killed QEMU has left in a file that no guest uses.
+
+    Only QEMU can tell it from the marks of a QEMU that runs, and opens no file that another one
+    writes to.
+    """
+    disk = disk_element(disk_target(0), path, volume, IoLimits())
+    with running_helper(connection, f"{HELPER_PREFIX}mend-{volume}", disk) as domain:
+        checkpoints.delete_broken(domain)
+
+
+def _is_blank(connection: libvirt.virConnect, pool: libvirt.virStoragePool, name: str) -> bool:
+    volume = volumes.find_volume(pool, name)
+    if volume is None:
+        return False
+
+    def read(begin: int, size_bytes: int) -> bytes:
+        pieces: list[bytes] = []
+        download(connection, volume, begin, size_bytes, pieces.append)
+        return b"".join(pieces)
+
+    return not any(read(*cluster_table(read(0, HEAD_BYTES))))
+
+
+def _content(connection: libvirt.virConnect, pool: str) -> PoolVolumes:
+    found = volumes.find_pool(connection, pool)
+    volumes.refresh(found)
+    sizes, taken, below = {}, {}, {}
+    for name, volume in volumes.volumes_of(found):
+        try:
+            root = etree.fromstring(volume.XMLDesc(0))
+        except UNREADABLE:
+            continue  # the name of its backing file is not NovaCron's
+        sizes[name] = int(root.findtext("./capacity", "0"))
+        taken[name] = int(root.findtext("./allocation", "0"))
+        path = root.findtext("./backingStore/path")
+        if path:
+            below[name] = Path(path).name
+    return PoolVolumes(sizes_bytes=sizes, taken_bytes=taken, below=below)

@@ -1,0 +1,191 @@
+"""Merges a file that no guest uses into its backing file, with helper domains.
+
+The first helper reads the upper file, and writes the lower one. QEMU could also lay the file above
+them over the lower one, but does so before it has flushed that: killed in between, it would lose
+data. So the header of that file is changed afterwards: directly for the copies of a standby, and by
+a second helper for a VM's disk, which has dirty bitmaps and may be in a shared pool.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Mapping
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import libvirt
+from lxml import etree
+
+from agent.hypervisor.disk_names import disk_target
+from agent.hypervisor.disk_plan import Merge, WantedDisk
+from agent.hypervisor.restores import short_name
+from agent.libvirt.connection import LibvirtLink
+from agent.libvirt.disks.disk_copies import ask_qemu
+from agent.libvirt.storage import volumes
+from agent.libvirt.storage.helper_domains import MERGE_HELPER_PREFIX, end_leftover, running_helper
+from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.qcow2_header import HEAD_BYTES, backing_name, with_backing
+from agent.libvirt.storage.streams import download, upload
+from agent.libvirt.xml.domain import disk_element, parse_xml
+from shared.errors import HypervisorError
+from shared.parts.attachments import PoolFile
+from shared.parts.spec_parts import IoLimits
+
+_TARGET = disk_target(0)
+_LOOK_PERIOD_S = 0.03
+# Holds the header with any path, and is written at once.
+_PAGE_BYTES = 4096
+
+
+async def merge(
+    link: LibvirtLink, pools: LibvirtPools, pool: str, lower: str, upper: str, over: str
+) -> None:
+    """Do as ``agent.hypervisor.standbys.StandbyDisks.merge`` says."""
+    directory, cancelled = await pools.target(pool), asyncio.Event()
+    name = helper_name(PoolFile(pool=pool, name=lower))
+    commit = partial(
+        _commit, name=name, lower=directory / lower, upper=directory / upper, cancelled=cancelled
+    )
+    relink = partial(_relink, pool=pool, name=over, upper=upper, lower=directory / lower)
+
+    async def work() -> None:
+        await link.run_long(commit)
+        await pools.call(pool, relink)
+
+    await _until_ended(work(), cancelled)
+
+
+async def merge_stopped(
+    link: LibvirtLink, pools: LibvirtPools, domain_name: str, disk: WantedDisk, merge: Merge
+) -> None:
+    """Do as ``agent.hypervisor.disks.GuestDisks.merge_stopped`` says."""
+    directory, cancelled = await pools.target(disk.pool), asyncio.Event()
+    name = MERGE_HELPER_PREFIX + domain_name
+    lower, upper = directory / merge.lower, directory / merge.upper
+    if (merge.lower, merge.upper) not in pairwise(disk.files[:-1]):
+        raise HypervisorError(f"disk {disk.name!r} does not use {merge.upper!r}")
+
+    def work(connection: libvirt.virConnect) -> None:
+        _commit(connection, name, lower, upper, cancelled)
+        _check(cancelled)
+        top = disk_element(_TARGET, str(directory / disk.files[-1]), "merged", IoLimits())
+        with running_helper(connection, name, top, writes_below=True) as domain:
+            _bypass(domain, disk.files, merge.upper, lower)
+
+    await _until_ended(link.run_long(work), cancelled)
+
+
+async def _until_ended(work: Awaitable[None], cancelled: asyncio.Event) -> None:
+    """Await ``work``; a cancelled caller sets ``cancelled``, and still waits for its end."""
+    working = asyncio.ensure_future(work)
+    try:
+        await asyncio.shield(working)
+    except asyncio.CancelledError:
+        cancelled.set()
+        with contextlib.suppress(HypervisorError):
+            await working
+        raise
+
+
+def helper_name(lower: PoolFile) -> str:
+    return MERGE_HELPER_PREFIX + short_name(lower)
+
+
+def end_leftovers(connection: libvirt.virConnect) -> None:
+    """End the helpers of merges; libvirt ends them with their agent, unless it has died too."""
+    for domain in connection.listAllDomains(libvirt.VIR_CONNECT_LIST_DOMAINS_ACTIVE):
+        if domain.name().startswith(MERGE_HELPER_PREFIX):
+            end_leftover(connection, domain.name())
+
+
+def _commit(
+    connection: libvirt.virConnect, name: str, lower: Path, upper: Path, cancelled: asyncio.Event
+) -> None:
+    """Return once ``lower`` has all data of ``upper``, on disk."""
+    disk = disk_element(_TARGET, str(upper), "merged", IoLimits())
+    # A QEMU that is killed breaks the dirty bitmaps of each file that it may write to.
+    etree.SubElement(disk, "readonly")
+    with running_helper(connection, name, disk, writes_below=True) as domain:
+        domain.blockCommit(_TARGET, str(lower), None, 0, libvirt.VIR_DOMAIN_BLOCK_COMMIT_ACTIVE)
+        # QEMU flushes the lower file before it says that it is ready.
+        while not _is_ready(domain):
+            if not domain.blockJobInfo(_TARGET, 0):
+                raise HypervisorError(f"QEMU could not merge {upper.name!r}: is its pool full?")
+            _check(cancelled)
+            time.sleep(_LOOK_PERIOD_S)
+        domain.blockJobAbort(_TARGET, 0)
+
+
+def _check(cancelled: asyncio.Event) -> None:
+    if cancelled.is_set():
+        raise HypervisorError("the merge was cancelled")
+
+
+def _bypass(domain: libvirt.virDomain, files: tuple[str, ...], upper: str, lower: Path) -> None:
+    """Take ``upper`` out of the backing chain ``files`` of a helper's disk.
+
+    The helper's locks keep guests from opening the disk meanwhile. QEMU flushes the header when it
+    closes the file.
+    """
+    found = ask_qemu(domain, "query-named-block-nodes", flat=True)
+    by_name = {node["node-name"]: node for node in found}
+    # Only the node that libvirt names "storage" is sure to have a plain path.
+    nodes = {
+        Path(node["file"]).name: by_name.get(name.replace("-storage", "-format"), node)
+        for name, node in by_name.items()
+        if node["drv"] == "file"
+    }
+    if not nodes.keys() >= {*files}:
+        raise HypervisorError(f"another tool has changed the backing chain of {files[-1]!r}")
+    top, over = nodes[files[-1]], nodes[files[files.index(upper) + 1]]
+    _copy_bitmaps(domain, nodes[upper], top)
+    change = {"image-node-name": over["node-name"], "backing-file": str(lower)}
+    ask_qemu(domain, "change-backing-file", device=top["node-name"], **change)
+
+
+def _copy_bitmaps(
+    domain: libvirt.virDomain, upper: Mapping[str, Any], top: Mapping[str, Any]
+) -> None:
+    """Add what the dirty bitmaps of a lower file mark to those of a disk's last file.
+
+    libvirt would not notice that a checkpoint has lost its lowest part, and increments would lack
+    those changes. Until QEMU has stored the bitmaps of ``top``, they count as broken on disk.
+    """
+    usable = {each["name"] for each in top.get("dirty-bitmaps", ()) if _is_whole(each)}
+    for bitmap in upper.get("dirty-bitmaps", ()):
+        name, node = bitmap["name"], top["node-name"]
+        if name not in usable:
+            continue
+        if _is_whole(bitmap):
+            part = {"node": upper["node-name"], "name": name}
+            # QEMU refuses this for a disk that has grown since.
+            with contextlib.suppress(HypervisorError):
+                ask_qemu(domain, "block-dirty-bitmap-merge", node=node, target=name, bitmaps=[part])
+                continue
+        ask_qemu(domain, "block-dirty-bitmap-disable", node=node, name=name)
+
+
+def _is_whole(bitmap: Mapping[str, Any]) -> bool:
+    return bitmap["recording"] and not bitmap.get("inconsistent")
+
+
+def _is_ready(domain: libvirt.virDomain) -> bool:
+    root = parse_xml(domain.XMLDesc(0))
+    return root is not None and root.find("./devices/disk/mirror[@ready='yes']") is not None
+
+
+def _relink(connection: libvirt.virConnect, pool: str, name: str, upper: str, lower: Path) -> None:
+    """Make ``lower`` the backing file of a volume, in place of ``upper``."""
+    volume = volumes.find_volume(volumes.find_pool(connection, pool), name)
+    if volume is None:
+        raise HypervisorError(f"pool {pool!r} has no volume {name!r}")
+    pieces: list[bytes] = []
+    download(connection, volume, 0, HEAD_BYTES, pieces.append)
+    head = b"".join(pieces)
+    if backing_name(head) != upper:
+        raise HypervisorError(f"volume {name!r} is no overlay of {upper!r}")
+    upload(connection, volume, 0, [with_backing(head[:_PAGE_BYTES], str(lower))])

@@ -1,0 +1,1 @@
+"""Starts, stops, watches and measures domains."""

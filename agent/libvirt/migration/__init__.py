@@ -1,0 +1,1 @@
+"""Live migration of domains."""

@@ -1,0 +1,1 @@
+"""The node's own facts, devices and networks."""

@@ -1,0 +1,1 @@
+"""Storage pools, volumes and images, and who uses a file."""

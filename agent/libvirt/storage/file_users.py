@@ -1,0 +1,375 @@
+"""Finds everything on this node that needs a file: domains, their snapshots, overlays of it.
+
+Other tools refer to files in different ways: by pool and volume, through links, by a shared
+directory. All names are resolved, through libvirt and on the node, before they are compared.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from agent.libvirt.connection import LibvirtLink
+from agent.libvirt.settings import LibvirtSettings
+from agent.libvirt.storage.domain_scan import DomainTexts, LibvirtDomainTexts
+from agent.libvirt.storage.file_claims import (
+    Claim,
+    Doubt,
+    FileOnNode,
+    KeepReason,
+    is_out_of_sight,
+    judge,
+)
+from agent.libvirt.storage.file_paths import FilePlaces, ResolvedFile, loop_device_of
+from agent.libvirt.storage.file_sizes import FileSize, size_of_volume
+from agent.libvirt.storage.layers import Layer, PoolPlace, layer_of, list_pools, read_layers
+from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.xml.domain_files import FileName, FileUse, files_of_domain
+from agent.libvirt.xml.foreign import OtherUse
+from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork, PoolSilent
+from shared.parts.attachments import PoolFile
+from shared.runtime.ids import looks_like_id
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+
+# No real backing chain is this long; a chain with a loop ends here too.
+_CHAIN_MAX = 64
+# libvirt reads even a pool with many volumes within a second.
+POOL_LIMIT_S = 5.0 * TIMEOUT_FACTOR
+# A definition in the middle of a change is stable again within milliseconds.
+_ATTEMPTS_MAX = 5
+
+
+class DomainFiles(Struct, frozen=True, kw_only=True):
+    """The files that a domain names; None if libvirt does not tell, or not in time."""
+
+    name: str
+    files: Mapping[FileName, FileUse] | None
+
+
+class NodeFiles(Struct, frozen=True, kw_only=True):
+    """The node's files as libvirt reports them. For the ``whole`` pools the list of files is
+    complete.
+    """
+
+    domains: tuple[DomainFiles, ...]
+    pools: Mapping[str, PoolPlace]
+    layers: Mapping[str, Layer]
+    whole: frozenset[str] = frozenset()
+
+
+class FileUsers:
+    def __init__(self, link: LibvirtLink, pools: LibvirtPools, settings: LibvirtSettings) -> None:
+        self._pools = pools
+        self._settings = settings
+        self._domains = LibvirtDomainTexts(link)
+        self._places = FilePlaces()
+
+    async def find(
+        self, files: Collection[PoolFile], vm_id: str, *, all_pools: bool
+    ) -> dict[PoolFile, KeepReason]:
+        """Return why files stay that ``vm_id`` no longer needs; raises the same as ``read``.
+
+        The domains are read again at the end: a caller that deletes a file right after that leaves
+        other tools the least time to start using it.
+        """
+        domains = await self.domains(vm_id)
+        for _ in range(_ATTEMPTS_MAX):
+            node = await self.read(domains, {file.pool for file in files}, all_pools=all_pools)
+            keep_reasons = await self.judge(files, node)
+            before, domains = domains, await self.domains(vm_id)
+            if domains == before:
+                return keep_reasons
+        raise PoolAtWork("the disks of this node's domains keep changing")
+
+    async def shared(
+        self,
+    ) -> tuple[tuple[DomainTexts, ...], dict[FileName, tuple[OtherUse, ...]]]:
+        """Return the XML of each domain, and all other uses of the files that domains name."""
+        texts = await self._domains.read()
+        domains = tuple(_files_of(each) for each in texts if not _is_left_out(each, ""))
+        node = await self.read(domains)
+        claims, _ = await self._claims(node)
+        names = {name for domain in domains for name in domain.files or ()}
+        paths = {name: path for name in names if (path := _path_of(name, node.pools))}
+        places = await self._places.find({claim.path for claim in claims} | {*paths.values()})
+        uses: dict[object, dict[OtherUse, None]] = {}
+        for claim in claims:
+            if claim.is_disk and (claim.domain or claim.over is not None):
+                uses.setdefault(places[claim.path].identity, {})[_other_use(claim)] = None
+        found = {name: uses.get(places[path].identity) for name, path in paths.items()}
+        return texts, {name: tuple(use) for name, use in found.items() if use}
+
+    async def domains(self, vm_id: str = "") -> tuple[DomainFiles, ...]:
+        """Return the files of all domains except that of ``vm_id``."""
+        found = await self._domains.read()
+        return tuple(_files_of(each) for each in found if not _is_left_out(each, vm_id))
+
+    async def read(
+        self,
+        domains: tuple[DomainFiles, ...],
+        needed: Collection[str] = (),
+        *,
+        all_pools: bool = False,
+    ) -> NodeFiles:
+        """Return the node's files from libvirt. Raises PoolAtWork while libvirt works in a
+        ``needed`` pool, or with ``all_pools`` in any of the node's own, and then HypervisorError
+        for one that does not answer.
+        """
+        own, pools = self._settings.pools, dict[str, PoolPlace]()
+        # Without ``all_pools``, a pool that does not answer is skipped.
+        limit_s = None if all_pools else POOL_LIMIT_S
+        try:
+            async with asyncio.timeout(limit_s):
+                pools = await self._pools.ask_all(list_pools)
+        except (TimeoutError, PoolSilent):
+            if all_pools:
+                raise
+        active = {name for name, pool in pools.items() if pool.is_active and pool.directory}
+        layers, whole = dict[str, Layer](), list[str]()
+        for name in sorted(active | set(own)):
+            try:
+                async with asyncio.timeout(limit_s):
+                    found, is_whole = await self._look(name, wait=all_pools or name in needed)
+            except PoolAtWork:
+                raise
+            except (TimeoutError, HypervisorError):
+                if name in own and all_pools:
+                    raise
+                continue
+            layers |= found
+            if is_whole:
+                whole.append(name)
+        return NodeFiles(
+            domains=domains,
+            pools=pools,
+            layers=layers,
+            whole=frozenset(whole),
+        )
+
+    async def judge(self, files: Iterable[PoolFile], node: NodeFiles) -> dict[PoolFile, KeepReason]:
+        """Return why files stay; unused and missing ones are left out."""
+        paths = {file: await self._path(file) for file in files}
+        paths = {file: path for file, path in paths.items() if path in node.layers}
+        claims, doubts = await self._claims(node)
+        parents = {str(each) for path in paths.values() for each in Path(path).parents}
+        wanted = {claim.path for claim in claims} | parents | set(paths.values())
+        places = await self._places.find(wanted)
+        real = {str(each) for path in paths.values() for each in Path(places[path].path).parents}
+        places |= await self._places.find(real - places.keys())
+        on_node = [_on_node(file, path, places) for file, path in paths.items()]
+        on_node = [await self._with_sizes(each, claims, places) for each in on_node]
+        return judge(on_node, claims, places, doubts)
+
+    async def _with_sizes(
+        self, file: FileOnNode, claims: Iterable[Claim], places: Mapping[str, ResolvedFile]
+    ) -> FileOnNode:
+        """Let libvirt compare a file's size with files that the agent may not read."""
+        unseen = {
+            claim.path: claim.domain
+            for claim in claims
+            if claim.domain and is_out_of_sight(claim, places[claim.path], file.place)
+        }
+        if not unseen:
+            return file
+        try:
+            before = await self._size(file.file)
+            sizes = await self._domains.sizes(frozenset(unseen.values()))
+            after = await self._size(file.file)
+        except HypervisorUnavailable:
+            raise
+        except HypervisorError:
+            return file
+        same_size = {
+            path: sizes[domain][path].may_be(before, after)
+            for path, domain in unseen.items()
+            if path in sizes.get(domain, ())
+        }
+        return replace(file, same_size=same_size)
+
+    async def _size(self, file: PoolFile) -> FileSize:
+        return await self._pools.call(
+            file.pool, lambda connection: size_of_volume(connection, file.pool, file.name)
+        )
+
+    async def _look(self, pool: str, *, wait: bool) -> tuple[dict[str, Layer], bool]:
+        """Return a pool's volumes, and whether the list is complete.
+
+        For a pool that libvirt is working in, it returns the last known volumes unless ``wait`` is
+        set.
+        """
+        if pool == self._settings.image_pool:
+            # Only the agent writes to this pool, and each write takes long. Copies have no backing
+            # file, even if an image's header names one.
+            copies = await self._layers(pool, refresh=False)
+            return {path: replace(copy, below="") for path, copy in copies.items()}, True
+        is_own = pool in self._settings.pools
+        try:
+            return await self._layers(pool, refresh=is_own), is_own
+        except PoolAtWork:
+            if wait:
+                raise
+            return await self._layers(pool, refresh=False), False
+
+    async def _layers(self, pool: str, *, refresh: bool) -> dict[str, Layer]:
+        return await self._pools.call(
+            pool, lambda connection: read_layers(connection, pool, refresh=refresh)
+        )
+
+    async def _path(self, file: PoolFile) -> str:
+        return str(await self._pools.target(file.pool) / file.name)
+
+    async def _claims(self, node: NodeFiles) -> tuple[list[Claim], list[Doubt]]:
+        """Return which files are needed by what, and what could not be determined."""
+        claims, doubts = list(_claims_of_volumes(node.layers)), list(_doubts_of_pools(node))
+        # Files whose headers libvirt has not read, with a description of what uses them.
+        unread = {
+            layer.below: _by_volume(layer)
+            for layer in node.layers.values()
+            if layer.below and not layer.below_is_raw
+        }
+        for domain in node.domains:
+            if domain.files is None:
+                reason = f"domain {domain.name!r} does not answer, so its files are unknown"
+                doubts.append(Doubt(reason=reason, volume=None))
+                continue
+            for name, use in domain.files.items():
+                path = _path_of(name, node.pools)
+                if path is None and use.is_disk:
+                    reason = (
+                        f"domain {domain.name!r} uses volume {name.volume!r} of pool "
+                        f"{name.pool!r}, which is not on this node"
+                    )
+                    doubts.append(Doubt(reason=reason, volume=name.volume))
+                if path:
+                    by = f"domain {domain.name!r} uses it"
+                    claims.append(Claim(path=path, by=by, is_disk=use.is_disk, domain=domain.name))
+                if path and use.may_have_backing_file:
+                    unread[path] = f"{path} of domain {domain.name!r}"
+        more, unknown = await self._read_headers(unread, node)
+        return claims + more, doubts + unknown
+
+    async def _read_headers(
+        self, unread: dict[str, str], node: NodeFiles
+    ) -> tuple[list[Claim], list[Doubt]]:
+        """Follow backing files outside all pools; ``unread`` describes what uses each file."""
+        claims, doubts, seen = list[Claim](), list[Doubt](), set[str]()
+        for _ in range(_CHAIN_MAX):
+            places = await self._places.find(unread)
+            left = {
+                path: what
+                for path, what in unread.items()
+                if path not in seen and not _is_reported(path, places[path], node)
+            }
+            if not left:
+                break
+            seen |= left.keys()
+            below = await self._places.backing_files(left)
+            doubts += [
+                Doubt(
+                    reason=f"{what} may be an overlay of it: that file is in no storage pool "
+                    f"(virsh {_advice(str(Path(path).parent), node)})",
+                    # As a disk that has left NovaCron with its VM, and was moved since.
+                    pool=self._settings.image_pool,
+                )
+                for path, what in left.items()
+                if below[path] is None
+            ]
+            unread = {deeper: left[path] for path, deeper in below.items() if deeper}
+            claims += [
+                Claim(path=path, by=f"{what} is an overlay of it") for path, what in unread.items()
+            ]
+        return claims, doubts
+
+
+def _other_use(claim: Claim) -> OtherUse:
+    if claim.over is None:
+        return OtherUse(claim.domain, f"is also a disk of {claim.domain!r}")
+    return OtherUse("", f"is the backing file of {claim.over.name}")
+
+
+def _is_made_by_us(domain: DomainTexts) -> bool:
+    """Return whether a domain is that of a VM: then the records name its files.
+
+    A domain that was released has its VM's id as its name, but no mark any more.
+    """
+    return looks_like_id(domain.name) and domain.vm_id == domain.name
+
+
+def _is_left_out(domain: DomainTexts, vm_id: str) -> bool:
+    """Return whether a domain's definition does not count as a use of files.
+
+    NovaCron rewrites the definition of its own domains at each start.
+    """
+    answers = domain.runs and domain.texts is not None
+    return (bool(vm_id) and domain.vm_id == vm_id) or (_is_made_by_us(domain) and not answers)
+
+
+def _files_of(domain: DomainTexts) -> DomainFiles:
+    texts = domain.texts
+    if texts is not None and _is_made_by_us(domain):
+        texts = texts[:1]
+    return DomainFiles(name=domain.name, files=None if texts is None else files_of_domain(texts))
+
+
+def _path_of(name: FileName, pools: Mapping[str, PoolPlace]) -> str | None:
+    """Return a file's path; empty if it is no file, None for a pool that does not exist here."""
+    if name.path:
+        return name.path
+    pool = pools.get(name.pool)
+    if pool is None:
+        return None
+    return pool.path(name.volume) if pool.directory else ""
+
+
+def _is_reported(path: str, place: ResolvedFile, node: NodeFiles) -> bool:
+    """Return whether libvirt has reported a file's backing file, or that the file is missing."""
+    if layer_of(node.layers, path, place.path) is not None:
+        return True
+    active = (pool for pool in node.pools.values() if pool.is_active)
+    directories = {pool.directory for pool in active if pool.name in node.whole}
+    return place.missing and str(Path(path).parent) in directories
+
+
+def _advice(directory: str, node: NodeFiles) -> str:
+    """Return the virsh command that makes libvirt read a directory's files."""
+    for pool in node.pools.values():
+        if pool.directory == directory:
+            return f"pool-refresh {pool.name}" if pool.is_active else f"pool-start {pool.name}"
+    return f"pool-create-as NAME dir --target {directory}"
+
+
+def _claims_of_volumes(layers: Mapping[str, Layer]) -> Iterator[Claim]:
+    for layer in layers.values():
+        if layer.below:
+            by = f"{_by_volume(layer)} is an overlay of it"
+            over = PoolFile(pool=layer.pool, name=layer.name)
+            yield Claim(path=layer.below, by=by, over=over)
+
+
+def _by_volume(layer: Layer) -> str:
+    return f"volume {layer.name!r} in pool {layer.pool!r}"
+
+
+def _doubts_of_pools(node: NodeFiles) -> Iterator[Doubt]:
+    for layer in node.layers.values():
+        if not layer.is_readable:
+            yield Doubt(
+                reason=f"pool {layer.pool!r} has a file whose name is not UTF-8 and that may "
+                "need it"
+            )
+
+
+def _on_node(file: PoolFile, path: str, places: Mapping[str, ResolvedFile]) -> FileOnNode:
+    place = places[path]
+    parents = {str(each) for each in (*Path(path).parents, *Path(place.path).parents)}
+    return FileOnNode(
+        file=file,
+        path=path,
+        place=place,
+        parents=tuple(places[each] for each in sorted(parents)),
+        loop_device=loop_device_of(place),
+    )

@@ -1,0 +1,233 @@
+"""Manages a node's copies of images, and creates disks from them, through libvirt's storage API.
+
+The content of copies is transferred through streams, byte for byte. libvirt also guesses formats
+from file content, which is never relied on, since the creator of an image controls that content. So
+an overlay of a copy always names the recorded format, and for a full copy, libvirt converts such an
+overlay into a new volume.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import hashlib
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+import libvirt
+from lxml import etree
+
+from agent.hypervisor.image_pool import (
+    COPY_SUFFIX,
+    DiskFacts,
+    ImageDisk,
+    PoolContent,
+    image_of_file,
+)
+from agent.libvirt.connection import LibvirtLink
+from agent.libvirt.settings import LibvirtSettings
+from agent.libvirt.storage.file_claims import Use
+from agent.libvirt.storage.file_users import FileUsers
+from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.streams import download, upload
+from agent.libvirt.storage.volumes import (
+    Backing,
+    create,
+    delete,
+    delete_volume,
+    file_xml,
+    find_pool,
+    find_volume,
+    known_volume,
+    pool_target,
+    refresh,
+    volume_xml,
+    volumes_of,
+)
+from shared.errors import HypervisorError, PoolAtWork
+from shared.parts.attachments import PoolFile
+
+
+class LibvirtImages:
+    """Implements ``agent.hypervisor.image_pool.ImagePool`` over the driver's connection."""
+
+    def __init__(
+        self,
+        link: LibvirtLink,
+        pools: LibvirtPools,
+        settings: LibvirtSettings,
+        file_users: FileUsers,
+    ) -> None:
+        self._file_users = file_users
+        self._link = link
+        self._pools = pools
+        self._pool = settings.image_pool
+        self._shared_pools = frozenset(settings.shared_pools)
+
+    @property
+    def shared_pools(self) -> frozenset[str]:
+        return self._shared_pools
+
+    async def content(self) -> PoolContent:
+        return await self._pools.call(self._pool, functools.partial(_content, pool=self._pool))
+
+    async def make_copy(self, image: str, size_bytes: int) -> None:
+        def make(connection: libvirt.virConnect) -> None:
+            find_pool(connection, self._pool).createXML(
+                file_xml(file_of_copy(image), size_bytes), 0
+            )
+
+        await self._pools.call(self._pool, make)
+
+    async def write(self, image: str, offset: int, pieces: Sequence[bytes | memoryview]) -> None:
+        def write(connection: libvirt.virConnect) -> None:
+            upload(connection, self._copy(connection, image), offset, pieces)
+
+        await self._link.move_content(write)
+
+    async def digest(self, image: str, offset: int, size_bytes: int) -> bytes:
+        def read(connection: libvirt.virConnect) -> bytes:
+            hashed = hashlib.sha256()
+            copy = self._copy(connection, image)
+            download(connection, copy, offset, size_bytes, hashed.update)
+            return hashed.digest()
+
+        return await self._link.move_content(read)
+
+    async def flush(self) -> None:
+        # libvirt has no call for this, and the agent may not open the files.
+        await asyncio.to_thread(os.sync)
+
+    async def delete_copy(self, image: str) -> None:
+        await self._pools.call(self._pool, lambda connection: self._delete(connection, image))
+
+    async def needed(self) -> frozenset[str]:
+        files = [
+            PoolFile(pool=self._pool, name=file_of_copy(image))
+            for image in (await self.content()).copies
+        ]
+        found = await self._file_users.find(files, "", all_pools=True)
+        return frozenset(
+            image_of_file(file.name)
+            for file, keep_reason in found.items()
+            if keep_reason.use >= Use.LIKELY
+        )
+
+    async def disk(self, pool: str, volume: str) -> DiskFacts | None:
+        def look(connection: libvirt.virConnect) -> DiskFacts | None:
+            found = self._up_to_date(connection, pool)
+            known = known_volume(found, volume)
+            if known is None:
+                return None
+            below = _backing_path(known)
+            over = below is not None and Path(below).parent == pool_target(connection, self._pool)
+            return DiskFacts(
+                over=image_of_file(below) if over and below is not None else None,
+                unfinished=bool(_temporary_overlays(found, volume)),
+            )
+
+        return await self._pools.call(pool, look)
+
+    async def create_overlay(self, disk: ImageDisk) -> None:
+        await self._pools.call(disk.pool, lambda connection: self._create_overlay(connection, disk))
+
+    async def copy_into(self, disk: ImageDisk) -> None:
+        begun = _unfinished_name(disk)
+        await self._pools.call(disk.pool, lambda connection: self._begin(connection, disk, begun))
+        await self._link.run_long(functools.partial(_flatten, disk=disk, begun=begun))
+        await self.flush()
+        await self._pools.call(disk.pool, functools.partial(_delete_one, disk=disk, name=begun))
+
+    async def clear(self, pool: str, volume: str) -> None:
+        def clear(connection: libvirt.virConnect) -> None:
+            found = self._up_to_date(connection, pool)
+            for name in _temporary_overlays(found, volume):
+                delete(found, found.storageVolLookupByName(name))
+
+        await self._pools.call(pool, clear)
+
+    def _up_to_date(self, connection: libvirt.virConnect, pool: str) -> libvirt.virStoragePool:
+        """Return a pool after libvirt has read the changes that other nodes made to it."""
+        found = find_pool(connection, pool)
+        if pool in self._shared_pools:
+            refresh(found)
+        return found
+
+    def _copy(self, connection: libvirt.virConnect, image: str) -> libvirt.virStorageVol:
+        found = find_volume(find_pool(connection, self._pool), file_of_copy(image))
+        if found is None:
+            raise HypervisorError(f"this node's copy of {image} is missing in pool {self._pool!r}")
+        return found
+
+    def _delete(self, connection: libvirt.virConnect, image: str) -> None:
+        delete_volume(connection, self._pool, file_of_copy(image))
+
+    def _create_overlay(
+        self, connection: libvirt.virConnect, disk: ImageDisk, name: str | None = None
+    ) -> None:
+        """Create an overlay of the node's copy, named ``name`` or as the disk."""
+        path = pool_target(connection, self._pool) / file_of_copy(disk.image)
+        below = Backing(str(path), disk.format.value)
+        xml = volume_xml(name or disk.volume, disk.size_gib, below)
+        if not create(find_pool(connection, disk.pool), xml):
+            raise PoolAtWork(f"pool {disk.pool!r} has an unexpected file {disk.volume!r}")
+
+    def _begin(self, connection: libvirt.virConnect, disk: ImageDisk, begun: str) -> None:
+        """Create the temporary overlay to copy from, and delete the unfinished volume.
+
+        The overlay also marks the volume as unfinished.
+        """
+        pool = self._up_to_date(connection, disk.pool)
+        earlier = _temporary_overlays(pool, disk.volume)
+        if begun not in earlier:
+            self._create_overlay(connection, disk, begun)
+        for name in (disk.volume, *(each for each in earlier if each != begun)):
+            existing = known_volume(pool, name)
+            if existing is not None:
+                delete(pool, existing)
+
+
+def file_of_copy(image: str) -> str:
+    """Return a copy's file name. AppArmor's profiles only let libvirt read files with this
+    suffix.
+    """
+    return f"{image}{COPY_SUFFIX}"
+
+
+def _unfinished_name(disk: ImageDisk) -> str:
+    return f"{disk.volume}.{disk.attempt}"
+
+
+def _temporary_overlays(pool: libvirt.virStoragePool, volume: str) -> list[str]:
+    """Return the temporary overlays that mark a volume as unfinished."""
+    return [name for name, _ in volumes_of(pool) if name.startswith(f"{volume}.")]
+
+
+def _flatten(connection: libvirt.virConnect, disk: ImageDisk, begun: str) -> None:
+    """Convert the temporary overlay, with its backing file, into a new volume."""
+    pool = find_pool(connection, disk.pool)
+    pool.createXMLFrom(
+        volume_xml(disk.volume, disk.size_gib), pool.storageVolLookupByName(begun), 0
+    )
+
+
+def _delete_one(connection: libvirt.virConnect, disk: ImageDisk, name: str) -> None:
+    delete_volume(connection, disk.pool, name)
+
+
+def _content(connection: libvirt.virConnect, pool: str) -> PoolContent:
+    found = find_pool(connection, pool)
+    # During a write, libvirt refreshes the pool by itself after each part.
+    with contextlib.suppress(PoolAtWork):
+        refresh(found)
+    copies = {
+        image_of_file(name): int(volume.infoFlags(libvirt.VIR_STORAGE_VOL_GET_PHYSICAL)[2])
+        for name, volume in volumes_of(found)
+    }
+    return PoolContent(copies, int(found.info()[3]))
+
+
+def _backing_path(volume: libvirt.virStorageVol) -> str | None:
+    return etree.fromstring(volume.XMLDesc(0)).findtext("./backingStore/path")

@@ -1,0 +1,226 @@
+"""Runs calls on storage pools: one at a time for each pool, and none blocks another pool's.
+
+libvirt refuses to refresh a pool while it creates a volume in it. And storage that does not answer
+blocks every caller, libvirtd's threads included, until it is back: then further calls on that pool
+fail at once, and everything that does not need it continues.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import logging
+from collections.abc import Container, Iterable, Mapping
+from concurrent.futures import wait
+from pathlib import Path
+from typing import TypeVar
+
+import libvirt
+from msgspec import Struct
+from msgspec.structs import replace
+
+from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
+from agent.libvirt.connection_pool import ConnectionPool, Work
+from agent.libvirt.storage import volumes
+from agent.libvirt.storage.direct_io import file_system_of, takes_direct_io
+from agent.libvirt.storage.pool_check import write_fault
+from agent.libvirt.storage.pool_mounts import PoolMounts
+from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork, PoolSilent
+from shared.parts.inventory import PoolFacts
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+
+T = TypeVar("T")
+
+# Creating, deleting or reading volumes takes well below a second, on a busy disk a few.
+SILENT_AFTER_S = 10.0 * TIMEOUT_FACTOR
+# The agent's first message to a new leader waits for the pools' facts, and so does its first call.
+GREETING_WAIT_S = 3.0
+# Not stretched on slow machines: the greeting has a fixed time limit.
+FIRST_FACTS_WAIT_S = 10.0
+
+_log = logging.getLogger("agent.libvirt.pools")
+
+
+class _Pool(Struct, frozen=True):
+    """A storage pool; the holder of ``lock`` may use its ``connections``, which have one thread."""
+
+    name: str
+    connections: ConnectionPool
+    lock: asyncio.Lock
+
+
+class LibvirtPools:
+    """``targets`` are the directories for pools that do not exist yet.
+
+    ``faults`` say why a pool could not be used when its facts were read last.
+    """
+
+    def __init__(
+        self, link: LibvirtLink, targets: Mapping[str, Path], mounts: PoolMounts | None = None
+    ) -> None:
+        self.faults: dict[str, str] = {}
+        self._link = link
+        self._mounts = mounts or PoolMounts()
+        self._targets = dict(targets)
+        self._pools = {
+            name: _Pool(name, link.add_connection_pool(f"pool-{name}", 1), asyncio.Lock())
+            for name in targets
+        }
+        self._all = _Pool("(any)", link.add_connection_pool("pools", 1), asyncio.Lock())
+        self._last_facts: dict[str, PoolFacts] = {}
+        self._directories: dict[str, Path] = {}
+        self._file_systems: dict[str, str] = {}
+        # Pools that have taken a new volume, and in which nothing has failed since.
+        self._writable: set[str] = set()
+        self._write_faults: dict[str, str] = {}
+
+    def ensure(self) -> None:
+        """Create and start each missing pool; blocks, but not for a pool that does not answer.
+
+        A node without one of its pools still has guests to manage, so a failure is only logged,
+        once.
+        """
+        self._directories = {}  # a pool may have moved while libvirtd was away
+        begun = {}
+        for name, target in self._targets.items():
+            connections = self._pools[name].connections
+            if connections.busy_s() < SILENT_AFTER_S:
+                ensure = functools.partial(self._ensure, name=name, target=target)
+                begun[connections.submit(ensure)] = name
+        ended, late = wait(begun, timeout=GREETING_WAIT_S)
+        for each in ended:
+            error = each.exception()
+            if error is not None:
+                _log.warning("pool %s is not usable: %s", begun[each], error)
+        for each in late:
+            _log.warning(
+                "pool %s does not answer: VMs that do not use it are not affected", begun[each]
+            )
+
+    def _ensure(self, connection: libvirt.virConnect, name: str, target: Path) -> None:
+        volumes.ensure_pool(connection, name, target)
+        self._locate(connection, name)
+
+    def _locate(self, connection: libvirt.virConnect, name: str) -> Path:
+        directory = volumes.pool_target(connection, name)
+        self._file_systems[name] = file_system_of(directory)
+        self._directories[name] = directory
+        return directory
+
+    async def call(self, pool: str, work: Work[T]) -> T:
+        """Run ``work``, which uses one pool, in a thread.
+
+        Raises PoolSilent if its storage does not answer, or its file system is not mounted.
+        """
+
+        def mounted(connection: libvirt.virConnect) -> T:
+            directory = self._directories.get(pool)
+            if directory is not None:
+                self._mounts.check(connection, pool, directory)
+            return work(connection)
+
+        try:
+            return await self._call(self._pools.get(pool, self._all), mounted)
+        except HypervisorError:
+            self._writable.discard(pool)
+            raise
+
+    async def ask_all(self, work: Work[T]) -> T:
+        """Run ``work``, which uses all of libvirt's pools, in a thread. Raises PoolSilent."""
+        return await self._call(self._all, work)
+
+    async def target(self, pool: str) -> Path:
+        """Return the directory that holds a pool's volumes."""
+        return await self.call(pool, functools.partial(self._locate, name=pool))
+
+    def file_system(self, pool: str) -> str:
+        """Return the type of a pool's file system, as of the last call of ``target``."""
+        return self._file_systems[pool]
+
+    def takes_direct_io(self, pool: str, image_pool: str) -> bool:
+        """Return whether disks in a pool use direct I/O, as of the last call of ``target``."""
+        return takes_direct_io(self._file_systems[pool], self._file_systems.get(image_pool))
+
+    async def directories(self, needed: Iterable[str]) -> dict[str, Path]:
+        """Return the directories of the node's pools.
+
+        Pools that have not answered yet are left out, unless they are ``needed``. Raises
+        PoolSilent.
+        """
+        for pool in needed:
+            if pool not in self._directories:
+                await self.target(pool)
+        return dict(self._directories)
+
+    async def facts(self, pools: Iterable[str], shared: Container[str]) -> tuple[PoolFacts, ...]:
+        """Return the facts of pools, in this order; pools that libvirt does not know are
+        left out.
+        """
+        found = await asyncio.gather(*(self._facts(name, name in shared) for name in pools))
+        return tuple(each for each in found if each is not None)
+
+    async def _facts(self, name: str, shared: bool) -> PoolFacts | None:
+        read = functools.partial(self._read, name=name, shared=shared)
+        # The first report waits longer: without it, no VM that needs the pool could be placed here.
+        wait_s = GREETING_WAIT_S if name in self._last_facts else FIRST_FACTS_WAIT_S
+        try:
+            async with asyncio.timeout(wait_s):
+                facts = await self.call(name, read)
+        except TimeoutError:
+            return self._last_facts.get(name)  # a short delay may just mean a busy pool
+        except PoolSilent as error:
+            self.faults[name] = str(error)
+            known = self._last_facts.get(name)
+            return None if known is None else replace(known, free_gib=0.0)
+        self.faults.pop(name, None)
+        if facts is None:
+            return None
+        if fault := self._write_faults.get(name):
+            # Calls are still made: guests may use the disks that the pool has.
+            self.faults[name], facts = fault, replace(facts, free_gib=0.0)
+        self._last_facts[name] = facts
+        return facts
+
+    def _read(self, connection: libvirt.virConnect, name: str, *, shared: bool) -> PoolFacts | None:
+        """Return a pool's facts, after a check that it takes new disks unless that is known."""
+        facts = volumes.read_pool(connection, name, shared=shared)
+        if facts is None or name in self._writable:
+            return facts
+        with contextlib.suppress(PoolAtWork):  # the last result stays, until the next check
+            fault = write_fault(connection, name)
+            if not fault:
+                self._writable.add(name)
+            elif fault != self._write_faults.get(name):
+                _log.error("%s", fault)
+            self._write_faults[name] = fault
+        # The check has started a pool that was stopped.
+        return volumes.read_pool(connection, name, shared=shared)
+
+    async def _call(self, pool: _Pool, work: Work[T]) -> T:
+        await self._acquire(pool)
+        try:
+            return await self._link.call(pool.connections, work, CALL_TIMEOUT_S)
+        except HypervisorUnavailable as error:
+            if pool.connections.busy_s() < CALL_TIMEOUT_S:
+                raise
+            raise _pool_silent(pool) from error
+        finally:
+            pool.lock.release()
+
+    async def _acquire(self, pool: _Pool) -> None:
+        """Wait for the pool's lock, as long as the pool answers other callers."""
+        while True:
+            if pool.connections.busy_s() > SILENT_AFTER_S:
+                raise _pool_silent(pool)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(SILENT_AFTER_S):
+                    await pool.lock.acquire()
+                    return
+
+
+def _pool_silent(pool: _Pool) -> PoolSilent:
+    return PoolSilent(
+        f"storage pool {pool.name!r} does not answer: check on the node whether its files can be "
+        "read"
+    )

@@ -1,0 +1,1 @@
+"""Builds and parses libvirt's XML. Pure."""

@@ -1,0 +1,149 @@
+"""Adapts the XML of a running domain to its destination node.
+
+Pure. libvirt checks that everything that the guest can see is unchanged, so addresses, aliases and
+models stay as they are.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from lxml import etree
+from msgspec import Struct
+
+from agent.hypervisor.disk_names import SEED_TARGET
+from agent.hypervisor.port import DomainDefinition
+from agent.libvirt.xml.domain import METADATA_TAG, parse_xml, set_cache_mode
+from shared.errors import HypervisorError
+from shared.messages.protocol import DestinationLayout
+from shared.model import VmSpec
+
+_CDROMS = "./devices/disk[@device='cdrom']"
+
+
+class MigrationNeeds(Struct, frozen=True, kw_only=True):
+    """A running domain's requirements; ``host_devices`` counts devices that cannot leave its node.
+
+    ``has_node_cpu``: the guest has all features of its node's CPU, which ``cpu_xml`` does not list.
+    """
+
+    domain_type: str
+    machine: str
+    cpu_xml: str
+    has_node_cpu: bool
+    host_devices: int
+
+
+def destination_xml(xml: str, definition: DomainDefinition, layout: DestinationLayout) -> str:
+    """Return a domain's XML with the generation, paths and bridges of its new node.
+
+    Raises HypervisorError when its disks or NICs are not those of the definition.
+    """
+    root = _root(xml)
+    metadata = root.find(f"./metadata/{METADATA_TAG}")
+    if metadata is None:
+        raise HypervisorError(f"domain {definition.name!r} is not managed by NovaCron")
+    metadata.set("generation", str(definition.generation))
+    if layout.kernel_path is not None:
+        _set_text(root, "./os/kernel", layout.kernel_path)
+    if layout.initrd_path is not None:
+        _set_text(root, "./os/initrd", layout.initrd_path)
+    disks = [source for target, source in _disks(root) if target != SEED_TARGET]
+    bridges = root.findall("./devices/interface[@type='bridge']/source")
+    if len(disks) != len(layout.disk_paths) or len(bridges) != len(layout.bridges):
+        files = ", ".join(str(source.get("file")) for source in disks)
+        raise HypervisorError(
+            f"domain {definition.name!r} has other disks or NICs than its VM: "
+            f"{files or 'no disks'} and {len(bridges)} NICs, instead of "
+            f"{', '.join(layout.disk_paths) or 'no disks'} and {len(layout.bridges)}. If the VM "
+            "was adopted, release it and adopt it again"
+        )
+    for source, path in zip(disks, layout.disk_paths, strict=True):
+        if Path(str(source.get("file"))).name != Path(path).name:
+            raise HypervisorError(
+                f"domain {definition.name!r} has {source.get('file')!r} where {path!r} is expected"
+            )
+        source.set("file", path)
+    if not definition.adopted:
+        # The guest does not see the cache mode, so each node has the one that suits its pools.
+        modes = layout.direct_disks or (False,) * len(disks)
+        for source, is_direct in zip(disks, modes, strict=True):
+            disk = source.getparent()
+            assert disk is not None, "a source is inside a disk"
+            set_cache_mode(disk, direct=is_direct)
+    for layer in root.findall("./devices/disk/backingStore"):
+        # These paths belong to the old node. The new node reads its own from the files.
+        parent = layer.getparent()
+        assert parent is not None, "a layer is inside a disk"
+        parent.remove(layer)
+    for target, source in _disks(root):
+        if target == SEED_TARGET and layout.seed_path is not None:
+            source.set("file", layout.seed_path)
+    for drive, cd_path in zip(root.findall(_CDROMS), layout.cdrom_paths, strict=False):
+        in_drive = drive.find("source")
+        if in_drive is not None and cd_path is not None:
+            in_drive.set("file", cd_path)
+    for source, bridge in zip(bridges, layout.bridges, strict=True):
+        source.set("bridge", bridge)
+    for log in root.findall("./devices/serial/log") + root.findall("./devices/console/log"):
+        log.set("file", layout.console_log_path)
+    return str(etree.tostring(root, encoding="unicode"))
+
+
+def disk_targets(xml: str, spec: VmSpec, names: tuple[str, ...]) -> list[str]:
+    """Return the guest's device names of the disks ``names``."""
+    targets = [target for target, _ in _disks(_root(xml)) if target != SEED_TARGET]
+    return [target for target, disk in zip(targets, spec.disks, strict=True) if disk.name in names]
+
+
+def migration_needs(xml: str) -> MigrationNeeds:
+    root = _root(xml)
+    os_type, cpu = root.find("./os/type"), root.find("./cpu")
+    return MigrationNeeds(
+        domain_type=root.get("type", ""),
+        machine="" if os_type is None else os_type.get("machine", ""),
+        cpu_xml="" if cpu is None else str(etree.tostring(cpu, encoding="unicode")),
+        has_node_cpu=cpu is not None and cpu.get("mode") in ("host-passthrough", "maximum"),
+        host_devices=len(root.findall("./devices/hostdev")),
+    )
+
+
+def node_cpu_xml(capabilities_xml: str) -> str:
+    """Return the CPU of a guest that has all features of its node's CPU; empty if unknown.
+
+    ``capabilities_xml`` is libvirt's domain capabilities document.
+    """
+    host_model = _root(capabilities_xml).find("./cpu/mode[@name='host-model']/model/..")
+    if host_model is None:
+        return ""
+    cpu = etree.Element("cpu", mode="custom", match="exact")
+    cpu.extend(list(host_model))
+    return str(etree.tostring(cpu, encoding="unicode"))
+
+
+def _disks(root: etree._Element) -> list[tuple[str, etree._Element]]:
+    """Return each disk's device name, and the source element of the file that is written to."""
+    found = []
+    for disk in root.findall("./devices/disk"):
+        if disk.get("device") == "cdrom":
+            continue
+        target, source = disk.find("target"), disk.find("source")
+        if target is not None and source is not None:
+            found.append((str(target.get("dev")), source))
+    # libvirt groups disks by their bus. NovaCron's names are in the order of the spec.
+    is_named_here = all(target.startswith("vd") for target, _ in found)
+    return sorted(found, key=lambda each: each[0]) if is_named_here else found
+
+
+def _root(xml: str) -> etree._Element:
+    root = parse_xml(xml)
+    if root is None:
+        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+    return root
+
+
+def _set_text(root: etree._Element, path: str, text: str) -> None:
+    element = root.find(path)
+    if element is None:
+        raise HypervisorError(f"the domain's XML has no {path}")
+    element.text = text

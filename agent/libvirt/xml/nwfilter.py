@@ -1,0 +1,95 @@
+"""Builds libvirt's network filters against spoofing: a guest may only send as itself. Pure.
+
+Each node has three filters: one for rules about the MAC, and one for each address family, which
+includes the first, because a NIC can name only one filter. Incoming traffic is not filtered; that
+is the task of security groups.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+
+from lxml import etree
+
+from shared.parts.attachments import Port, bare_address
+
+BY_MAC = "novacron-mac"
+BY_IPV4 = "novacron-ipv4"
+BY_IPV6 = "novacron-ipv6"
+
+# DHCP ports: a guest may send requests, but no answers.
+_BOOTP_CLIENT, _BOOTP_SERVER = "68", "67"
+_DHCPV6_SERVER = "547"
+# Blocked: a guest must not announce itself as a router (RFC 4861).
+_ROUTER_ADVERTISEMENT = "134"
+
+Rule = tuple[str, str, dict[str, str]]
+_LINK_LOCAL = {"srcipaddr": "fe80::", "srcipmask": "10"}
+
+# Action, protocol and conditions, in the order of evaluation; a packet that no rule drops passes.
+FILTERS: dict[str, tuple[Rule, ...]] = {
+    BY_MAC: (
+        ("drop", "mac", {"match": "no", "srcmacaddr": "$MAC"}),
+        ("drop", "arp", {"match": "no", "arpsrcmacaddr": "$MAC"}),
+        ("drop", "ip", {"protocol": "udp", "srcportstart": _BOOTP_SERVER}),
+        # The receiver removes the tag and reads a packet that these rules have not checked.
+        ("drop", "mac", {"protocolid": "vlan"}),
+        ("drop", "mac", {"protocolid": "0x88a8"}),
+        ("drop", "ipv6", {"protocol": "icmpv6", "type": _ROUTER_ADVERTISEMENT}),
+        ("drop", "ipv6", {"protocol": "udp", "srcportstart": _DHCPV6_SERVER}),
+    ),
+    BY_IPV4: (
+        ("accept", "arp", {"arpsrcipaddr": "0.0.0.0"}),
+        ("drop", "arp", {"match": "no", "arpsrcipaddr": "$IP"}),
+        (
+            "accept",
+            "ip",
+            {
+                "srcipaddr": "0.0.0.0",
+                "protocol": "udp",
+                "srcportstart": _BOOTP_CLIENT,
+                "dstportstart": _BOOTP_SERVER,
+            },
+        ),
+        ("drop", "ip", {"match": "no", "srcipaddr": "$IP"}),
+        ("accept", "ipv6", _LINK_LOCAL),
+        ("accept", "ipv6", {"srcipaddr": "::"}),
+        ("drop", "ipv6", {}),
+    ),
+    BY_IPV6: (
+        ("accept", "ipv6", _LINK_LOCAL),
+        ("accept", "ipv6", {"srcipaddr": "::"}),
+        ("drop", "ipv6", {"match": "no", "srcipaddr": "$IP"}),
+        ("drop", "ip", {}),
+        ("drop", "arp", {}),
+    ),
+}
+
+
+def filter_xml(name: str) -> str:
+    """Return the XML that defines one of ``FILTERS``."""
+    root = etree.Element("filter", name=name, chain="root")
+    if name != BY_MAC:
+        etree.SubElement(root, "filterref", filter=BY_MAC)
+    # libvirt evaluates the rules of all of a NIC's filters by priority: those about MACs come
+    # first.
+    first = 1 if name == BY_MAC else 1 + len(FILTERS[BY_MAC])
+    for position, (action, protocol, matches) in enumerate(FILTERS[name], start=first):
+        rule = etree.SubElement(
+            root, "rule", action=action, direction="out", priority=str(10 * position)
+        )
+        etree.SubElement(rule, protocol, matches)
+    return str(etree.tostring(root, encoding="unicode"))
+
+
+def add_filters(interface: etree._Element, port: Port) -> None:
+    """Add the filter of a guarded NIC to its element in the domain's XML."""
+    if not port.guarded:
+        return
+    if port.address is None:
+        etree.SubElement(interface, "filterref", filter=BY_MAC)
+        return
+    address = bare_address(port.address)
+    name = BY_IPV4 if ipaddress.ip_address(address).version == 4 else BY_IPV6
+    reference = etree.SubElement(interface, "filterref", filter=name)
+    etree.SubElement(reference, "parameter", name="IP", value=address)

@@ -1,0 +1,53 @@
+"""Gives nodes the orders by which files of disks are copied (``shared/messages/file_orders.py``).
+
+The nodes are asked again at each look, and answer with the state of their work. Nothing is kept
+here. All functions raise NodeUnreachable and Overloaded, which pass, and StepFailed.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.sagas.context import StepContext, StepFailed
+from controlplane.sagas.vault_jobs import ask_agent
+from shared.messages.file_orders import FetchFiles, FileOrder, FileWork, OfferFiles
+from shared.messages.protocol import Query, QueryKind
+from shared.messages.vault import Stage
+from shared.records.images import Image, image_order
+from shared.runtime.codec import pack, unpack
+
+
+async def order_files(context: StepContext, node_id: str, order: FileOrder) -> FileWork:
+    """Return the state of a node's work, unless it has failed."""
+    query = Query(
+        id=f"{context.operation.id}-{type(order).__name__}",
+        kind=QueryKind.FILES,
+        vm_id=order.vm,
+        domain_name="",
+        payload=pack(order),
+    )
+    work = unpack(await ask_agent(context, node_id, query), FileWork)
+    if work.stage is Stage.FAILED and work.problem is not None:
+        raise StepFailed(work.problem)
+    return work
+
+
+async def copy_files(
+    context: StepContext, source: str, destination: str, order: FetchFiles
+) -> FileWork:
+    """Have the node ``destination`` copy files of the node ``source``, which may be the same.
+
+    Fills in the order's ``peer``, ``offer`` and ``images``. Call it until the work is DONE. In the
+    end, whichever it is, give ``EndFileFetch`` once, and ``WithdrawFiles`` to another node.
+    """
+    below = dict.fromkeys(file.image for file in order.files if file.image is not None)
+    found = (context.state.find(Image, image_id) for image_id in below)
+    addresses = context.parts.addresses()
+    order = replace(order, images=tuple(image_order(each, addresses) for each in found if each))
+    if source != destination:
+        nodes = context.state.nodes
+        offering = OfferFiles(work=order.work, vm=order.vm, peer=nodes[destination].record.name)
+        peer = nodes[source].record.name
+        offered = await order_files(context, source, offering)
+        order = replace(order, peer=peer, offer=offered.offer)
+    return await order_files(context, destination, order)

@@ -1,0 +1,54 @@
+"""Keeps costly answers for some seconds, so that many clients cost no more than one."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Hashable
+from typing import Generic, TypeVar
+
+from msgspec import Struct
+
+from shared.runtime.clock import Clock
+
+T = TypeVar("T")
+
+
+class _Kept(Struct, Generic[T], frozen=True):
+    until_s: float
+    answer: T
+
+
+class Recent(Generic[T]):
+    """Answers by key. A caller that comes while one is made waits for that one.
+
+    ``cost_factor``: an answer is kept for at least this many times as long as it took to make.
+    """
+
+    def __init__(self, kept_s: float, cost_factor: float = 0.0) -> None:
+        self._kept_s = kept_s
+        self._cost_factor = cost_factor
+        self._kept: dict[Hashable, _Kept[T]] = {}
+        self._making: dict[Hashable, asyncio.Lock] = {}
+
+    async def get(self, clock: Clock, key: Hashable, make: Callable[[], Awaitable[T]]) -> T:
+        """Return the answer for a key, or make it if it is missing or too old."""
+        making = self._making.setdefault(key, asyncio.Lock())
+        try:
+            async with making:
+                now_s = clock.boottime_s()
+                kept = self._kept.get(key)
+                if kept is None or now_s >= kept.until_s:
+                    self._forget(now_s)
+                    answer = await make()
+                    took_s = clock.boottime_s() - now_s
+                    kept_s = max(self._kept_s, self._cost_factor * took_s)
+                    kept = self._kept[key] = _Kept(now_s + kept_s, answer)
+                return kept.answer
+        finally:
+            if not making.locked() and self._making.get(key) is making:
+                del self._making[key]
+
+    def _forget(self, now_s: float) -> None:
+        old = [key for key, kept in self._kept.items() if now_s >= kept.until_s]
+        for key in old:
+            del self._kept[key]

@@ -1,1 +1,0 @@
-"""Directs vaults, which keep the backups of VMs."""

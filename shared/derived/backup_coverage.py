@@ -1,0 +1,50 @@
+"""Decides which VMs a backup plan is for, and whether they have what it promises. Pure."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from shared.derived.vm_properties import is_deleted, is_watched, may_have_run
+from shared.model import Vm
+from shared.records.backups import Backup, BackupPlan, BackupSeries
+
+
+def covers(plan: BackupPlan, vm: Vm) -> bool:
+    """Return whether a plan backs up a VM while it is not paused.
+
+    No plan is for a VM that NovaCron only watches: its owner's tools keep it.
+    """
+    return (
+        not is_deleted(vm)
+        and not is_watched(vm)
+        and plan.labels.items() <= vm.labels.items()
+        and (not plan.tenants or vm.tenant in plan.tenants)
+    )
+
+
+def is_bad(backup: Backup) -> bool:
+    """Return whether a check has spoken against a backup."""
+    return backup.verification is not None and bool(backup.verification.problem)
+
+
+def is_suspect(backup: Backup) -> bool:
+    """Return whether a bad backup may be good: earlier releases called each failed check so."""
+    return is_bad(backup) and backup.verification is not None and not backup.verification.damaged
+
+
+def newest_good(series: BackupSeries | None) -> Backup | None:
+    """Return the newest backup that has all disks, and that no check has found bad."""
+    backups = () if series is None else reversed(series.backups)
+    return next((each for each in backups if not (is_bad(each) or each.missing_disks)), None)
+
+
+def is_overdue(plan: BackupPlan, vm: Vm, series: BackupSeries | None, now: datetime) -> bool:
+    """Return whether a VM has had no good backup in a target of a plan for too long.
+
+    A new VM or plan has as much time for its first one. One that has never run has no data.
+    """
+    if not vm.spec.disks or not may_have_run(vm):
+        return False
+    newest = newest_good(series)
+    since = max(vm.created_at, plan.created_at) if newest is None else newest.at
+    return now - since > timedelta(hours=plan.alarm_h)

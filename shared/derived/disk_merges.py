@@ -1,0 +1,49 @@
+"""Says which files of a VM's disks no snapshot needs to be separate. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import pairwise
+
+from shared.derived.vm_properties import disk_of_file
+from shared.parts.attachments import DiskState
+
+
+def mergeable_pairs(state: DiskState, chain: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+    """Yield each two neighbouring files of a backing chain that can be merged, the lower first.
+
+    The last file of the chain, which the guest writes to, is never among them.
+    """
+    tops = {each.files[-1] for snapshot in state.snapshots for each in snapshot.files}
+    tops |= held_files(state)
+    chains = [each.files for each in state.files]
+    chains += [each.files for snapshot in state.snapshots for each in snapshot.files]
+    over: dict[str, set[str]] = {}
+    for files in chains:
+        for lower, upper in pairwise(files):
+            over.setdefault(lower, set()).add(upper)
+    # The lowest files of a disk that came from a standby, or was salvaged, have other names.
+    recorded = {name for files in chains for name in files}
+    # Another tool that has put its file on top may still read those below.
+    inherited = recorded if chain and chain[-1] in recorded else ()
+    own = [
+        name
+        for name in chain[:-1]
+        if name in inherited or disk_of_file(name) == disk_of_file(chain[-1])
+    ]
+    for lower, upper in pairwise(own):
+        if lower not in tops and len(over.get(lower, ())) < 2 and len(over.get(upper, ())) < 2:
+            yield lower, upper
+
+
+def has_mergeable_files(state: DiskState) -> bool:
+    """Return whether the record names files that the VM's node has yet to merge."""
+    return any(
+        len(each.files) > 2 and any(mergeable_pairs(state, each.files)) for each in state.files
+    )
+
+
+def held_files(state: DiskState) -> set[str]:
+    """Return the files that a clone reads, and that no merge may change."""
+    held = (each for snapshot in state.snapshots if snapshot.temporary for each in snapshot.files)
+    return {name for each in held for name in each.files}

@@ -1,0 +1,466 @@
+"""Derives properties of a VM from its record. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from shared.derived.adoption_ties import data_ties
+from shared.errors import DiskElsewhere
+from shared.journals.migration import Leftover, MigrationStage
+from shared.model import AttemptState, Condition, DiskSpec, Power, Vm, VmSpec
+from shared.parts.adoption import AdoptionStage
+from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, PoolFile, Port, bare_address
+from shared.parts.next_size import NextSize
+from shared.runtime.ids import looks_like_id, mac_address
+
+# This condition says whether a VM has room on a node. HELD_UP: it has, but something else there
+# keeps it from starting.
+PLACED = "Placed"
+# A condition that is false while no report can tell which node has the newest data of a VM.
+LOCATED = "Located"
+HELD_UP = "held_up"
+# The reason of a new VM that would fit, but leaves room for the loss of a node.
+HELD_BACK = "held_back"
+# This condition exists, and is False, while a VM's domain differs from its record.
+AS_RECORDED = "AsRecorded"
+# This one exists, and is False, while a guest may be on another node than the recorded one, since
+# another tool has migrated it. It is True from `vm locate` until the named node has reported.
+ON_ITS_NODE = "OnItsNode"
+# This one exists, and is False, while a guest's NICs in overlay networks are not connected.
+CONNECTED = "Connected"
+
+
+def attempt_generation(vm: Vm) -> int:
+    """Return the generation for messages about a VM: its attempt's, 0 before the first."""
+    return 0 if vm.status.attempt is None else vm.status.attempt.generation
+
+
+def may_have_run(vm: Vm) -> bool:
+    """Return whether a guest may have written to the VM's disks.
+
+    Older records do not say so: then any VM that ever had a start permit counts.
+    """
+    known = vm.status.has_run
+    return vm.status.generation > 0 if known is None else known
+
+
+def may_have_disks(vm: Vm) -> bool:
+    """Return whether a node may have made the VM's disks, and a guest may have written to them.
+
+    After a start permit a guest may run for long before the first report on it arrives, if its node
+    is cut off from the leader in that moment.
+    """
+    return vm.status.generation > 0 or may_have_run(vm)
+
+
+def condition(vm: Vm, kind: str) -> Condition | None:
+    # A generator would take longer, and plans ask this of every VM several times.
+    for found in vm.status.conditions:
+        if found.type == kind:
+            return found
+    return None
+
+
+def keeps_reservation(vm: Vm) -> bool:
+    """Return whether the VM's node has reserved room for it since it was placed there.
+
+    Then it starts again even where no VM can be added: it takes only what it had before it crashed,
+    or before its node booted.
+    """
+    placed = condition(vm, PLACED)
+    if placed is None or vm.status.node is None or vm.spec.power is Power.STOPPED:
+        return False
+    return placed.status or placed.reason == HELD_UP
+
+
+def fallback_size(vm: Vm) -> NextSize | None:
+    """Return the size that a VM gets back if its first start with a new one, now open, fails.
+
+    Its node and its tenant's quota keep room for that until then.
+    """
+    earlier, attempt = vm.status.earlier_sizes, vm.status.attempt
+    if not earlier or attempt is None or attempt.state is not AttemptState.PERMITTED:
+        return None
+    last = earlier[-1]
+    return last.size if last.has_room and attempt.generation == last.generation + 1 else None
+
+
+def is_moving(vm: Vm) -> bool:
+    """Return whether two nodes may own the VM: from its claim's first stage to the switchover."""
+    claim = vm.status.migration
+    return claim is not None and claim.stage not in (
+        MigrationStage.REQUESTED,
+        MigrationStage.FINALIZE,
+    )
+
+
+def stopped_move_of(vm: Vm) -> str | None:
+    """Return the operation that copies the disks of a stopped VM to another node."""
+    claim = vm.status.backup
+    return claim.operation if claim is not None and claim.migrates else None
+
+
+def migration_of(vm: Vm) -> str | None:
+    """Return the operation that has claimed a VM for its migration, live or not."""
+    claim = vm.status.migration
+    return stopped_move_of(vm) if claim is None else claim.operation
+
+
+def cleanups_of(vm: Vm) -> list[Leftover]:
+    """Return a VM's pending cleanups, without the copies of a migration that is under way."""
+    return [left for left in vm.status.leftovers if left.fetch != stopped_move_of(vm)]
+
+
+def arrives_paused(spec: VmSpec) -> bool:
+    """Return whether a guest stays paused on its new node until it is resumed there."""
+    return spec.migration.strict or spec.power is Power.PAUSED
+
+
+def may_run_elsewhere(vm: Vm) -> bool:
+    """Return whether a node other than the VM's own may still run it."""
+    return any(not leftover.empty for leftover in vm.status.leftovers)
+
+
+def is_displaced(vm: Vm) -> bool:
+    """Return whether a VM's node is unknown since another tool has migrated its guest."""
+    return vm.status.unproven is not None and condition(vm, ON_ITS_NODE) is not None
+
+
+def unknown_node(vm: Vm) -> str:
+    """Return why nothing may be done to a VM whose node is unknown."""
+    if is_displaced(vm):
+        return f"another tool has migrated its guest (novacron vm locate {vm.name} NODE)"
+    return "its node is not known yet since the cluster was restored"
+
+
+def is_deleted(vm: Vm) -> bool:
+    """Return whether a VM is gone for its users: only nodes that were off still have its files.
+
+    No other VM has its id as its name, since ids are given out when a VM is created.
+    """
+    return vm.deleting and vm.name == vm.id
+
+
+def is_watched(vm: Vm) -> bool:
+    """Return whether NovaCron only watches the VM's domain, which others have made."""
+    return vm.adoption is not None and vm.adoption.stage is not AdoptionStage.MANAGED
+
+
+def data_elsewhere(vm: Vm) -> str:
+    """Return why the latest data of a VM is in a file of another tool; empty if it is not.
+
+    Only the definition of its domain, on its node, names that file.
+    """
+    changed = condition(vm, AS_RECORDED)
+    return changed.message if changed is not None and changed.reason == DiskElsewhere.code else ""
+
+
+def is_being_released(vm: Vm) -> bool:
+    """Return whether a VM's domain is becoming libvirt's own, or may have become so already."""
+    return vm.adoption is not None and vm.adoption.stage is AdoptionStage.RELEASING
+
+
+def reverts_disks(vm: Vm) -> bool:
+    """Return whether a refused change of a VM's disks is being reverted."""
+    return vm.disks_before is not None and vm.disks_before.state == vm.disks
+
+
+def with_volume_files(vm: Vm) -> tuple[DiskFiles, ...]:
+    """Return the recorded files of a VM's disks, and those of every attached volume.
+
+    A node may create a missing volume only if it is not listed here.
+    """
+    recorded = {each.disk for each in vm.disks.files}
+    attached = {disk.name for disk in vm.spec.disks if disk.volume is not None}
+    made_of = files_of(vm.id, vm.spec, vm.disks)
+    return (*vm.disks.files, *(each for each in made_of if each.disk in attached - recorded))
+
+
+def disks_change(vm: Vm) -> bool:
+    """Return whether the last change of a VM's disks is still to be made on its node.
+
+    That includes a volume that the VM got before it had a node.
+    """
+    if vm.disks_before is not None:
+        return True
+    attached = {disk.name for disk in vm.spec.disks if disk.volume is not None}
+    return bool(attached - {each.disk for each in vm.disks.files})
+
+
+def follows_backup(vm: Vm) -> bool:
+    """Return whether a guest that runs from its backup is changing over to files of its own.
+
+    Until that is done, only its node knows for each disk which of the two files is the newest.
+    """
+    return bool(vm.disks.lazy) and disks_change(vm)
+
+
+def switches_pool(vm: Vm) -> bool:
+    """Return whether a disk is changing over to its copy in another pool.
+
+    Until that is done, only its node knows which of the two is the newest.
+    """
+    return vm.disks.move is not None and vm.disks.move.switching
+
+
+def import_hold(vm: Vm) -> str:
+    """Return why an imported VM must not start, since its old guest may run; empty if it may."""
+    return "" if vm.old_self is None else vm.old_self.why_held
+
+
+def backup_tie(vm: Vm) -> str:
+    """Return which backup, restore, clone or move holds a VM's disks; empty if none does."""
+    claim = vm.status.backup
+    if claim is None:
+        return ""
+    return (
+        f"{claim.operation} {claim.verb} its disks: wait for "
+        f"that, or cancel it (novacron op cancel {claim.operation})"
+    )
+
+
+def migration_blocker(vm: Vm) -> str:
+    """Return why an adopted VM cannot leave its node while it runs; empty if it can."""
+    if vm.adoption is None:
+        return ""
+    if is_being_released(vm):
+        return "it is being released"
+    if is_watched(vm):
+        return f"NovaCron only watches it: manage it first (novacron vm manage {vm.name})"
+    if not vm.adoption.ties:
+        return ""
+    return (
+        f"{'; '.join(vm.adoption.ties)}. To change that: release the VM, change its domain, and "
+        "adopt it again"
+    )
+
+
+def device_tie(vm: Vm) -> str:
+    """Return why a device of its node keeps a VM from migrating; empty if none does."""
+    if not vm.spec.devices:
+        return ""
+    names = ", ".join(device.name for device in vm.spec.devices)
+    return f"its guest has a device of its node ({names}), whose state cannot be copied"
+
+
+def unrecorded_data(vm: Vm) -> tuple[str, ...]:
+    """Return the data that an adopted VM may have on its node beside its recorded disks."""
+    if vm.adoption is None:
+        return ()
+    return data_ties(vm.adoption.ties, {disk.name for disk in vm.spec.disks})
+
+
+def undeletable_data(vm: Vm) -> tuple[str, ...]:
+    """Return the data of an adopted VM that would stay, or that others may need."""
+    return () if vm.adoption is None else data_ties(vm.adoption.ties)
+
+
+def cd_images(spec: VmSpec) -> tuple[str, ...]:
+    """Return the ids of the images in a VM's CD drives."""
+    return tuple(each.pinned for each in spec.cdroms if each.pinned is not None)
+
+
+def present_origins(vm: Vm) -> tuple[DiskOrigin, ...]:
+    """Return the origins of a VM's disks, without those of removed ones."""
+    names = {disk.name for disk in vm.spec.disks}
+    return tuple(each for each in vm.origins if each.disk in names)
+
+
+def images_of(vm: Vm) -> tuple[str, ...]:
+    """Return the ids of the images of a VM's disks and CD drives."""
+    return tuple(dict.fromkeys((*(each.image for each in vm.origins), *cd_images(vm.spec))))
+
+
+def nodes_of(vm: Vm) -> tuple[str, ...]:
+    """Return the nodes that have, or may have, a domain or files of a VM."""
+    status = vm.status
+    claim = status.migration
+    if claim is None and status.unproven is None and not status.leftovers:
+        # Nearly all VMs, of which the leader asks this for every change.
+        return () if status.node is None else (status.node,)
+    nodes = [status.node, *(leftover.node for leftover in status.leftovers)]
+    if claim is not None and claim.stage is not MigrationStage.REQUESTED:
+        nodes += [claim.source, claim.destination]
+    if status.unproven is not None:
+        nodes += status.unproven.nodes
+    return tuple(dict.fromkeys(node for node in nodes if node is not None))
+
+
+def ports_of(vm_id: str, spec: VmSpec, recorded: tuple[Port, ...]) -> tuple[Port, ...]:
+    """Return the ports that a VM's NICs are connected to.
+
+    VMs made before 0.4 have no recorded ports: their nodes' configuration names the bridges.
+    """
+    if recorded:
+        return recorded
+    return tuple(
+        Port(network=nic.network, mac=nic.mac or mac_address(vm_id, index))
+        for index, nic in enumerate(spec.nics)
+    )
+
+
+def ovn_nics(vm: Vm | None) -> int:
+    """Return the number of a VM's NICs in overlay networks."""
+    return 0 if vm is None else sum(port.ovn is not None for port in vm.ports)
+
+
+def held_addresses(vm: Vm) -> Iterator[tuple[str, str]]:
+    """Yield the addresses that no other VM may get, each after its network's key.
+
+    For an adopted VM this includes those that its guest reports: it had them before it had a
+    record.
+    """
+    for port in ports_of(vm.id, vm.spec, vm.ports):
+        if port.address is not None:
+            yield port.network_key, bare_address(port.address)
+        elif vm.adoption is not None:
+            yield from ((port.network_key, address) for address in vm.status.addresses)
+
+
+def addresses_of(vm: Vm) -> tuple[str, ...]:
+    """Return a VM's addresses: the assigned ones, then others that its guest reports."""
+    given = (bare_address(port.address) for port in vm.ports if port.address is not None)
+    return tuple(dict.fromkeys((*given, *vm.status.addresses)))
+
+
+def volume_name(vm_id: str, disk: str) -> str:
+    """Return the name of the first volume of a VM's own disk."""
+    return f"{vm_id}-{disk}.qcow2"
+
+
+def first_file(vm_id: str, disk: DiskSpec) -> str:
+    """Return the name of a disk's first volume; an attached one brings its own."""
+    return volume_name(vm_id, disk.name) if disk.volume is None else f"{disk.volume}.qcow2"
+
+
+def next_file(vm_id: str, disk: DiskSpec, change: int) -> str:
+    """Return the name of the volume that a change of a VM's disks puts on top of a disk.
+
+    Names of disks contain no plus sign.
+    """
+    return f"{disk.volume or f'{vm_id}-{disk.name}'}+{change}.qcow2"
+
+
+def disk_of_file(file: str) -> str:
+    """Return the common prefix of the names of a disk's files, which no other disk has.
+
+    A file of another tool is a disk of its own: libvirt names one over ``vm-1-root+1.qcow2``
+    ``vm-1-root+1.bak``.
+    """
+    own, plus, change = file.removesuffix(".qcow2").partition("+")
+    is_ours = not plus or (file.endswith(".qcow2") and change.isascii() and change.isdigit())
+    return own if is_ours else file
+
+
+def change_of_file(file: str) -> int:
+    """Return the number of the change that has made a disk's file; 0 for its first one."""
+    number = file.removesuffix(".qcow2").partition("+")[2]
+    return int(number) if number.isascii() and number.isdigit() else 0
+
+
+def names_volume(file: str) -> bool:
+    """Return whether a file belongs to a volume, which can be attached to another VM."""
+    own = disk_of_file(file)
+    return file.endswith(".qcow2") and own.startswith("volume-") and looks_like_id(own)
+
+
+def is_inherited(file: str, top: str) -> bool:
+    """Return whether a file below ``top`` belongs to the same disk, despite its name.
+
+    That is a copy from a standby, or the file of a disk that a volume was salvaged from; never the
+    copy of an image, or a file of another tool.
+    """
+    is_salvaged = file.startswith(("vm-", "volume-")) and names_volume(top)
+    return file.endswith(".qcow2") and (is_salvaged or file.startswith("standby-series-"))
+
+
+def files_of_disk(
+    names: Iterable[str], vm_id: str, disk: DiskSpec, written: str
+) -> tuple[str, ...]:
+    """Return the volumes of a pool that belong to a disk, which includes ``written``.
+
+    An adopted disk is that file alone: files with similar names belong to others.
+    """
+    own = disk.volume or f"{vm_id}-{disk.name}"
+    return tuple(
+        name
+        for name in names
+        if name == written or (name.endswith(".qcow2") and disk_of_file(name) == own)
+    )
+
+
+def moves_by_file(state: DiskState, copied: Collection[str]) -> bool:
+    """Return whether the disks that are copied to another node keep their separate files.
+
+    Snapshots need that. Otherwise all that the guest sees of a disk is copied into one file.
+    """
+    return any(each.disk in copied for snapshot in state.snapshots for each in snapshot.files)
+
+
+def over_images(vm: Vm, copied: Collection[str]) -> tuple[str, ...]:
+    """Return the disks that can lie over images on another node, too; all are copied at once.
+
+    A disk with several files, which no snapshot needs, becomes one file instead.
+    """
+    single = all(len(each.files) == 1 for each in vm.disks.files if each.disk in copied)
+    if moves_by_file(vm.disks, copied) or not single:
+        return ()
+    return tuple(each.disk for each in vm.origins if each.disk in copied and not each.copied)
+
+
+def files_of(vm_id: str, spec: VmSpec, state: DiskState) -> tuple[DiskFiles, ...]:
+    """Return the files of each disk of a VM, in the order of the spec."""
+    recorded = {each.disk: each for each in state.files}
+    return tuple(
+        recorded.get(disk.name) or DiskFiles(disk=disk.name, files=(first_file(vm_id, disk),))
+        for disk in spec.disks
+    )
+
+
+def written_files(vm_id: str, spec: VmSpec, state: DiskState) -> tuple[PoolFile, ...]:
+    """Return the volume of each disk that the guest writes to, in the order of the spec."""
+    return tuple(
+        PoolFile(pool=disk.pool, name=made_of.files[-1])
+        for disk, made_of in zip(spec.disks, files_of(vm_id, spec, state), strict=True)
+    )
+
+
+def all_files(vm_id: str, spec: VmSpec, state: DiskState) -> set[PoolFile]:
+    """Return every file of a VM's disks and their snapshots."""
+    pools = {disk.name: disk.pool for disk in spec.disks}
+    chains = [*files_of(vm_id, spec, state)]
+    chains += [each for snapshot in state.snapshots for each in snapshot.files]
+    return {
+        PoolFile(pool=pools[each.disk], name=name)
+        for each in chains
+        if each.disk in pools
+        for name in each.files
+    }
+
+
+def files_with_snapshots(vm_id: str, spec: VmSpec, state: DiskState, disk: str) -> tuple[str, ...]:
+    """Return the files of a disk and of its snapshots, each after its backing file; the guest
+    writes to the last.
+    """
+    chains = [each for snapshot in state.snapshots for each in snapshot.files]
+    chains += files_of(vm_id, spec, state)
+    return tuple(dict.fromkeys(name for each in chains if each.disk == disk for name in each.files))
+
+
+def own_files(vm_id: str, spec: VmSpec, state: DiskState) -> set[PoolFile]:
+    """Return the files that are deleted with a VM: those of attached volumes stay."""
+    staying = {
+        PoolFile(pool=disk.pool, name=name)
+        for disk, made_of in zip(spec.disks, files_of(vm_id, spec, state), strict=True)
+        if disk.volume is not None
+        for name in made_of.files
+    }
+    return (all_files(vm_id, spec, state) | set(state.discarded)) - staying
+
+
+def devices_by_name(spec: VmSpec) -> dict[str, int]:
+    """Return the devices that a VM takes while it runs, in thousandths of one."""
+    amounts: dict[str, int] = {}
+    for device in spec.devices:
+        amounts[device.name] = amounts.get(device.name, 0) + device.amount
+    return amounts

@@ -1,0 +1,1 @@
+"""Boot code and UEFI variables that NovaCron gives to guests."""

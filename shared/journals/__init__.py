@@ -1,0 +1,1 @@
+"""What the record of an operation stores for each kind of saga."""

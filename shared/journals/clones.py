@@ -1,0 +1,26 @@
+"""Defines what an operation's record says about a clone that is being made."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from shared.parts.attachments import DiskFiles
+
+
+class CloneJournal(Struct, frozen=True, kw_only=True, tag="clone", gc=False):
+    """``original`` is the VM that is cloned, and ``snapshot`` the one of its snapshots that the
+    clone is made of; empty for its present disks. The target of the operation is the clone.
+
+    ``node`` is the clone's, ``source`` the original's. ``power_on``: the clone starts when its
+    disks are there. ``temporary`` is the snapshot that keeps the ``files`` unchanged while they are
+    read. ``stopped_at`` is the original's generation, if it was stopped when that was taken.
+    """
+
+    original: str
+    snapshot: str = ""
+    node: str = ""
+    source: str = ""
+    power_on: bool = True
+    temporary: str = ""
+    files: tuple[DiskFiles, ...] = ()
+    stopped_at: int | None = None

@@ -1,0 +1,70 @@
+"""Defines what is recorded and asked before a silent node is switched off.
+
+``shared/model.py`` puts the saga's journal into its operation's record, from schema level 4 on.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from msgspec import Struct
+
+from shared.text.open_enum import OpenEnum
+
+
+class Reached(OpenEnum):
+    """The result of a connection to a silent node's relay port; a refusal is an answer, too."""
+
+    ACCEPTS = "accepts"
+    REFUSES = "refuses"
+    NOTHING = "nothing"
+    UNKNOWN = "unknown"
+
+
+class RelayProbe(Struct, frozen=True, kw_only=True):
+    """A question to one agent: is another node's relay port, a ``host:port``, reachable?"""
+
+    address: str
+
+
+class RelayProbed(Struct, frozen=True, kw_only=True):
+    reached: Reached
+
+
+class Hold(Struct, frozen=True, kw_only=True, gc=False):
+    """The rule that keeps a silent node from being switched off: its code, the cause, the remedy.
+
+    ``for_person``: it does not pass by itself.
+    """
+
+    code: str
+    why: str
+    for_person: bool = False
+
+
+class FenceJournal(Struct, frozen=True, kw_only=True, tag="fence", gc=False):
+    """``asked``: a person has asked for it, which lifts some of the rules.
+
+    ``hold`` is the rule that forbids it at present. The leader of ``term`` has begun an attempt to
+    switch the node off, and ends it by ``off_until``; without a term, the last one has failed.
+    Attempts before it end by ``late_until``. ``fault`` is the last failure of the power devices.
+    ``over`` is the reason why nothing is left to do.
+
+    ``off_since`` is the beginning of the last attempt; releases that do not know it give each one
+    two minutes. ``switched`` names the devices that were asked to switch off; None if such a
+    release may have asked any of them. ``said_on`` has those that had said "on" right before, since
+    the node fell silent last. ``has_returned``: it has answered between two attempts, so that
+    devices which were switched off before may be those of another machine.
+    """
+
+    asked: bool = False
+    hold: Hold | None = None
+    term: str = ""
+    off_until: datetime | None = None
+    late_until: datetime | None = None
+    fault: str = ""
+    over: str = ""
+    off_since: datetime | None = None
+    switched: tuple[str, ...] | None = None
+    said_on: tuple[str, ...] = ()
+    has_returned: bool = False

@@ -1,0 +1,79 @@
+"""Defines what a VM's and an operation's record say about an import.
+
+docs/decisions/0047-imports.md has the table of which guest may run at each step.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from msgspec import Struct
+
+from shared.text.open_enum import OpenEnum
+
+
+class Hold(OpenEnum):
+    """Why an imported VM must not start.
+
+    ``arriving``: it has not got the right yet. ``back``: its old guest has the right again.
+    ``restored``: the control plane was restored, and does not know which of them has it.
+    """
+
+    NONE = "none"
+    ARRIVING = "arriving"
+    BACK = "back"
+    RESTORED = "restored"
+    UNKNOWN = "unknown"
+
+
+class OldSelf(Struct, frozen=True, kw_only=True, gc=False):
+    """The VM also exists at an import source. ``name`` is that of the import ``id``."""
+
+    id: str
+    name: str
+    hold: Hold = Hold.ARRIVING
+
+    @property
+    def why_held(self) -> str:
+        """Why the VM must not start, and what to do; empty if it may."""
+        if self.hold is Hold.NONE:
+            return ""
+        if self.hold is Hold.BACK:
+            return (
+                "its old guest has taken over again (import back): clone it to get at its data, "
+                "or delete it and import it anew"
+            )
+        if self.hold is Hold.RESTORED:
+            return (
+                "the cluster was restored from a backup, and its old guest may run again: see "
+                f"novacron import show {self.name}"
+            )
+        return f"its old guest is not known to be off: see novacron import show {self.name}"
+
+
+class Handover(Struct, frozen=True, kw_only=True, gc=False):
+    """The part of a restore by which a VM takes over from its old guest.
+
+    ``touched``: the old one may have been asked to shut down, or locked. It has ``shutdown_s``
+    for that, and was last asked at ``asked_at``. ``is_off``: it was seen off, with ``stamp``.
+    ``confirmed``: a person has said that it is off. ``without_source``: the source is dead, and an
+    earlier copy is used.
+    """
+
+    shutdown_s: int
+    confirmed: bool = False
+    without_source: bool = False
+    touched: bool = False
+    asked_at: datetime | None = None
+    is_off: bool = False
+    stamp: str = ""
+
+
+class WayBackJournal(Struct, frozen=True, kw_only=True, tag="import_back", gc=False):
+    """``asked``: the VM here was told to stop, within ``shutdown_s``. ``was_running``: it was to
+    run until then.
+    """
+
+    shutdown_s: int
+    asked: bool = False
+    was_running: bool = False

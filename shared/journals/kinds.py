@@ -1,0 +1,30 @@
+"""Lists the journals of all sagas: what an operation records of its decisions."""
+
+from __future__ import annotations
+
+from shared.journals.backups import BackupJournal, RestoreJournal, VerifyJournal
+from shared.journals.clones import CloneJournal
+from shared.journals.fencing import FenceJournal
+from shared.journals.imports import WayBackJournal
+from shared.journals.migration import DrainJournal, MigrationJournal
+from shared.journals.rebalancing import RebalanceJournal
+from shared.journals.selftests import SelftestJournal
+from shared.journals.standby_starts import StandbyJournal
+from shared.parts.disk_moves import DiskMoveJournal
+from shared.parts.node_power import PowerTestJournal
+
+Journal = (
+    MigrationJournal
+    | DrainJournal
+    | FenceJournal
+    | PowerTestJournal
+    | BackupJournal
+    | RestoreJournal
+    | DiskMoveJournal
+    | VerifyJournal
+    | CloneJournal
+    | StandbyJournal
+    | WayBackJournal
+    | RebalanceJournal
+    | SelftestJournal
+)

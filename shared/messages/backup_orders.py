@@ -1,0 +1,115 @@
+"""Defines what the leader asks of a node's agent for backups and restores.
+
+An order is the payload of a query of the kind ``BACKUP``. It can be repeated at any time, and is,
+about once a second: the agent begins the work once, and answers with its state. An agent that has
+restarted knows nothing of work under way and begins it anew; the vault then refuses its used
+tokens, and the work fails.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from shared.journals.backups import RestoredDisk
+from shared.messages.vault import Stage, VaultPlace
+from shared.model import Problem, VmSpec
+from shared.parts.attachments import DiskState
+
+
+class SendDisks(Struct, frozen=True, kw_only=True, tag="send"):
+    """Bring a VM's disks to a vault, all as they are at one moment.
+
+    ``generation`` is that of its running guest, 0 for a stopped VM. ``base`` is the checkpoint
+    since which changes are marked, empty to mark none; ``checkpoint`` is the new one. ``keep``:
+    others that stay. ``tokens`` are the vault's, by disk.
+    """
+
+    work: str
+    vm: str
+    domain_name: str
+    generation: int
+    spec: VmSpec
+    disks: DiskState
+    checkpoint: str
+    base: str = ""
+    keep: tuple[str, ...] = ()
+    vault: VaultPlace
+    tokens: dict[str, str]
+
+    def __repr__(self) -> str:
+        return f"SendDisks(work={self.work!r}, vm={self.vm!r}, …)"  # the tokens stay out of logs
+
+
+class EndSending(Struct, frozen=True, kw_only=True, tag="end_sending"):
+    """End a VM's backup, or what is left of one. Its disks keep the checkpoints ``keep`` and lose
+    all others.
+    """
+
+    work: str
+    vm: str
+    domain_name: str
+    keep: tuple[str, ...] = ()
+
+
+class FetchDisks(Struct, frozen=True, kw_only=True, tag="fetch"):
+    """Make volumes from disks of a backup. A volume that exists already is made anew.
+
+    ``lazily``: the volumes are ready at once, and read from the vault what they lack, until
+    ``FollowDisks`` has copied the rest.
+    """
+
+    work: str
+    vm: str
+    disks: tuple[RestoredDisk, ...]
+    vault: VaultPlace
+    tokens: dict[str, str]
+    lazily: bool = False
+
+    def __repr__(self) -> str:
+        return f"FetchDisks(work={self.work!r}, vm={self.vm!r}, …)"  # the tokens stay out of logs
+
+
+class FollowDisks(Struct, frozen=True, kw_only=True, tag="follow"):
+    """Keep lazily fetched disks connected to their vault, until a change of the VM's disks has
+    copied the rest (see ``DiskState.lazy``). Answered with the bytes copied.
+
+    ``disks`` and ``vault`` are those of ``FetchDisks``. New ``tokens`` replace earlier ones.
+    """
+
+    work: str
+    vm: str
+    disks: tuple[RestoredDisk, ...]
+    vault: VaultPlace
+    tokens: dict[str, str]
+
+    def __repr__(self) -> str:
+        return f"FollowDisks(work={self.work!r}, vm={self.vm!r}, …)"  # the tokens stay out of logs
+
+
+class EndFetching(Struct, frozen=True, kw_only=True, tag="end_fetching"):
+    """Give up a fetch, and delete its volumes. Never sent once a guest may use them."""
+
+    work: str
+    vm: str
+    disks: tuple[RestoredDisk, ...]
+
+
+BackupOrder = SendDisks | EndSending | FetchDisks | FollowDisks | EndFetching
+
+
+class BackupWork(Struct, frozen=True, kw_only=True):
+    """The state of the work. ``full`` has, by disk, the reason why no changes are marked although a
+    base was given. ``quiesced``: the guest's file systems were frozen at that moment.
+    ``missing_disks``: the domain's disks that the VM's record lacks; None if not compared.
+
+    DONE: for a backup, the disks are open to the vault, which ends the work; for a fetch, the
+    volumes are there.
+    """
+
+    stage: Stage
+    full: dict[str, str] = {}
+    quiesced: bool = False
+    bytes_done: int = 0
+    bytes_total: int = 0
+    problem: Problem | None = None
+    missing_disks: tuple[str, ...] | None = None

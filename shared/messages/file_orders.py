@@ -1,0 +1,138 @@
+"""Defines the orders by which files of disks travel from one node to another, or within one.
+
+An order is the payload of a query of the kind ``FILES``, and is answered with ``FileWork``. It can
+be repeated at any time: the agent begins the work once, and answers with its state. ``work`` is an
+id that names one transfer on both nodes: at most 60 lower-case letters, digits, dots and dashes,
+and new for each attempt. The files must not change while they are read; whoever gives the orders
+sees to that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from shared.journals.migration import MovedFile
+from shared.messages.protocol import FilesOffer
+from shared.messages.vault import Stage
+from shared.model import Problem
+from shared.parts.attachments import DiskState, PoolFile
+from shared.records.images import ImageOrder
+
+
+class FileCopy(Struct, frozen=True, kw_only=True):
+    """A file to copy, and its name on the node that fetches it.
+
+    The copy's backing file is ``below``, in the copy's pool, or the node's copy of ``image``; it
+    has none where neither is set. ``original_below`` is the name that the original must have for
+    its backing file; None for the lowest file of a disk. ``adds_backing``: the original has no
+    backing file, and the copy gets ``below`` all the same.
+    """
+
+    original: PoolFile
+    copy: PoolFile
+    below: str | None = None
+    original_below: str | None = None
+    image: str | None = None
+    adds_backing: bool = False
+
+
+def same_copies(pool: str, chain: Sequence[str], image: str | None = None) -> list[FileCopy]:
+    """Return the copies of a backing chain, lowest first, that keep their pool and their names."""
+    copies, below = [], None
+    for name in chain:
+        file, lowest = PoolFile(pool=pool, name=name), image if below is None else None
+        copies.append(
+            FileCopy(original=file, copy=file, below=below, original_below=below, image=lowest)
+        )
+        below = name
+    return copies
+
+
+class OfferFiles(Struct, frozen=True, kw_only=True, tag="offer"):
+    """Let the node named ``peer`` read files here; DONE with the ``offer``.
+
+    An offer that is not repeated for some minutes is withdrawn.
+    """
+
+    work: str
+    vm: str
+    peer: str
+
+
+class WithdrawFiles(Struct, frozen=True, kw_only=True, tag="withdraw"):
+    """End an offer, and the connections that use it."""
+
+    work: str
+    vm: str
+
+
+class FetchFiles(Struct, frozen=True, kw_only=True, tag="fetch"):
+    """Copy files from the node named ``peer``, lowest first; without an ``offer``, from this one.
+
+    DONE: all copies are compared and flushed. ``images`` are those that the files lie over.
+    ``mib_per_s`` limits the speed; 0 for no limit. Fails if a file has a copy's name already.
+    """
+
+    work: str
+    vm: str
+    peer: str = ""
+    offer: FilesOffer | None = None
+    files: tuple[FileCopy, ...]
+    images: tuple[ImageOrder, ...] = ()
+    mib_per_s: int = 0
+
+
+class EndFileFetch(Struct, frozen=True, kw_only=True, tag="end_fetch"):
+    """End a fetch, and delete the files ``delete``; DONE once nothing is written any more.
+
+    Every fetch gets this order, also one that is DONE. Nothing is deleted if the fetch has made no
+    file or was ended before. Fails if the VM or another domain uses one of the files.
+    With a ``generation``, the VM is bound to this node under it, and has its disks in the copies.
+    """
+
+    work: str
+    vm: str
+    delete: tuple[PoolFile, ...] = ()
+    generation: int = 0
+
+
+class InspectFiles(Struct, frozen=True, kw_only=True, tag="inspect"):
+    """Tell the files of a stopped VM's ``disks``, whose record has this ``state``.
+
+    DONE with ``resting``. Fails if the guest runs, or other files may have its newest data.
+    ``for_move``: they are about to be copied, or have been; otherwise nothing is disturbed.
+    """
+
+    vm: str
+    state: DiskState
+    disks: tuple[str, ...]
+    for_move: bool = False
+
+
+FileOrder = OfferFiles | WithdrawFiles | FetchFiles | EndFileFetch | InspectFiles
+
+
+class RestingFiles(Struct, frozen=True, kw_only=True):
+    """The files of a stopped VM, lowest first, which take ``size_bytes``.
+
+    ``stamp`` changes whenever one is written to. ``uefi_variables`` are its guest's, compressed;
+    empty if its node has none.
+    """
+
+    files: tuple[MovedFile, ...] = ()
+    stamp: str = ""
+    size_bytes: int = 0
+    uefi_variables: bytes = b""
+
+
+class FileWork(Struct, frozen=True, kw_only=True):
+    """The state of the work of an order."""
+
+    stage: Stage
+    offer: FilesOffer | None = None
+    resting: RestingFiles | None = None
+    bytes_done: int = 0
+    bytes_total: int = 0
+    problem: Problem | None = None

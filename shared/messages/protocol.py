@@ -1,0 +1,579 @@
+"""Defines the messages of the two RPCs between agents and the control plane.
+
+``Session``: one bidirectional stream per node to the leader; small and rare messages. Each message
+to an agent carries the term, and for a VM its revision and generation. ``Telemetry``: batches of
+samples to any replica, acknowledged cumulatively.
+
+A leader keeps the last messages about each VM in memory, so the garbage collector does not track
+them, as with records (``gc=False``).
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from shared.errors import FieldError
+from shared.journals.migration import EndState, MigrationFigures, MigrationStage
+from shared.messages.samples import Sample
+from shared.model import ObservedPower, Problem, Term, VmSpec
+from shared.parts.attachments import DiskOrigin, DiskState, PoolFile, Port
+from shared.parts.disk_moves import DiskMove
+from shared.parts.guest_requests import GuestRequest
+from shared.parts.inventory import Inventory
+from shared.parts.nic_places import NicPlaces
+from shared.parts.node_faults import ReportedFault
+from shared.records.cloud_init import Seed
+from shared.records.images import ImageOrder
+from shared.text.open_enum import OpenEnum
+
+PROTOCOL_LEVEL = 1
+
+SESSION_METHOD = "/novacron.Agents/Session"
+TELEMETRY_METHOD = "/novacron.Agents/Telemetry"
+
+# A hello of a node with 500 domains and a full inventory is 200 kB; the limit leaves room.
+MESSAGE_BYTES_MAX = 4 * 1024 * 1024
+# The most VMs in one message: a message costs more than its content, and a new leader sends the
+# desired state of every VM.
+TOGETHER_MAX = 50
+
+
+class Intent(OpenEnum):
+    """The work that the agent has with one VM."""
+
+    RUN = "run"
+    PAUSE = "pause"
+    STOP = "stop"
+    REMOVE = "remove"
+    RECEIVE = "receive"  # it is arriving: follow only the migration's order
+    LEAVE = "leave"  # it has left: delete all of the named generation
+    WATCH = "watch"  # a domain of others: only report it
+    ADOPT = "adopt"  # mark a domain of others as managed, under the generation
+    RELEASE = "release"  # remove that mark, and forget the domain
+    UNKNOWN = "unknown"
+
+
+class QueryKind(OpenEnum):
+    CONSOLE_LOG = "console_log"
+    CONSOLE_SIZE = "console_size"
+    MIGRATION_SOURCE = "migration_source"
+    MIGRATION_DESTINATION = "migration_destination"
+    SURVEY = "survey"
+    DELETE_FILES = "delete_files"  # of a detached volume, which no desired state includes
+    CONSOLE_OPEN = "console_open"
+    GUEST = "guest"
+    FOREIGN_DOMAINS = "foreign_domains"
+    RELAY_PORT = "relay_port"  # try to reach another node; agents of 0.4 do not know it
+    BACKUP = "backup"  # an order of ``shared/messages/backup_orders.py``; the same
+    FILES = "files"  # an order of ``shared/messages/file_orders.py``; from schema level 5 on
+    STANDBY = "standby"  # an order of ``shared/messages/standby_orders.py``; the same
+    DISK_MOVE = "disk_move"  # a question of ``shared/messages/disk_move_queries.py``; the same
+    UNKNOWN = "unknown"
+
+
+class MigrationRole(OpenEnum):
+    SOURCE = "source"
+    DESTINATION = "destination"
+    UNKNOWN = "unknown"
+
+
+class DestinationLayout(Struct, frozen=True, kw_only=True, gc=False):
+    """The destination's paths and bridges for the domain's XML; ``disk_paths`` match the spec's
+    disks. So does ``direct_disks``, which says whether each uses direct I/O; 0.6 leaves it empty.
+    """
+
+    kernel_path: str | None
+    initrd_path: str | None
+    disk_paths: tuple[str, ...]
+    bridges: tuple[str, ...]
+    console_log_path: str
+    seed_path: str | None = None
+    cdrom_paths: tuple[str | None, ...] = ()
+    direct_disks: tuple[bool, ...] = ()
+
+
+class MigrationTarget(Struct, frozen=True, kw_only=True, gc=False):
+    """The prepared target of a migration; the token opens its relay once, and is stored nowhere.
+
+    ``fetched_bytes`` is the size of the backing files that were copied before the guest moves.
+    ``over_images`` has, by disk, the image over which it lies there. The source copies only a
+    disk's own file if all lie over the same images at both ends, and whole disks otherwise.
+    """
+
+    node_name: str
+    address: str
+    relay: str
+    token: str
+    tls: bool
+    layout: DestinationLayout
+    fetched_bytes: int = 0
+    over_images: dict[str, str] = {}
+
+    def __repr__(self) -> str:
+        return f"MigrationTarget(node_name={self.node_name!r}, …)"  # the token stays out of logs
+
+
+class FilesOffer(Struct, frozen=True, kw_only=True, gc=False):
+    """The relay of the source where a destination can read the backing files of a VM's disks.
+
+    ``tokens`` are by the relays' names. Each admits the destination once, and is stored nowhere.
+    """
+
+    relay: str
+    tokens: dict[str, str]
+
+    def __repr__(self) -> str:
+        return f"FilesOffer(relay={self.relay!r}, …)"  # the tokens stay out of logs
+
+
+class MigrationOrder(Struct, frozen=True, kw_only=True, gc=False):
+    """A node's part in a VM's open migration; each stage is sent until it is answered.
+
+    ``generation`` is the claim's, for the destination in its boot ``boot_id``. ``peer`` is the
+    other node's name. The source gets ``target`` once the destination is ready; before that, a
+    destination that has files to copy gets ``files``. ``purge``: the VM is being deleted, with its
+    console log. ``over_images`` are the copied disks to lay over images; only a destination whose
+    agent has announced it gets any. ``fetch`` and ``left_files``: see ``Leftover``.
+    ``rebalances``: see ``MigrationClaim``.
+    """
+
+    operation: str
+    role: MigrationRole
+    stage: MigrationStage
+    generation: int
+    source_generation: int
+    boot_id: str
+    peer: str
+    copied: tuple[str, ...] = ()
+    over_images: tuple[str, ...] = ()
+    purge: bool = False
+    timeout_s: float = 300.0
+    target: MigrationTarget | None = None
+    files: FilesOffer | None = None
+    fetch: str = ""
+    left_files: tuple[PoolFile, ...] = ()
+    rebalances: bool = False
+
+
+class MigrationReport(Struct, frozen=True, kw_only=True, gc=False):
+    """A node's progress with an order's stage, and the state of its end of the migration.
+
+    ``over``: the source's job has ended, and it never begins one (again). ``settled``: the stage is
+    complete. ``fault`` is why it cannot be.
+    """
+
+    generation: int
+    role: MigrationRole
+    stage: MigrationStage
+    end: EndState
+    over: bool = False
+    settled: bool = False
+    target: MigrationTarget | None = None
+    fault: Problem | None = None
+    figures: MigrationFigures | None = None
+    files: FilesOffer | None = None
+
+
+class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
+    """An agent's report on one VM, made under the VM's lock: never in the middle of an action.
+
+    ``generation`` is the reported attempt; with ``permit_used`` the agent never starts that
+    generation (again), so that "not running" is the end of the attempt; nor does it start any up to
+    ``highest_used``. ``revision`` is that of the answered desired state, 0 if the agent has
+    received none since it started; ``epoch`` is that revision's, or the accepted one at the time of
+    the report (0 from agents that do not send it). ``removed``: the node has nothing left of the
+    VM. ``disk_change`` is the last change of its disks that was made, or the one that failed with
+    ``disk_fault``. ``disks_went_on``: that change cannot be reverted, since the guest writes to its
+    new files after all. ``merged_files`` were merged into their backing files. ``kept_gib`` is as
+    in ``VmStatus``, None before the first look; ``addresses`` are those that the guest reports,
+    None before its first report. ``request_fault`` is why the last answered request had no effect.
+
+    ``virtualization`` is that of a running guest; empty from agents before 0.5.
+
+    ``differences`` are those between libvirt's domain and the VM's record, None before the first
+    comparison; ``let_go`` are disks that the guest released after their detaching had failed;
+    ``disk_files`` are the files of disks whose guest writes to another file than the recorded one.
+
+    ``kept_files`` say which files stay, since others need them: those of a VM that is ``removed``,
+    or those that the last change of its disks gave up.
+
+    ``uefi_variables`` are as in ``Vm``, None if the record has them already. ``keeps_managed``: the
+    node was to release the VM, and has refused that because of ``fault``. ``missed_moves`` of disks
+    were made after the backup that the record comes from. ``rebooted``: the guest's reboot has
+    ended it, or may have; see ``Desired.ends_at_reboot``. ``departed``: another tool has migrated
+    the guest away, or is doing so.
+    """
+
+    vm_id: str
+    generation: int
+    power: ObservedPower
+    permit_used: bool
+    highest_used: int = 0
+    revision: int = 0
+    epoch: int = 0
+    answered_request: int = 0
+    removed: bool = False
+    fault: Problem | None = None
+    migration: MigrationReport | None = None
+    disk_change: int = 0
+    disk_fault: Problem | None = None
+    disks_went_on: bool = False
+    merged_files: tuple[PoolFile, ...] = ()
+    kept_gib: dict[str, int] | None = None
+    addresses: tuple[str, ...] | None = None
+    request_fault: Problem | None = None
+    virtualization: str = ""
+    differences: tuple[FieldError, ...] | None = None
+    let_go: tuple[str, ...] = ()
+    disk_files: tuple[tuple[str, ...], ...] = ()
+    kept_files: tuple[str, ...] = ()
+    uefi_variables: bytes | None = None
+    keeps_managed: bool = False
+    missed_moves: tuple[DiskMove, ...] = ()
+    rebooted: bool = False
+    departed: bool = False
+
+
+class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
+    """An agent introduces its node; ``domains`` are all managed domains that libvirt has.
+
+    ``together``: it accepts ``DesiredTogether``. All agents do; a leader of 0.3 needs the field.
+    ``faults`` are as in ``InventoryReport``.
+    """
+
+    protocol: int = PROTOCOL_LEVEL
+    node_name: str
+    boot_id: str
+    incarnation: str
+    address: str
+    agent_version: str
+    highest_term: Term
+    labels: dict[str, str] = {}
+    inventory: Inventory
+    domains: tuple[VmReport, ...]
+    foreign_domains: tuple[str, ...] = ()
+    together: bool = False
+    faults: tuple[ReportedFault, ...] = ()
+
+
+class TermAccepted(Struct, frozen=True, kw_only=True, tag="term_accepted"):
+    """The agent has persisted the welcome's term, and refuses every lower one."""
+
+    term: Term
+
+
+class InventoryReport(Struct, frozen=True, kw_only=True, tag="inventory"):
+    """``faults`` keep the node from running guests; leaders of 0.4 ignore them.
+
+    While libvirt does not answer, the rest is what it said last.
+    """
+
+    inventory: Inventory
+    foreign_domains: tuple[str, ...] = ()
+    faults: tuple[ReportedFault, ...] = ()
+
+
+class Heartbeat(Struct, frozen=True, kw_only=True, tag="heartbeat"):
+    """``commit``: answer only after a commit to etcd; leaders of 0.6 answer at once."""
+
+    number: int
+    commit: bool = False
+
+
+class Answer(Struct, frozen=True, kw_only=True, tag="answer"):
+    query_id: str
+    data: bytes = b""
+    problem: Problem | None = None
+
+
+class MigrationProgress(Struct, frozen=True, kw_only=True, tag="migration_progress"):
+    """The progress of a running migration; it is stored nowhere."""
+
+    operation: str
+    percent: float
+    eta_s: float | None = None
+    bytes_done: int = 0
+    bytes_total: int = 0
+
+
+class ImageProgress(Struct, frozen=True, kw_only=True, tag="image_progress"):
+    """The progress of an image's download to a node, for the waiting VMs; stored nowhere."""
+
+    image: str
+    vm_ids: tuple[str, ...]
+    percent: float
+    eta_s: float | None = None
+    bytes_done: int = 0
+    bytes_total: int = 0
+
+
+class ReportsTogether(Struct, frozen=True, kw_only=True, tag="reports"):
+    """Several reports; they count as if sent one by one, in this order."""
+
+    reports: tuple[VmReport, ...]
+
+
+class Stopping(Struct, frozen=True, kw_only=True, tag="stopping"):
+    """The agent is being stopped in order, as before a reboot.
+
+    The leader ends the session once it has recorded that. Only leaders that say so in their welcome
+    understand this message.
+    """
+
+
+AgentMessage = (
+    Hello
+    | TermAccepted
+    | VmReport
+    | ReportsTogether
+    | InventoryReport
+    | Heartbeat
+    | Answer
+    | MigrationProgress
+    | ImageProgress
+    | Stopping
+)
+
+
+class Welcome(Struct, frozen=True, kw_only=True, tag="welcome"):
+    """``together``: the leader accepts ``ReportsTogether``. All leaders do; an agent of 0.3 needs
+    the field. ``stopping``: it understands ``Stopping``; leaders of 0.4 do not.
+    """
+
+    term: Term
+    node_id: str
+    cluster_id: str
+    heartbeat_period_s: float
+    silence_limit_s: float
+    together: bool = False
+    stopping: bool = False
+
+
+class NotLeader(Struct, frozen=True, kw_only=True, tag="not_leader"):
+    """This replica does not lead; ``agent_address`` is the leader's, if known."""
+
+    agent_address: str | None = None
+
+
+class Rejected(Struct, frozen=True, kw_only=True, tag="rejected"):
+    """The session is refused; trying again at once will not help."""
+
+    problem: Problem
+
+
+class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
+    """The desired state of one VM on this node.
+
+    ``generation`` names the attempt. With ``permitted`` it is a start permit: valid once, and only
+    in the boot ``boot_id``. A running domain of any other generation must not be touched.
+
+    ``has_run``: its disks hold data of a guest; a missing one must not be created.
+    ``disks_change``: the last change of ``disks`` is not known to be made yet; once it is, a
+    missing file is lost, and never recreated. ``disks_final``: that change is not reverted if it
+    cannot be made. ``images`` are those that its disks are made from, and ``seeded`` says that it
+    has cloud-init data; the ``seed`` itself comes only with an imminent start. ``adopted``: the
+    domain keeps its original definition; ``autostart`` is restored when it is released. ``cpu`` is
+    the model for its next start; empty for qemu64. ``operation`` is the open operation on the VM,
+    and ``trace`` its trace id, for log lines; agents of 0.4 ignore both.
+
+    ``uefi_sum`` is the CRC-32 of the recorded UEFI variables; these come only with a start permit.
+    ``uefi_restored``: until the VM has started, they count, and not those that the node has.
+
+    ``ends_at_reboot``: the guest's next reboot is to end it, so that it starts with its next size.
+    That holds only during the session in which it was sent; agents of 0.5 ignore it.
+
+    ``may_merge``: its disks have files to merge, also while it is stopped. No operation holds them,
+    and the VM goes to no other node before this one has let it go.
+    """
+
+    term: Term
+    vm_id: str
+    revision: int
+    generation: int
+    permitted: bool
+    boot_id: str
+    intent: Intent
+    name: str
+    tenant: str
+    domain_name: str
+    domain_uuid: str
+    spec: VmSpec
+    request: GuestRequest | None = None
+    migration: MigrationOrder | None = None
+    has_run: bool = False
+    ports: tuple[Port, ...] = ()
+    nic_places: NicPlaces = NicPlaces()
+    origins: tuple[DiskOrigin, ...] = ()
+    disks: DiskState = DiskState()
+    disks_change: bool = False
+    disks_final: bool = False
+    images: tuple[ImageOrder, ...] = ()
+    seeded: bool = False
+    seed: Seed | None = None
+    adopted: bool = False
+    autostart: bool = False
+    cpu: str = ""
+    operation: str = ""
+    trace: str = ""
+    uefi_sum: int = 0
+    uefi_variables: bytes = b""
+    uefi_restored: bool = False
+    ends_at_reboot: bool = False
+    may_merge: bool = False
+
+
+class SourceCheck(Struct, frozen=True, kw_only=True):
+    """A source's answer before a migration: blockers, and the requirements of its guest.
+
+    ``virtualization`` is empty from agents before 0.5.
+    """
+
+    blockers: tuple[FieldError, ...] = ()
+    machine: str = ""
+    cpu_xml: str = ""
+    virtualization: str = ""
+
+
+class DestinationQuestion(Struct, frozen=True, kw_only=True):
+    """The question to a node before a VM migrates to it.
+
+    ``machine`` and ``cpu_xml`` are those of the running guest, and empty for a stopped VM.
+    ``virtualization`` is that of the guest, which keeps it.
+    """
+
+    vm_id: str
+    domain_uuid: str
+    spec: VmSpec
+    copied: tuple[str, ...]
+    machine: str
+    cpu_xml: str
+    virtualization: str = ""
+    disks: DiskState = DiskState()
+
+
+class DestinationCheck(Struct, frozen=True, kw_only=True):
+    blockers: tuple[FieldError, ...] = ()
+
+
+class Sighting(Struct, frozen=True, kw_only=True):
+    """One managed domain in a domain report.
+
+    ``departing``: the node or another tool has begun to migrate it away, to an unknown end.
+    ``disks``: the files of each disk of a running guest; it writes to the last one. ``size``: the
+    vCPUs and MiB of memory that NovaCron has started that guest with; None if unknown.
+    """
+
+    vm_id: str
+    generation: int
+    end: EndState
+    power: ObservedPower
+    departing: bool = False
+    disks: tuple[tuple[str, ...], ...] = ()
+    size: tuple[int, int] | None = None
+
+
+class OtherDomain(Struct, frozen=True, kw_only=True):
+    """A domain that libvirt's users have made, or that was released. ``vm_id`` is that of the VM
+    that it was adopted as; empty for none.
+    """
+
+    uuid: str
+    power: ObservedPower
+    vm_id: str = ""
+
+
+class Survey(Struct, frozen=True, kw_only=True):
+    """A domain report: all managed domains of a node, without running work of earlier epochs.
+
+    ``others`` are those that NovaCron has not made, or has released; agents of 0.4 do not tell.
+    """
+
+    boot_id: str
+    epoch: int
+    domains: tuple[Sighting, ...]
+    others: tuple[OtherDomain, ...] = ()
+
+
+class FilesToDelete(Struct, frozen=True, kw_only=True):
+    files: tuple[PoolFile, ...]
+
+
+class FilesKept(Struct, frozen=True, kw_only=True):
+    """The answer: why some files stay, since others on the node need them. Agents of 0.4 give no
+    reasons.
+    """
+
+    kept: tuple[str, ...] = ()
+
+
+class InSync(Struct, frozen=True, kw_only=True, tag="in_sync"):
+    """All desired states of this node were sent; a managed domain without one belongs to no VM
+    here.
+    """
+
+    term: Term
+    vm_ids: tuple[str, ...]
+
+
+class Query(Struct, frozen=True, kw_only=True, tag="query"):
+    """A question with one answer, mostly a read; a negative ``offset`` counts from the end.
+
+    ``trace`` is the trace id of the request that asks, for log lines; agents of 0.4 ignore it.
+    """
+
+    id: str
+    kind: QueryKind
+    vm_id: str
+    domain_name: str
+    offset: int = 0
+    limit_bytes: int = 65536
+    payload: bytes = b""
+    trace: str = ""
+
+
+class HeartbeatSeen(Struct, frozen=True, kw_only=True, tag="heartbeat_seen"):
+    term: Term
+    number: int
+
+
+class DesiredTogether(Struct, frozen=True, kw_only=True, tag="desired_together"):
+    """Several desired states; they count as if sent one by one, in this order."""
+
+    desired: tuple[Desired, ...]
+
+
+LeaderMessage = (
+    Welcome | NotLeader | Rejected | Desired | DesiredTogether | InSync | Query | HeartbeatSeen
+)
+
+
+class TelemetryHello(Struct, frozen=True, kw_only=True, tag="telemetry_hello"):
+    node_name: str
+    node_id: str
+    incarnation: str
+
+
+class Batch(Struct, frozen=True, kw_only=True, tag="batch"):
+    """Samples in order of time; ``dropped`` counts those that the agent has dropped since its
+    start.
+    """
+
+    number: int
+    samples: tuple[Sample, ...]
+    dropped: int = 0
+
+
+TelemetryMessage = TelemetryHello | Batch
+
+
+class BatchSeen(Struct, frozen=True, kw_only=True, tag="batch_seen"):
+    """The replica has accepted every batch up to ``number``."""
+
+    number: int
+
+
+class TelemetryRefused(Struct, frozen=True, kw_only=True, tag="telemetry_refused"):
+    problem: Problem
+
+
+TelemetryAnswer = BatchSeen | TelemetryRefused

@@ -1,0 +1,140 @@
+"""Defines what the leader asks of the two nodes of a standby.
+
+An order is the payload of a query of the kind ``STANDBY``, and is answered with ``StandbyWork``. It
+can be repeated at any time: the agent begins the work once, and answers with its state. A transfer
+is ``CaptureDisks``, ``ReceiveCopy``, the leader's one write, then ``EndCapture`` and
+``KeepCopies``. ``copy`` is a new id for each attempt.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from shared.messages.protocol import FilesOffer
+from shared.messages.vault import Stage
+from shared.model import Problem, VmSpec
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.records.standbys import StandbyDisk
+
+
+class CapturedDisk(Struct, frozen=True, kw_only=True):
+    """The file on the VM's node with a disk's changes; with all of it if ``why_whole`` says why."""
+
+    disk: str
+    file: PoolFile
+    why_whole: str = ""
+
+
+class CaptureDisks(Struct, frozen=True, kw_only=True, tag="capture"):
+    """Have QEMU write a VM's disks, all as they are at one moment, to files on its own node.
+
+    DONE with these files and an ``offer`` for the node named ``peer``. ``generation`` is that of
+    its running guest, 0 for a stopped VM. Of the disks ``based``, the files have only what has
+    changed since the copy ``base``, if that is marked. Marks since ``copy`` are begun.
+
+    Any other work on the VM's disks ends a capture, which then fails as retryable.
+    """
+
+    vm: str
+    copy: str
+    domain_name: str
+    generation: int
+    spec: VmSpec
+    disks: DiskState
+    peer: str
+    base: str = ""
+    based: tuple[str, ...] = ()
+
+
+class EndCapture(Struct, frozen=True, kw_only=True, tag="end_capture"):
+    """End a VM's capture and its offer, and delete its files, whichever copy it was for.
+
+    The disks keep the marks since the copies ``keep``, and lose those since all other copies.
+    """
+
+    vm: str
+    domain_name: str
+    keep: tuple[str, ...] = ()
+
+
+class ReceiveCopy(Struct, frozen=True, kw_only=True, tag="receive"):
+    """Fetch captured files from the node named ``peer``; DONE once all are compared and flushed.
+
+    The changes of a disk lie over the copy ``base``. If that is not here, the work fails with
+    ``disk_missing``. No file of an earlier copy is written to.
+    """
+
+    vm: str
+    series: str
+    copy: str
+    base: str
+    disks: tuple[StandbyDisk, ...]
+    captured: tuple[CapturedDisk, ...]
+    peer: str
+    offer: FilesOffer
+    mib_per_s: int = 0
+
+
+class KeepCopies(Struct, frozen=True, kw_only=True, tag="keep"):
+    """End a series' fetch, and keep of its files in ``pools`` what the copies ``keep`` need.
+
+    Files that only lie below these copies are merged, and all others deleted; a kept copy's own
+    file stays. Without ``keep`` all files go. ``revision`` is that of the series' record.
+
+    If the last of ``keep`` is not here, the record may be older than the files, as after a restore
+    of the cluster: nothing is deleted, and the work fails with ``disk_missing``.
+    """
+
+    vm: str
+    series: str
+    revision: int
+    pools: tuple[str, ...]
+    keep: tuple[str, ...] = ()
+
+
+class ConfirmCopy(Struct, frozen=True, kw_only=True, tag="confirm"):
+    """End all work on a series, and tell the files of a copy that the VM is about to start from.
+
+    DONE with ``chains``, and with the series' ``other_files`` in ``pools``. From then on the node
+    refuses ``KeepCopies`` up to this ``revision``. Fails with ``disk_missing`` if a file is gone.
+    """
+
+    vm: str
+    series: str
+    revision: int
+    copy: str
+    disks: tuple[StandbyDisk, ...]
+    pools: tuple[str, ...]
+
+
+class SalvageDisk(Struct, frozen=True, kw_only=True, tag="salvage"):
+    """Make the empty overlay ``file`` over a disk that a VM has left behind on this node.
+
+    ``tops`` are the files, in the overlay's pool, that its guest may have written to last, newest
+    first; the first one that is here counts. DONE with the overlay's chain as the only one of
+    ``chains``, lowest first and without a copy of an image; WAITING while the domain still runs.
+    Fails with ``disk_missing`` if the pool answers and has none of them.
+    """
+
+    vm: str
+    domain_name: str
+    disk: str
+    file: PoolFile
+    size_gib: int
+    tops: tuple[str, ...]
+
+
+StandbyOrder = CaptureDisks | EndCapture | ReceiveCopy | KeepCopies | ConfirmCopy | SalvageDisk
+
+
+class StandbyWork(Struct, frozen=True, kw_only=True):
+    """The state of the work of an order."""
+
+    stage: Stage
+    captured: tuple[CapturedDisk, ...] = ()
+    offer: FilesOffer | None = None
+    chains: tuple[DiskFiles, ...] = ()
+    other_files: tuple[PoolFile, ...] = ()
+    bytes_done: int = 0
+    bytes_total: int = 0
+    problem: Problem | None = None

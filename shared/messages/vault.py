@@ -1,0 +1,284 @@
+"""Defines the calls by which replicas direct a vault, and how nodes bring and fetch data there.
+
+A vault has one port, with mTLS. A replica sends ``CALL_MAGIC``, then a request: four bytes of
+length, most significant first, and MessagePack; the answer has the same form. A node sends what
+any relay sends (``shared/relay/link.py``), with a token that the vault made for one disk of one
+piece of work. From then on both ends speak NBD through the relay: for a backup the vault is the
+client, for a restore the server.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from msgspec import Struct
+
+from shared.messages.source_calls import SourceAnswer, SourceRequest
+from shared.model import Problem
+from shared.records.backups import Backup
+from shared.text.open_enum import OpenEnum
+
+CALL_MAGIC = b"nvc1"
+# The record of a VM, and an index of thousands of backups, are far smaller.
+CALL_BYTES_MAX = 64 * 1024 * 1024
+VAULT_PORT = 8446
+
+
+class VaultPlace(Struct, frozen=True, kw_only=True):
+    """Where a node brings or fetches data: the vault's name, by which it is verified, and its
+    ``host:port``.
+    """
+
+    name: str
+    address: str
+
+
+# Requests.
+
+
+class ReadStatus(Struct, frozen=True, kw_only=True, tag="status"):
+    """Answered with ``VaultStatus``."""
+
+
+class MakeTarget(Struct, frozen=True, kw_only=True, tag="make_target"):
+    """Make a target, which has to be empty. Answered with ``TargetMade``; a repeated request gets
+    the same passphrase until the target is used.
+    """
+
+    target: str
+    url: str
+
+
+class AdoptTarget(Struct, frozen=True, kw_only=True, tag="adopt_target"):
+    """Take over a target that another vault has made. Answered with ``TargetAdopted``."""
+
+    target: str
+    url: str
+    passphrase: str
+
+    def __repr__(self) -> str:
+        return f"AdoptTarget(target={self.target!r}, …)"  # the passphrase stays out of logs
+
+
+class ForgetTarget(Struct, frozen=True, kw_only=True, tag="forget_target"):
+    """Forget a target with its passphrase; its backups stay where they are. Answered with
+    ``Accepted``.
+    """
+
+    target: str
+
+
+class SaveDisks(Struct, frozen=True, kw_only=True, tag="save"):
+    """Begin a backup, or look at one: answered with ``WorkState`` at any time.
+
+    ``base`` is the backup that unchanged parts are taken from; empty to read everything.
+    ``sizes_bytes`` are the disks, by name; ``record`` is the VM's, as ``ArchivedVm`` in JSON;
+    ``plan`` is the id of the plan that asked, and comes back with an adopted target. The work ends
+    by itself when all disks were read, or when a node's connection breaks. After a restart of the
+    vault it has failed.
+    """
+
+    target: str
+    vm: str
+    backup: str
+    base: str = ""
+    sizes_bytes: dict[str, int]
+    record: bytes = b""
+    plan: str = ""
+
+
+class OfferDisks(Struct, frozen=True, kw_only=True, tag="offer"):
+    """Offer disks of a backup for reading, until ``EndWork``. Answered with ``WorkState``.
+
+    ``work`` is the id of the restore's operation. QEMU opens a disk again at each start of its
+    guest and after each cut, so a token admits any number of connections, also at the same time.
+    ``allow_damaged``: also disks that have lost data, with zeros in its place.
+    """
+
+    target: str
+    vm: str
+    backup: str
+    work: str
+    disks: tuple[str, ...]
+    allow_damaged: bool = False
+
+
+class VerifyBackup(Struct, frozen=True, kw_only=True, tag="verify"):
+    """Read a whole backup and compare it with its checksums. Answered with ``WorkState``."""
+
+    target: str
+    vm: str
+    backup: str
+    work: str
+
+
+class EndWork(Struct, frozen=True, kw_only=True, tag="end_work"):
+    """End a piece of work by its id (a backup's own id, or ``work``). An unfinished backup is
+    discarded. Answered with ``Accepted``, also if there is none.
+    """
+
+    work: str
+
+
+class ReadRecord(Struct, frozen=True, kw_only=True, tag="read_record"):
+    """Answered with ``RecordRead``."""
+
+    target: str
+    vm: str
+    backup: str
+
+
+class DeleteBackups(Struct, frozen=True, kw_only=True, tag="delete"):
+    """Answered with ``BackupsDeleted``: the vault refuses to delete what is younger than its own
+    configuration allows, by its own clock.
+    """
+
+    target: str
+    vm: str
+    backups: tuple[str, ...]
+
+
+class KeepFile(Struct, frozen=True, kw_only=True, tag="keep_file"):
+    """Keep a small file in a target, encrypted as backups are: a backup of the control plane, or
+    the picture of a verified guest. Answered with ``Accepted``. The newest ``keep`` of its ``kind``
+    stay, and all that are younger than the vault's least age.
+    """
+
+    target: str
+    kind: str
+    name: str
+    data: bytes
+    keep: int = 30
+
+
+class ReadFile(Struct, frozen=True, kw_only=True, tag="read_file"):
+    """Read what ``KeepFile`` has kept. Answered with ``FileRead``."""
+
+    target: str
+    kind: str
+    name: str
+
+
+VaultRequest = (
+    ReadStatus
+    | MakeTarget
+    | AdoptTarget
+    | ForgetTarget
+    | SaveDisks
+    | OfferDisks
+    | VerifyBackup
+    | EndWork
+    | ReadRecord
+    | DeleteBackups
+    | KeepFile
+    | ReadFile
+    | SourceRequest
+)
+
+
+# Answers.
+
+
+class TargetState(Struct, frozen=True, kw_only=True):
+    """``problem`` is why a target cannot be used now, empty if it can."""
+
+    target: str
+    url: str
+    free_bytes: int | None = None
+    problem: str = ""
+
+
+class VaultStatus(Struct, frozen=True, kw_only=True, tag="status"):
+    """``min_age_days`` is the least age at which the vault deletes a backup; ``at`` is its time."""
+
+    version: str
+    at: datetime
+    min_age_days: float
+    targets: tuple[TargetState, ...] = ()
+
+
+class TargetMade(Struct, frozen=True, kw_only=True, tag="target_made"):
+    passphrase: str
+
+    def __repr__(self) -> str:
+        return "TargetMade(…)"  # the passphrase stays out of logs
+
+
+class FoundSeries(Struct, frozen=True, kw_only=True):
+    """All backups of one VM in an adopted target; its name and tenant are those of the newest."""
+
+    vm: str
+    vm_name: str
+    tenant: str
+    backups: tuple[Backup, ...]
+
+
+class TargetAdopted(Struct, frozen=True, kw_only=True, tag="target_adopted"):
+    series: tuple[FoundSeries, ...]
+
+
+class Stage(OpenEnum):
+    """WAITING: for the node's connections. WORKING: data is being read or offered."""
+
+    WAITING = "waiting"
+    WORKING = "working"
+    DONE = "done"
+    FAILED = "failed"
+    UNKNOWN = "unknown"
+
+
+class WorkState(Struct, frozen=True, kw_only=True, tag="work"):
+    """``tokens`` are by disk; for ``SaveDisks`` each admits one connection. There are none
+    until the target was opened, so ask again. ``backup`` is the finished one.
+
+    ``base_missing``: the target no longer has the base, so that everything has to be read: the
+    work has not begun. An offer can go on with a ``problem``: a part of a disk is damaged.
+    """
+
+    stage: Stage
+    tokens: dict[str, str] = {}
+    bytes_done: int = 0
+    bytes_total: int = 0
+    base_missing: bool = False
+    backup: Backup | None = None
+    problem: Problem | None = None
+
+    def __repr__(self) -> str:
+        return f"WorkState(stage={self.stage!r}, …)"  # the tokens stay out of logs
+
+
+class RecordRead(Struct, frozen=True, kw_only=True, tag="record"):
+    record: bytes
+
+
+class FileRead(Struct, frozen=True, kw_only=True, tag="file"):
+    data: bytes
+
+
+class BackupsDeleted(Struct, frozen=True, kw_only=True, tag="deleted"):
+    """``kept`` has the reason for each backup that stays."""
+
+    deleted: tuple[str, ...] = ()
+    kept: dict[str, str] = {}
+
+
+class Accepted(Struct, frozen=True, kw_only=True, tag="accepted"):
+    pass
+
+
+class Refused(Struct, frozen=True, kw_only=True, tag="refused"):
+    problem: Problem
+
+
+VaultAnswer = (
+    VaultStatus
+    | TargetMade
+    | TargetAdopted
+    | WorkState
+    | RecordRead
+    | FileRead
+    | BackupsDeleted
+    | Accepted
+    | Refused
+    | SourceAnswer
+)

@@ -1,0 +1,131 @@
+"""Defines what a node reports about itself: CPUs, memory, pools, networks, versions."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from shared.parts.attachments import BridgeFacts, UsedSubnet
+from shared.parts.ovn import OvnFacts
+from shared.parts.spec_parts import (
+    Firmware,
+)
+from shared.parts.virtualization import KvmFinding
+
+
+class CpuFacts(Struct, frozen=True, kw_only=True, gc=False):
+    """``models`` are the named CPU models that guests may use here according to libvirt."""
+
+    model: str
+    vendor: str = ""
+    flags: tuple[str, ...] = ()
+    sockets: int = 1
+    cores: int = 1
+    threads: int = 1
+    models: tuple[str, ...] = ()
+
+
+class NumaCell(Struct, frozen=True, kw_only=True, gc=False):
+    id: int
+    memory_mib: int
+    cpus: tuple[int, ...]
+
+
+class PoolFacts(Struct, frozen=True, kw_only=True, gc=False):
+    """``shared``: the other nodes' pools of this name hold the same files."""
+
+    name: str
+    capacity_gib: float
+    free_gib: float
+    shared: bool = False
+
+
+class DeviceFacts(Struct, frozen=True, kw_only=True, gc=False):
+    """``count``: how many devices of this name VMs can have, whether or not they have them now.
+
+    ``faults`` say of each other one why they cannot.
+    """
+
+    name: str
+    count: int
+    faults: tuple[str, ...] = ()
+
+
+class HugePageFacts(Struct, frozen=True, kw_only=True, gc=False):
+    """Huge pages of one size. ``total`` are those that VMs can have: all but those that other
+    programs use.
+    """
+
+    size_mib: int
+    total: int
+    free: int
+
+
+class VersionFacts(Struct, frozen=True, kw_only=True, gc=False):
+    agent: str
+    libvirt: str
+    qemu: str
+    kernel: str
+
+
+class MigrationFacts(Struct, frozen=True, kw_only=True, gc=False):
+    """The addresses for migrations to a node: ``address`` for memory, ``relay`` for libvirt's
+    messages.
+
+    ``tls``: its QEMU has the certificates that encrypt migrations. ``over_images``: its agent can
+    lay the disks of VMs that come over its copies of images.
+    """
+
+    address: str
+    relay: str
+    tls: bool
+    over_images: bool = False
+
+
+class ForeignLoad(Struct, frozen=True, kw_only=True, gc=False):
+    """The resources that a running foreign domain takes from its node."""
+
+    name: str
+    vcpus: int
+    memory_mib: int
+
+
+class Inventory(Struct, frozen=True, kw_only=True, gc=False):
+    """The resources of a node. ``virtualization`` is ``kvm`` only if a guest has booted under it;
+    ``kvm`` has the reason, and is None from agents before 0.5.
+
+    ``cpus`` and ``memory_mib`` are available to VMs (the configuration may override the machine),
+    ``spare_…`` are what the machine has beyond that. ``memory_mib`` leaves out ``hugepages``.
+    ``networks`` are those that the node's configuration names, ``bridges`` all that it has.
+    ``foreign_loads`` are the parts that foreign domains take, by name. ``subnets`` are used on the
+    node by other things than our networks. ``metrics`` is where Prometheus reaches the agent's
+    metrics, as ``address:port``; empty if only the node itself does. ``pool_faults`` say of pools
+    why they cannot be used now: ``pools`` then lacks them, or has them without free space.
+    ``releases``: its agent can release VMs that NovaCron has created, and ``merges``: files of
+    other tools over their disks. ``ovn`` is set if it can carry overlay networks.
+    """
+
+    cpus: int
+    memory_mib: int
+    cpu: CpuFacts
+    numa: tuple[NumaCell, ...] = ()
+    pools: tuple[PoolFacts, ...] = ()
+    networks: tuple[str, ...] = ()
+    bridges: tuple[BridgeFacts, ...] = ()
+    artefacts: tuple[str, ...] = ()
+    machine_types: tuple[str, ...] = ()
+    firmwares: tuple[Firmware, ...] = ()
+    virtualization: str = "qemu"
+    kvm: KvmFinding | None = None
+    versions: VersionFacts
+    migration: MigrationFacts | None = None
+    foreign_loads: tuple[ForeignLoad, ...] = ()
+    subnets: tuple[UsedSubnet, ...] = ()
+    spare_cpus: int = 0
+    spare_memory_mib: int = 0
+    devices: tuple[DeviceFacts, ...] = ()
+    hugepages: tuple[HugePageFacts, ...] = ()
+    metrics: str = ""
+    pool_faults: dict[str, str] = {}
+    releases: bool = False
+    merges: bool = False
+    ovn: OvnFacts | None = None

@@ -1,0 +1,164 @@
+"""Defines the records of a node's power: the devices that switch it, and the proof that it is off.
+
+``shared/model.py`` puts them into the records. A node that is proven off has the boot ID ``off X``,
+where X is the boot that has ended. Every attempt names its node's boot, so this one value ends all
+attempts of X, also under a leader of an older release, which does not know the other fields here.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from shared.text.open_enum import OpenEnum
+
+_OFF = "off "
+
+_Seconds = Annotated[int, Meta(ge=0, le=86_400)]
+OffAfter = Annotated[
+    _Seconds,
+    Meta(
+        description="seconds of silence after which a node is switched off: a switch that restarts "
+        "must not cost every node"
+    ),
+]
+LeftAlone = Annotated[
+    _Seconds,
+    Meta(
+        description="seconds for which a node is left alone after its agent was stopped in order: "
+        "a reboot first shuts guests down"
+    ),
+]
+SilentMax = Annotated[
+    int,
+    Meta(
+        ge=2,
+        le=10_000,
+        description="silent nodes at which none is switched off, nor at half of all: then rather "
+        "the network is down than they are",
+    ),
+]
+RestartsAtOnce = Annotated[
+    int,
+    Meta(
+        ge=1,
+        le=1_000,
+        description="VMs of lost nodes that start at the same time: more only slow each other down",
+    ),
+]
+
+
+class NodeLoss(OpenEnum):
+    """The wish for a VM whose node is proven off: start it on another node, or leave it there."""
+
+    RESTART = "restart"
+    WAIT = "wait"
+    UNKNOWN = "unknown"
+
+
+class OffProof(OpenEnum):
+    """The evidence that a node is off: a person's word, or a power device that has switched it."""
+
+    PERSON = "person"
+    DEVICE = "device"
+    UNKNOWN = "unknown"
+
+
+class NodeOff(Struct, frozen=True, kw_only=True, gc=False):
+    """The moment at which a node was proven off, the principal who stated it, and the proof."""
+
+    at: datetime
+    by: str
+    proof: OffProof
+
+
+class PowerDevice(Struct, frozen=True, kw_only=True, gc=False):
+    """One outlet or management controller that can switch a node off.
+
+    ``agent`` is a program of Debian's fence-agents. ``plug`` is the outlet of a power strip, or the
+    system's URI on a Redfish controller. All devices of one ``group`` have to be off, such as the
+    two supplies of a machine; a second group is tried when the first one fails. ``password`` is
+    encrypted with the key ``key_id``.
+    """
+
+    agent: str
+    address: str
+    port: int | None = None
+    plug: str = ""
+    user: str = ""
+    options: dict[str, str] = {}
+    group: int = 1
+    password: bytes = b""
+    key_id: str = ""
+
+
+class PowerFault(Struct, frozen=True, kw_only=True, gc=False):
+    """A replica that cannot ask a node's power devices, and the reason."""
+
+    replica: str
+    why: str
+    since: datetime
+
+
+class DeviceAnswer(Struct, frozen=True, kw_only=True, gc=False):
+    """The power that a device has reported while its node was connected, so that it was on.
+
+    ``device`` names the device by its settings (``controlplane/power/agents.py``). One that says
+    "off" then belongs to another machine, or to an outlet that the node does not need.
+    """
+
+    device: str
+    is_on: bool
+    since: datetime
+
+
+class NodePower(Struct, frozen=True, kw_only=True, gc=False):
+    """A node's power devices. ``on_again``: switch it on once its VMs have been let go.
+
+    ``proven_at``: a test has shown that the devices switch this node and no other. ``faults`` are
+    those of the last checks. ``answers`` has the last answer of each device while the node was
+    connected: without an "on" there, a device's "off" proves nothing.
+    """
+
+    devices: tuple[PowerDevice, ...]
+    on_again: bool = True
+    proven_at: datetime | None = None
+    faults: tuple[PowerFault, ...] = ()
+    answers: tuple[DeviceAnswer, ...] = ()
+
+    @property
+    def says_on(self) -> bool | None:
+        """Whether all devices say "on" of the connected node; None if some have yet to answer."""
+        if not all(answer.is_on for answer in self.answers):
+            return False
+        return True if len(self.answers) >= len(self.devices) else None
+
+    @property
+    def can_fence(self) -> bool:
+        """Whether each replica can ask the devices, and all of them say that the node is on."""
+        return bool(self.devices) and not self.faults and self.says_on is True
+
+
+class PowerTestJournal(Struct, frozen=True, kw_only=True, tag="power_test", gc=False):
+    """The journal of a test of power devices, whose steps say all."""
+
+
+class NodeLossSettings(Struct, frozen=True, kw_only=True, gc=False):
+    """The cluster's times and brakes for silent nodes. One that is silent alone is never spared."""
+
+    off_after_s: OffAfter = 30
+    left_alone_s: LeftAlone = 900
+    silent_max: SilentMax = 3
+    restarts_at_once: RestartsAtOnce = 20
+
+
+def as_off(boot_id: str) -> str:
+    """Return the boot ID of a node whose last boot, ``boot_id``, is proven over."""
+    return boot_id if ended_boot(boot_id) is not None else _OFF + boot_id
+
+
+def ended_boot(boot_id: str) -> str | None:
+    """Return the boot that a node was in when it went off; None for a node that may be on."""
+    return boot_id.removeprefix(_OFF) if boot_id.startswith(_OFF) else None

@@ -1,0 +1,1 @@
+"""Records that have a key in etcd, besides those in ``shared/model.py``."""

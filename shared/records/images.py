@@ -1,0 +1,126 @@
+"""Records images, and defines the messages that carry their content to the nodes.
+
+Replicas store the content as a file; etcd has only the record. Nodes fetch it over the agents' gRPC
+port from any replica that has it, in segments whose digests they check one by one, so that an
+interrupted fetch continues with the next segment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+
+from msgspec import Struct
+
+from shared.model import DEFAULT_TENANT, Problem, Record
+from shared.text.open_enum import OpenEnum
+from shared.text.units import MIB
+
+IMAGE_METHOD = "/novacron.Agents/Image"
+# An interrupted segment is fetched again as a whole: half a second on 1 Gbit/s. The digests of a 1
+# TiB image take half a megabyte.
+SEGMENT_BYTES = 64 * MIB
+# The most that one message of a fetch holds; gRPC's own limit is 4 MiB.
+PIECE_BYTES = MIB
+
+
+class ImageFormat(OpenEnum):
+    """The format of the content; once recorded it is never detected again.
+
+    ISO: a CD or DVD. Releases before 0.5 do not know it, and took ISOs for RAW.
+    """
+
+    QCOW2 = "qcow2"
+    RAW = "raw"
+    ISO = "iso"
+    UNKNOWN = "unknown"
+
+
+class ImageState(OpenEnum):
+    """WAITING for its upload; IMPORTING: its content is being fetched or checked."""
+
+    WAITING = "waiting"
+    IMPORTING = "importing"
+    READY = "ready"
+    FAILED = "failed"
+    UNKNOWN = "unknown"
+
+
+class Image(Record, frozen=True, kw_only=True):
+    """``size_bytes`` is the file's, ``virtual_bytes`` that of the disk that a guest sees.
+
+    ``sha256`` is of the whole content, in hex, or its required value before the content is here;
+    ``segments_sha256`` is of its segments' digests, one after the other, and empty before that.
+    ``replicas`` are the names of those that have the content. ``source`` is the URL that it is
+    imported from, without parts that might be secret, and ``importer`` the replica that fetches it.
+    """
+
+    name: str
+    tenant: str = DEFAULT_TENANT
+    created_at: datetime
+    updated_at: datetime
+    state: ImageState = ImageState.WAITING
+    source: str = ""
+    importer: str = ""
+    format: ImageFormat = ImageFormat.UNKNOWN
+    size_bytes: int = 0
+    virtual_bytes: int = 0
+    sha256: str = ""
+    segments_sha256: str = ""
+    replicas: tuple[str, ...] = ()
+    fault: Problem | None = None
+    protected: bool = False
+
+
+class ImageOrder(Struct, frozen=True, kw_only=True, gc=False):
+    """An image that a node needs for a VM; ``replicas`` are the agents' addresses of those that
+    have it.
+    """
+
+    id: str
+    format: ImageFormat
+    size_bytes: int
+    virtual_bytes: int
+    segments_sha256: str
+    replicas: tuple[str, ...]
+
+
+class ImageRequest(Struct, frozen=True, kw_only=True):
+    """Asks for an image's content from segment ``first`` on."""
+
+    image: str
+    first: int = 0
+
+
+class ImageHead(Struct, frozen=True, kw_only=True, tag="head"):
+    """The first answer: the SHA-256 of each segment, one after the other."""
+
+    digests: bytes
+
+
+class ImagePiece(Struct, frozen=True, kw_only=True, tag="piece"):
+    """The next bytes; all of them belong to one segment.
+
+    The data is not copied out of the message: nodes receive thousands of these.
+    """
+
+    data: memoryview
+
+
+class ImageRefused(Struct, frozen=True, kw_only=True, tag="refused"):
+    problem: Problem
+
+
+ImageAnswer = ImageHead | ImagePiece | ImageRefused
+
+
+def image_order(image: Image, addresses: Mapping[str, str]) -> ImageOrder:
+    """Return where nodes get an image; ``addresses`` are those of the replicas, by name."""
+    return ImageOrder(
+        id=image.id,
+        format=image.format,
+        size_bytes=image.size_bytes,
+        virtual_bytes=image.virtual_bytes,
+        segments_sha256=image.segments_sha256,
+        replicas=tuple(addresses[name] for name in image.replicas if name in addresses),
+    )

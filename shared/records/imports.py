@@ -1,0 +1,137 @@
+"""Defines the records of imports: places that VMs come from, and each VM on its way in.
+
+A copy of such a VM is a backup, in the series whose ``vm`` is the import's id.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Annotated
+from urllib.parse import urlsplit
+
+from msgspec import Meta, Struct, field
+
+from shared.model import NICS_MAX, Record, VmSpec
+from shared.parts.hardware import DiskBus, NicModel
+from shared.parts.import_sources import DiskToCopy, SourcePlace
+from shared.parts.spec_parts import Firmware
+from shared.text.mac_addresses import MacText
+from shared.text.names import Name, Reference
+from shared.text.open_enum import OpenEnum
+
+SOURCES_MAX = 200
+IMPORTS_MAX = 5000
+Address = Annotated[str, Meta(max_length=45, pattern=r"^[0-9a-f.:]+$")]
+
+
+class SourceKind(OpenEnum):
+    PROXMOX = "proxmox"
+    LIBVIRT = "libvirt"
+    FILES = "files"
+    UNKNOWN = "unknown"
+
+
+class ImportSource(Record, frozen=True, kw_only=True):
+    """A machine outside the cell, which the vault of ``target`` reaches by ssh.
+
+    ``networks`` gives the network here for each one there, as the default of new imports.
+    ``authorized_line`` lets the vault in.
+    """
+
+    name: Name
+    created_at: datetime
+    url: str
+    target: str
+    host_key: str
+    authorized_line: str = ""
+    networks: dict[str, str] = field(default_factory=dict)
+    pool: str = "default"
+
+    @property
+    def kind(self) -> SourceKind:
+        return SourceKind(urlsplit(self.url).scheme)
+
+    @property
+    def place(self) -> SourcePlace:
+        return SourcePlace(source=self.id, url=self.url, host_key=self.host_key)
+
+
+class AddedNic(Struct, frozen=True, kw_only=True, gc=False):
+    """A NIC that the VM's source does not describe, on a network here."""
+
+    network: Name
+    mac: MacText | None = None
+
+
+class Choices(Struct, frozen=True, kw_only=True, gc=False):
+    """What a VM gets instead of what it had; null keeps that.
+
+    ``flavor`` gives it its vCPUs and memory. ``addresses`` are those that its guest has by itself:
+    each is recorded for the NIC in whose subnet it lies. ``nics`` follow those that it has; a bare
+    disk has none.
+    """
+
+    flavor: Reference | None = None
+    addresses: Annotated[tuple[Address, ...], Meta(max_length=8)] | None = None
+    firmware: Firmware | None = None
+    disk_bus: DiskBus | None = None
+    nic_model: NicModel | None = None
+    windows: bool | None = None
+    nics: Annotated[tuple[AddedNic, ...], Meta(max_length=NICS_MAX)] | None = None
+    boot_all_disks: bool | None = None
+
+
+class Blueprint(Struct, frozen=True, kw_only=True, gc=False):
+    """The VM to make here, by its source's last answer. Without a ``uuid`` it gets a new one."""
+
+    spec: VmSpec
+    disks: tuple[DiskToCopy, ...]
+    uuid: str = ""
+    uefi_variables: bytes = b""
+
+
+class Runs(OpenEnum):
+    """The guest that has the right to run. With ``neither``, the old one may be off and locked."""
+
+    OLD = "old"
+    NEITHER = "neither"
+    NEW = "new"
+    UNKNOWN = "unknown"
+
+
+class Import(Record, frozen=True, kw_only=True):
+    """The VM ``key`` of a source, which becomes the VM ``name`` of ``for_tenant``.
+
+    ``vm`` is the last one that was made of it here. ``operation`` is the last one that copied,
+    started or took it back: while that is open, no other begins. ``failure`` is why it failed.
+    ``rest`` is a copy after which the old guest is not known to have run. ``was_running`` and
+    ``autostart`` are what the old one was before it was stopped and locked. ``old_runs_since``:
+    somebody has started it against the lock. ``confirmed_at``: a person said then that it is off.
+    ``networks`` gives the network here for each one that the VM has there; it is empty if the last
+    copy was made before schema level 6.
+    """
+
+    name: Name
+    created_at: datetime
+    source: str
+    key: str
+    old_name: str
+    for_tenant: str
+    pool: str = "default"
+    networks: dict[str, str] = field(default_factory=dict)
+    choices: Choices = Choices()
+    blueprint: Blueprint
+    runs: Runs = Runs.OLD
+    vm: str = ""
+    operation: str = ""
+    failure: str = ""
+    rest: str = ""
+    was_running: bool = False
+    autostart: bool = False
+    old_runs_since: datetime | None = None
+    confirmed_at: datetime | None = None
+
+
+def is_import_id(vm_id: str) -> bool:
+    """Return whether the VM of a series of backups is one at an import source."""
+    return vm_id.startswith("import-")

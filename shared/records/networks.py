@@ -1,0 +1,44 @@
+"""Records networks."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from shared.model import Record
+from shared.parts.ovn import OvnNetwork
+
+
+class Network(Record, frozen=True, kw_only=True):
+    """A named network that nodes connect guests to.
+
+    ``ovn``: it spans the nodes, and is for its ``tenant`` alone. All others belong to the cell.
+    ``bridge``: the bridge of that name, on every node that has one; empty: each node's own
+    configuration assigns one. ``nat``: each node makes a network of its own, whose guests reach out
+    through the node but cannot be reached from outside. ``subnet``, such as ``10.0.4.0/24``: guests
+    get addresses from ``first`` to ``last``; without it they get theirs elsewhere, by DHCP and
+    router advertisements, and by DHCPv6 if ``dhcp6`` is set. ``guarded``: guests cannot use
+    addresses of others (anti-spoofing). ``kept`` are addresses of domains that were released: a VM
+    gets one of them only if it asks for it.
+    """
+
+    name: str
+    created_at: datetime
+    updated_at: datetime
+    bridge: str = ""
+    vlan: int | None = None
+    nat: bool = False
+    subnet: str | None = None
+    gateway: str | None = None
+    dns: tuple[str, ...] = ()
+    first: str | None = None
+    last: str | None = None
+    guarded: bool = True
+    dhcp6: bool = False
+    kept: tuple[str, ...] = ()
+    tenant: str = ""
+    ovn: OvnNetwork | None = None
+
+    @property
+    def key(self) -> str:
+        """What its VMs are found by: a name of the cell is unique, and may be older than its id."""
+        return self.name if self.ovn is None else self.id

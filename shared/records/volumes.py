@@ -1,0 +1,35 @@
+"""Records volumes: disks that outlive the VM that uses them."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from shared.journals.standby_starts import Salvage
+from shared.model import DEFAULT_TENANT, Record
+
+
+class Volume(Record, frozen=True, kw_only=True):
+    """``vm`` has it attached, as its disk ``disk``; then the VM's record has its state.
+
+    While it is detached, ``files`` are its files, on ``node``: none before it was attached for the
+    first time, and any node in a shared pool. ``change`` is the highest number in a name of its
+    files. A ``protected`` one cannot be deleted. ``restore`` is the operation that still brings its
+    data from a backup; empty for all others. ``salvage``: it was a disk of a VM whose node was
+    lost.
+    """
+
+    name: str
+    tenant: str = DEFAULT_TENANT
+    created_at: datetime
+    updated_at: datetime
+    size_gib: int
+    pool: str = "default"
+    node: str | None = None
+    files: tuple[str, ...] = ()
+    vm: str | None = None
+    disk: str = ""
+    change: int = 0
+    protected: bool = False
+    deleting: bool = False
+    restore: str = ""
+    salvage: Salvage | None = None

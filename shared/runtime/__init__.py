@@ -1,0 +1,1 @@
+"""Runs a process: clock, configuration, logging, tasks, retries."""

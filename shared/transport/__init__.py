@@ -1,0 +1,1 @@
+"""Carries messages: channels, gRPC, TLS, HTTP."""

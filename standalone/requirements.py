@@ -1,0 +1,165 @@
+"""Checks whether this machine can run a cell, and reports all problems at once.
+
+It changes nothing. Packages have their Debian names.
+"""
+
+from __future__ import annotations
+
+import errno
+import getpass
+import os
+import shutil
+import socket
+import stat
+import subprocess
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+import psutil
+
+from shared.derived.findings import Finding, failed, warning
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+from shared.text.units import MIB
+from standalone.ports import taken
+
+LIBVIRT_GROUP = "libvirt"
+LIBVIRT_SOCKET = Path("/run/libvirt/libvirt-sock")
+# Includes the sbin directories, which a user's PATH often lacks.
+SYSTEM_PATH = "/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin"
+# Debian packages and a program of each; without the useful ones some VMs cannot be created.
+PACKAGES = {
+    "libvirt-daemon-system": "libvirtd",
+    "qemu-system-x86": "qemu-system-x86_64",
+    "qemu-utils": "qemu-img",
+    "etcd-server": "etcd",
+}
+USEFUL_PACKAGES = {
+    "dnsmasq-base": ("dnsmasq", "networks that assign addresses"),
+    "ebtables": ("ebtables", "networks"),
+    "ovmf": ("/usr/share/OVMF/OVMF_CODE_4M.fd", "VMs that boot by UEFI"),
+}
+# Proxmox VE brings its own QEMU, and Debian's package replaces that.
+PROXMOX_PACKAGES = ("proxmox-ve", "pve-qemu-kvm")
+_REMOVED = ("not-installed", "config-files")
+# etcd preallocates 64 MB for its log, twice; the rest is for history and images.
+ROOM_MIB = 1024
+CONNECT_LIMIT_S = 5.0 * TIMEOUT_FACTOR
+
+
+def proxmox(search_path: str) -> Iterator[Finding]:
+    """Report Proxmox VE, which the packages that a cell needs would remove."""
+    query = ("dpkg-query", "--show", "--showformat", "${db:Status-Status} ${Package}\\n")
+    try:
+        done = subprocess.run(
+            (*query, *PROXMOX_PACKAGES),
+            env={"PATH": search_path},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+    except OSError:
+        return  # another distribution
+    lines = (line.split() for line in done.stdout.splitlines())
+    if found := [name for status, name in lines if status not in _REMOVED]:
+        yield failed(
+            "proxmox",
+            f"this machine has Proxmox VE ({', '.join(found)}): the QEMU that NovaCron needs would "
+            "remove it",
+            "use a machine without Proxmox VE, and install nothing for NovaCron on this one",
+        )
+
+
+def packages(search_path: str) -> Iterator[Finding]:
+    """Report missing packages, with one command that installs them all."""
+    missing = [name for name, program in PACKAGES.items() if not _has(program, search_path)]
+    useful = {
+        name: use
+        for name, (program, use) in USEFUL_PACKAGES.items()
+        if not _has(program, search_path)
+    }
+    remedy = f"sudo apt install {' '.join([*missing, *useful])}"
+    if missing:
+        yield failed("packages", f"{', '.join(missing)}: not installed", remedy)
+    elif useful:
+        lacks = "; ".join(f"no {use} without {name}" for name, use in useful.items())
+        yield warning("packages", lacks, remedy)
+
+
+def libvirt(path: Path) -> Iterator[Finding]:
+    """Report why libvirt cannot be used."""
+    try:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+            probe.settimeout(CONNECT_LIMIT_S)
+            probe.connect(os.fspath(path))
+    except OSError as error:
+        if error.errno in (errno.EACCES, errno.EPERM):
+            user = getpass.getuser()
+            yield failed(
+                "libvirt",
+                f"{user} has no access to {path}",
+                f"sudo usermod --append --groups libvirt {user}, and log in again; or use sudo",
+            )
+            return
+        yield failed(
+            "libvirt",
+            f"cannot connect to {path}: {error.strerror or error}",
+            "sudo systemctl enable --now libvirtd.socket libvirtd.service",
+        )
+        return
+    status = path.stat()
+    if os.geteuid() == 0 and not status.st_mode & stat.S_IWOTH and path.group() != LIBVIRT_GROUP:
+        yield failed(
+            "libvirt",
+            f"the group {LIBVIRT_GROUP}, which NovaCron's agent is in, has no access to {path}",
+            f'set unix_sock_group = "{LIBVIRT_GROUP}" in /etc/libvirt/libvirtd.conf, and then: '
+            "sudo systemctl restart libvirtd (VMs run on)",
+        )
+
+
+def ports(wanted: Mapping[str, int]) -> Iterator[Finding]:
+    """Report ports that other programs use; ``wanted`` maps a port's purpose to its number."""
+    busy = set(taken(wanted.values()))
+    for use, port in wanted.items():
+        if port in busy:
+            yield failed("port", f"{port} ({use}) is in use{_by(port)}", _remedy(use))
+
+
+def room(directories: Iterable[Path]) -> Iterator[Finding]:
+    """Report file systems without enough free space."""
+    for directory in dict.fromkeys(map(_existing, directories)):
+        free_mib = shutil.disk_usage(directory).free // MIB
+        if free_mib < ROOM_MIB:
+            detail = f"{directory} has {free_mib} MiB of free space and needs {ROOM_MIB} MiB"
+            yield failed(
+                "disk",
+                detail,
+                f"free some space (du -xh {directory} | sort -h | tail shows large directories)",
+            )
+
+
+def _remedy(use: str) -> str:
+    if use == "API":
+        return "stop that program, or choose another port: novacron up --api-port 9443"
+    return "stop that program"
+
+
+def _by(port: int) -> str:
+    """Return the process that listens on a port, if this user may see it."""
+    for each in psutil.net_connections("tcp"):
+        if each.status == psutil.CONN_LISTEN and each.laddr[1:] == (port,) and each.pid:
+            try:
+                return f" by {psutil.Process(each.pid).name()} (process {each.pid})"
+            except psutil.Error:
+                break
+    return ""
+
+
+def _has(program: str, search_path: str) -> bool:
+    return shutil.which(program, os.F_OK, search_path) is not None
+
+
+def _existing(directory: Path) -> Path:
+    """Return the nearest existing parent directory."""
+    while not directory.exists():
+        directory = directory.parent
+    return directory

@@ -1,0 +1,193 @@
+"""Sends the vault what differs between the disks of a VM and their last copy, part by part.
+
+It compares checksums, so it needs no snapshot and no marks, and is right whatever has happened to
+the disks in between.
+"""
+
+import hashlib
+import shutil
+import time
+from typing import Any, Dict, Iterator, Optional, Tuple
+
+from vault.importer import frames
+from vault.importer.formats.described import Described, Image
+from vault.importer.found_vms import NO_QEMU_NBD
+from vault.importer.frames import PART_BYTES, SUM_BYTES, VisitFailed
+from vault.importer.host import OFF, UNKNOWN, Host, VmState
+from vault.importer.nbd_export import NbdExport, Reply
+from vault.importer.vault_link import VaultLink
+
+# The holes of so many parts are asked for at once.
+WINDOW_PARTS = 1024
+REPORT_PERIOD_S = 0.5
+# A guest that writes moves its image's tables under the reader, which fails a read now and then.
+# More errors than this are those of a storage.
+READ_ERRORS_MAX = 256
+_ZEROS = bytes(PART_BYTES)
+
+
+def copy_disks(host: Host, order: Dict[str, Any], link: VaultLink) -> Dict[str, Any]:
+    """Send all disks of the order, and return whether they are of many moments."""
+    key, at_rest = order["key"], order["at_rest"]
+    if shutil.which("qemu-nbd") is None:
+        raise VisitFailed(NO_QEMU_NBD)
+    before = _look(host, key)
+    images = _find_images(host, order, before)
+    # A look reads the power and then the stamp. Only a second one shows that the guest was off
+    # while it had this stamp.
+    rests = _rests(host, before) and _has_rested(host, before, _look(host, key))
+    if at_rest and not rests:
+        raise VisitFailed(f"{before.name} is not off for certain: its last copy cannot be made")
+    for disk in order["disks"]:
+        sums = link.receive(frames.SUMS)
+        export = _open(images[disk["ref"]], at_rest, rests)
+        try:
+            _DiskSender(link, export, disk, sums, forgives=not rests).send()
+        finally:
+            export.close()
+    if not rests:
+        return {"many_moments": True}
+    after = _look(host, key)
+    rests = _has_rested(host, before, after)
+    if at_rest and not rests:
+        raise VisitFailed(f"{before.name} was started or written to during its last copy")
+    if at_rest and _options(_find_images(host, order, after)) != _options(images):
+        raise VisitFailed(f"{before.name} has got other disks during its last copy")
+    return {"many_moments": not rests}
+
+
+def _look(host: Host, key: str) -> VmState:
+    state = host.states([key]).get(key)
+    if state is None:
+        raise VisitFailed(f"it has no VM {key} any more")
+    return state
+
+
+def _rests(host: Host, state: VmState) -> bool:
+    return state.power == OFF if host.has_guests else state.power == UNKNOWN and bool(state.stamp)
+
+
+def _has_rested(host: Host, before: VmState, after: VmState) -> bool:
+    return _rests(host, after) and after.stamp == before.stamp
+
+
+def _options(images: Dict[str, Image]) -> Dict[str, Any]:
+    return {ref: image.options for ref, image in images.items()}
+
+
+def _find_images(host: Host, order: Dict[str, Any], state: VmState) -> Dict[str, Image]:
+    """Return the images by ref, if the VM has those of the order. Raises VisitFailed."""
+    for code, message in state.obstacles:
+        if code in ("container", "other_node", "unreadable"):
+            raise VisitFailed(f"{state.name} cannot be copied: {message}")
+    host.prepare([order["key"]])
+    described: Described = host.describe(order["key"])
+    asked = {disk["ref"] for disk in order["disks"]}
+    obstacles = [each["message"] for each in described.vm.get("obstacles", ())]
+    if obstacles and (order["at_rest"] or not asked <= set(described.images)):
+        raise VisitFailed(f"{state.name} cannot be copied: {'; '.join(obstacles)}")
+    present = set(described.images) | {disk["ref"] for disk in described.vm.get("disks", ())}
+    if not asked <= set(described.images) or (order["at_rest"] and asked != present):
+        now, then = (", ".join(sorted(refs)) or "none" for refs in (present, asked))
+        raise VisitFailed(f"{state.name} has the disks {now} now, not {then}: import it again")
+    return described.images
+
+
+def _open(image: Image, at_rest: bool, rests: bool) -> NbdExport:
+    """Open an image. Only the last copy locks it: no other one may keep a guest from starting."""
+    if at_rest:
+        return NbdExport(image.options)
+    options = _shared(image.options)
+    if not rests:
+        # A guest may write past the page cache. What a reader leaves there at the same moment can
+        # stay behind, and the last copy would take it for the disk's content.
+        try:
+            return NbdExport(options, "--cache=none")
+        except VisitFailed:
+            pass  # its file system cannot do that, and then no guest does
+    return NbdExport(options)
+
+
+def _shared(options: Any) -> Any:
+    """Return QEMU's options of an image, with no lock on any of its nodes."""
+    if not isinstance(options, dict):
+        return options
+    nodes = {name: _shared(value) for name, value in options.items()}
+    return {**nodes, "read-only": True, "force-share": True} if "driver" in nodes else nodes
+
+
+class _DiskSender:
+    """Sends one disk. With ``forgives``, a part that cannot be read stays as in the last copy."""
+
+    def __init__(
+        self, link: VaultLink, export: NbdExport, disk: Dict[str, Any], sums: bytes, forgives: bool
+    ) -> None:
+        self._link = link
+        self._export = export
+        self._ref: str = disk["ref"]
+        self._size: int = disk["size_bytes"]
+        self._sums = sums
+        self._errors_left = READ_ERRORS_MAX if forgives else 0
+        self._run_kind, self._run_count = frames.SAME, 0
+        self._sent_s = time.monotonic()
+
+    def send(self) -> None:
+        if self._export.size > self._size:
+            sizes = f"{self._export.size} bytes, more than {self._size}"
+            raise VisitFailed(f"disk {self._ref} has grown to {sizes}: import the VM again")
+        for number, reply in self._read_parts():
+            if reply is None:
+                self._count(frames.ZEROS)
+            elif reply.error:
+                self._forgive(number, reply.error)
+            else:
+                self._send_part(number, reply.data)
+        self._end_run()
+
+    def _read_parts(self) -> Iterator[Tuple[int, Optional[Reply]]]:
+        """Yield each part's number, and what was read of it; holes are not read."""
+        count, size = frames.count_parts(self._size), self._export.size
+        for first in range(0, count, WINDOW_PARTS):
+            after = min(first + WINDOW_PARTS, count)
+            extents = self._export.data_extents(first * PART_BYTES, min(after * PART_BYTES, size))
+            with_data = {
+                number
+                for start, end in extents
+                for number in range(start // PART_BYTES, frames.count_parts(end))
+            }
+            offsets = (number * PART_BYTES for number in sorted(with_data))
+            replies = self._export.read((at, min(PART_BYTES, size - at)) for at in offsets)
+            for number in range(first, after):
+                yield number, next(replies) if number in with_data else None
+
+    def _forgive(self, number: int, error: str) -> None:
+        if not self._errors_left:
+            remedy = "check the image and its storage"
+            raise VisitFailed(
+                f"disk {self._ref} cannot be read at {number} MiB ({error}): {remedy}"
+            )
+        self._errors_left -= 1
+        self._count(frames.SAME)
+
+    def _send_part(self, number: int, data: bytearray) -> None:
+        if _ZEROS.startswith(data):
+            self._count(frames.ZEROS)
+            return
+        data += bytes(min(PART_BYTES, self._size - number * PART_BYTES) - len(data))
+        digest = hashlib.sha256(data).digest()
+        if digest == self._sums[number * SUM_BYTES : (number + 1) * SUM_BYTES]:
+            self._count(frames.SAME)
+        else:
+            self._end_run()
+            self._link.send(frames.DATA, digest, data)
+
+    def _count(self, kind: bytes) -> None:
+        if kind != self._run_kind or time.monotonic() > self._sent_s + REPORT_PERIOD_S:
+            self._end_run()
+        self._run_kind = kind
+        self._run_count += 1
+
+    def _end_run(self) -> None:
+        if self._run_count:
+            self._link.send(self._run_kind, frames.COUNT.pack(self._run_count))
+        self._run_count, self._sent_s = 0, time.monotonic()

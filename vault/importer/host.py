@@ -1,0 +1,73 @@
+"""Defines what the visitor asks of each kind of source."""
+
+import abc
+from typing import Any, Dict, NamedTuple, Sequence, Tuple
+
+from vault.importer.formats.described import Described
+
+RUNNING, PAUSED, OFF, UNKNOWN = "running", "paused", "off", "unknown"
+# Codes of obstacles with which a shutdown would lose the VM, or would not last.
+FORBID_SHUTDOWN = ("managed_by_ha", "other_node", "restarts_itself", "transient", "unreadable")
+
+
+class VmState(NamedTuple):
+    """The state of a VM, with the obstacles that only its host knows, as code and message.
+
+    ``stamp`` is empty if the host knows of no start, or has forgotten the last one. ``is_stopped``:
+    the guest is off, also where ``power`` is unknown because its starts cannot be read.
+    ``has_lock``: any part of an import's lock is there.
+    """
+
+    name: str
+    power: str
+    stamp: str = ""
+    locked: bool = False
+    autostart: bool = False
+    is_stopped: bool = False
+    has_lock: bool = False
+    obstacles: Tuple[Tuple[str, str], ...] = ()
+
+    def guest(self) -> Dict[str, Any]:
+        """Return it as an ``OldGuest``."""
+        return {name: getattr(self, name) for name in ("power", "locked", "stamp", "autostart")}
+
+
+def unreadable(name: str, error: Exception) -> VmState:
+    """Return the state of a VM that could not be looked at: neither off nor missing."""
+    message = f"it could not be looked at: {error}"
+    return VmState(name, UNKNOWN, obstacles=(("unreadable", message),))
+
+
+class Host(abc.ABC):
+    """A source. All methods raise VisitFailed."""
+
+    # Files have no guest. Only a source with guests needs the last four methods.
+    has_guests = True
+
+    @abc.abstractmethod
+    def states(self, wanted: Sequence[str]) -> Dict[str, VmState]:
+        """Return the VMs by key: all, or those whose key or name is wanted."""
+
+    @abc.abstractmethod
+    def describe(self, key: str) -> Described:
+        """Return the definition and the disks of a VM that ``states`` has returned."""
+
+    def prepare(self, keys: Sequence[str]) -> None:  # noqa: B027
+        """Do at once what ``describe`` needs for all these VMs."""
+
+    def is_gone(self, key: str) -> bool:
+        """Return whether a VM that ``states`` has not returned is gone for certain."""
+        return True
+
+    def shut_down(self, key: str) -> None:
+        """Ask a guest to shut down, and do not wait for it."""
+        raise NotImplementedError
+
+    def lock(self, key: str, state: VmState) -> None:
+        raise NotImplementedError
+
+    def unlock(self, key: str, state: VmState, autostart: bool) -> None:
+        raise NotImplementedError
+
+    def start(self, key: str) -> None:
+        raise NotImplementedError

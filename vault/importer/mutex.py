@@ -1,0 +1,78 @@
+"""Lets the visitors of one host take turns for a VM.
+
+A mutex is an abstract unix socket: it leaves no file, ends with its process, and is not inherited
+by the programs that the process runs.
+"""
+
+import contextlib
+import errno
+import hashlib
+import os
+import socket
+import struct
+import threading
+import time
+from typing import Callable
+
+from vault.importer.frames import VisitFailed
+
+# Starting a guest with much memory takes that long.
+WAIT_LIMIT_S = 60.0
+PAUSE_S = 0.05
+END_LIMIT_S = 10.0
+_CREDENTIALS = struct.Struct("3i")
+
+
+def take_turn(source: str, key: str) -> socket.socket:
+    """Wait until no other request acts on a VM; closing the result ends the turn."""
+    return _bind(_name("turn", source, key), lambda: None)
+
+
+def hold_disks(source: str, key: str, give_way: Callable[[], None]) -> None:
+    """Mark this process as the one that locks a VM's disks; ``end_reader`` calls ``give_way``."""
+    listener = _bind(_name("disks", source, key), lambda: end_reader(source, key))
+    listener.listen()
+
+    def listen() -> None:
+        while True:
+            with listener.accept()[0] as caller:
+                found = caller.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+                if _CREDENTIALS.unpack(found)[1] in (0, os.geteuid()):
+                    give_way()
+
+    threading.Thread(target=listen, daemon=True).start()
+
+
+def end_reader(source: str, key: str) -> None:
+    """End a copy that locks a VM's disks, and wait for that.
+
+    One whose link was cut would otherwise keep the guest from starting until it notices.
+    """
+    with socket.socket(socket.AF_UNIX) as connection, contextlib.suppress(OSError):
+        connection.settimeout(END_LIMIT_S)
+        connection.connect(_name("disks", source, key))
+        connection.recv(1)
+
+
+def _bind(name: bytes, when_taken: Callable[[], None]) -> socket.socket:
+    deadline_s = time.monotonic() + WAIT_LIMIT_S
+    mutex = socket.socket(socket.AF_UNIX)
+    while True:
+        try:
+            mutex.bind(name)
+            return mutex
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+        if time.monotonic() > deadline_s:
+            raise VisitFailed(
+                "an earlier request for this VM is still being carried out: look there for a "
+                "`virsh` or `qm` that hangs"
+            )
+        when_taken()
+        time.sleep(PAUSE_S)
+
+
+def _name(purpose: str, source: str, key: str) -> bytes:
+    digest = hashlib.sha256(ascii((source, key)).encode()).hexdigest()
+    return f"\0novacron-{purpose}-{digest}".encode()
