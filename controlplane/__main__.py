@@ -19,17 +19,25 @@ from controlplane.api.app import build_app
 from controlplane.api.server import ApiServer, ApiServerSettings
 from controlplane.app import ControlPlane
 from controlplane.config import DEFAULT_CONFIG, ControlPlaneConfig
+from controlplane.encryption import Encryptor
+from controlplane.features.alerts.port import Receivers
 from controlplane.features.alerts.receivers import ConfiguredReceivers
 from controlplane.features.backups.tls_calls import TlsVaults
-from controlplane.features.ledger.files import LedgerFolder
+from controlplane.features.ledger.files import LedgerFolder, LedgerStorage
 from controlplane.features.ovn.databases import OvnDatabases
+from controlplane.features.ovn.port import Databases
 from controlplane.features.sign_on.network import NetworkWire
+from controlplane.features.sign_on.port import Wire
+from controlplane.features.webhooks.port import WebhookWire
+from controlplane.features.webhooks.sink_port import SinkWire
 from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from controlplane.images.download import fetcher
 from controlplane.images.files import ImageFolder
 from controlplane.pki import end_of
+from controlplane.ports.registry import Ports
 from controlplane.power.fence_agents import FenceAgents
+from controlplane.registry import ROUTES
 from controlplane.replica_files import (
     audit_directory,
     cpu_week_directory,
@@ -142,19 +150,13 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
         encryptor=encryptor,
         power=FenceAgents(encryptor),
         hashing=password_thread,
-        receivers=ConfiguredReceivers(config.alerts, encryptor, clock),
-        webhooks=HttpWebhooks(config.alerts, clock),
-        sinks=NetworkSinks(config.alerts),
         prometheus=None if config.prometheus is None else PrometheusQuery(config.prometheus),
         vaults=TlsVaults(bootstrap.cluster.cell, _tls_files(config), agents_ca),
-        ovn=_ovn(config, agents_ca, clock),
-        providers=NetworkWire(),
-        ledger_files=LedgerFolder(ledger_directory(config.data_dir)),
-        ledger_work=ledger_thread,
+        adapters=_adapters(config, encryptor, agents_ca, clock, ledger_thread),
     )
     replica = ControlPlane(_settings(config, end_of(tls.certificate)), ports)
     agents = _agents_port(bootstrap.cluster.cell, replica)
-    api = ApiServer(build_app(replica.context(), metrics), _api_settings(config))
+    api = ApiServer(build_app(replica.context(), metrics, ROUTES), _api_settings(config))
     await agents.start(_agents_listen(config), tls, agents_ca)
     log.info("serving", extra={"api": config.api.listen, "agents": config.agents.listen})
     try:
@@ -173,6 +175,25 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
         threads = (history_thread, planning_thread, image_threads, password_thread, metrics_thread)
         for each in (*threads, ledger_thread):
             each.close()
+
+
+def _adapters(
+    config: ControlPlaneConfig,
+    encryptor: Encryptor | None,
+    agents_ca: bytes,
+    clock: Clock,
+    ledger_thread: ThreadOffload,
+) -> Ports:
+    """Return the real implementations of the features' ports."""
+    ports = Ports()
+    ports[Receivers] = ConfiguredReceivers(config.alerts, encryptor, clock)
+    ports[WebhookWire] = HttpWebhooks(config.alerts, clock)
+    ports[SinkWire] = NetworkSinks(config.alerts)
+    ports[Databases] = _ovn(config, agents_ca, clock)
+    ports[Wire] = NetworkWire()
+    ledger_files = LedgerFolder(ledger_directory(config.data_dir))
+    ports[LedgerStorage] = LedgerStorage(ledger_files, ledger_thread)
+    return ports
 
 
 def _agents_port(cell: str, replica: ControlPlane) -> AgentServer:

@@ -8,38 +8,23 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncGenerator, Iterator
-from datetime import datetime
-
-from msgspec.structs import replace
 
 from controlplane.cluster_backup.into_etcd import RESTORING, UNFINISHED
-from controlplane.cluster_backup.take import take
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.election import Election
-from controlplane.features.alerts.notifications import Composer
-from controlplane.features.alerts.reconcilers.unrecorded_alerts import AlertsWithoutStore
-from controlplane.features.alerts.sender import Sender
-from controlplane.features.alerts.watch import AlertWatch
-from controlplane.features.backups.reconcilers.own_backups import OwnBackup
-from controlplane.features.costs.budget_watch import BudgetWatch
-from controlplane.features.forecast.reconcilers import DueOrders
-from controlplane.features.forecast.services.cache import KeptForecasts
-from controlplane.features.ledger.capacity_watch import Rooms
-from controlplane.features.ledger.ledger import Ledger
-from controlplane.features.ledger.retention import KeepLedger
-from controlplane.features.ovn.reconcilers.copies import KeepOvnCopy
-from controlplane.features.sign_on.providers import Providers
-from controlplane.features.sign_on.reconcilers import CheckProviders
-from controlplane.features.webhooks.checks import seconds_behind
-from controlplane.features.webhooks.reconcilers.sender import Outside
+from controlplane.feature import ReplicaSetup
+from controlplane.features.installed import FEATURES
 from controlplane.leader import Leader, LeaderDependencies
 from controlplane.operation_log import log_end, log_progress
+from controlplane.ports.faults import FaultExchange
+from controlplane.ports.ledger import LedgerReplication
+from controlplane.ports.registry import Ports
 from controlplane.reconcilers import loop
 from controlplane.reconcilers.cluster.history import CopyHistory, ForgetHistory
 from controlplane.reconcilers.identity.key_uses import RecordKeyUses
 from controlplane.reconcilers.identity.refusals import WriteRefusals
 from controlplane.reconcilers.node.power_checks import CheckPowerDevices
+from controlplane.registry import default_ports
 from controlplane.replica_images import ImageDependencies, ReplicaImages
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.console_tickets import ConsoleTickets
@@ -47,7 +32,6 @@ from controlplane.services.context import Consoles, Context, Leadership
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.node import admission
 from controlplane.services.passwords import Passwords
-from controlplane.services.public_urls import public_url_or
 from controlplane.services.refusals import Refusals
 from controlplane.services.snapshot_cache import Snapshots
 from controlplane.services.vm.consoles import ask_serial, take_picture
@@ -59,13 +43,11 @@ from controlplane.sessions.peer_cpu_use import ClusterCpuUse
 from controlplane.sessions.peer_messages import AgentList
 from controlplane.sessions.peer_reads import PeerReads
 from controlplane.sessions.peer_tickets import PeerTickets
-from controlplane.sessions.peer_vm_days import ClusterVmDays
 from controlplane.sessions.peers import PeerAnswers
 from controlplane.sessions.telemetry import TelemetryServer
 from controlplane.state import ClusterState
 from controlplane.store.comparison import Comparison
 from controlplane.store.freshness import Freshness
-from controlplane.store.history_reader import HistoryReader
 from controlplane.store.informer import Informer
 from controlplane.store.keys import key_of
 from controlplane.store.space import StoreSpace
@@ -76,9 +58,8 @@ from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.windows import WINDOW_S
 from shared.errors import NovacronError
 from shared.messages.protocol import ImageProgress, MigrationProgress
-from shared.model import Cluster, Node, Operation, Record, Term, Vm
+from shared.model import Node, Operation, Record, Term, Vm
 from shared.records.admission import Issued, Renewal
-from shared.records.alerts import Alert
 from shared.records.coordination import LeaderKey, Replica
 from shared.records.history_entries import FinishedOperation, HistoryEntry
 from shared.runtime.codec import pack
@@ -114,16 +95,14 @@ class ControlPlane:
         self.progress = ProgressBoard(ports.clock)
         self._loads = NodeLoads(ports.windows, self._cpus)
         self.telemetry = TelemetryServer(self.state, self.windows, ports.clock)
-        self.alert_watch = AlertWatch(
-            lambda: self.health.tables, self._alerts, ports.clock, ports.offload
-        )
         self._reads = PeerReads(
             ports.windows, ports.metrics_history, self._peer_addresses, ports.peers
         )
         self._cpu_week, self._cpu_use = self._cpu_figures()
         self._copy = CopyHistory(self.state, ports.history, self._reads)
-        self.ledger, self._keep = self._ledger_parts()
-        self._forget = ForgetHistory(self.state, ports.history, ports.clock, self._keep.filed_seq)
+        self._features = self._set_up_features()
+        filed_seq = self._features.ports[LedgerReplication].filed_seq
+        self._forget = ForgetHistory(self.state, ports.history, ports.clock, filed_seq)
         self._me = LeaderKey(
             replica=settings.name, incarnation=settings.incarnation, url=settings.url
         )
@@ -136,9 +115,6 @@ class ControlPlane:
             ports.rng,
             self.informer.leader_key.next,
         )
-        self._ovn_copy = KeepOvnCopy(
-            settings.name, self.state, ports.ovn, lambda: self.informer.replicas
-        )
         self.leader = Leader(self._leader_parts())
         self._link = LeaderLink(self.leader, self.state, self._leading_peer, ports.peers)
         self.images = ReplicaImages(settings.images, ports.images, self._image_dependencies())
@@ -146,7 +122,6 @@ class ControlPlane:
         self._tickets = ConsoleTickets()
         self._snapshots = Snapshots(self.state, settings.scheduler, lambda: self._loads.all)
         self._passwords = Passwords(ports.hashing, ports.clock)
-        self._providers = Providers(ports.providers, ports.clock, ports.encryptor)
         self._key_uses = KeyUses()
         self._note_uses = RecordKeyUses(self._key_uses, self.state, self._link.execute)
         self._refusals = Refusals()
@@ -162,8 +137,6 @@ class ControlPlane:
             self._link.ask,
         )
         self._following = self._follower_sync()
-        self._budgets = BudgetWatch(self.state, self.ledger, ports.clock)
-        self._forecasts, self._due_orders = KeptForecasts(), DueOrders(self.context)
         self.health = HealthFigures(self.state, self._health_sources())
         self.peers = self._peer_answers()
 
@@ -191,17 +164,23 @@ class ControlPlane:
             ports.offload,
         )
 
-    def _ledger_parts(self) -> tuple[Ledger, KeepLedger]:
-        ports, state, work = self._ports, self.state, self._ports.ledger_work
-        rooms = Rooms(state, self._settings.scheduler, ports.clock, ports.offload)
-        ledger = Ledger(
-            state, ports.ledger_files, ports.history, self._reads, rooms, ports.clock, work
+    def _set_up_features(self) -> ReplicaSetup:
+        setup = ReplicaSetup(
+            settings=self._settings,
+            resources=self._ports,
+            state=self.state,
+            informer=self.informer,
+            ports=Ports(default_ports(), self._ports.adapters),
+            peer_reads=self._reads,
+            cpu_week=self._cpu_week,
+            replicas=self.replicas,
+            context=self.context,
+            health=lambda: self.health.tables,
+            leader_revision=lambda: self._election.leader_revision,
         )
-        return ledger, KeepLedger(state, ledger, ports.clock, self._settings.ledger.period_s)
-
-    def _vm_days(self) -> ClusterVmDays:
-        name, history = self._settings.name, self._ports.metrics_history
-        return ClusterVmDays(name, history, self._cpu_week, self.replicas, self._ports.peers)
+        for feature in FEATURES:
+            feature.on_replica(setup)
+        return setup
 
     def _may_rebalance(self) -> bool:
         cluster = self.state.cluster()
@@ -220,10 +199,10 @@ class ControlPlane:
             self.images.contents,
             self._tickets.redeem,
             self._loads,
-            self.alert_watch,
+            self._features.ports[FaultExchange],
             self._freshness.is_current,
             self._cpu_week,
-            self.ledger.encoded,
+            self._features.ports[LedgerReplication].day_file,
         )
 
     def _follower_sync(self) -> Following:
@@ -235,7 +214,7 @@ class ControlPlane:
             self.images.progress,
             self._ports.peers,
             self._loads,
-            self.alert_watch,
+            self._features.ports[FaultExchange],
             self._settings.exchange_period_s,
         )
 
@@ -248,30 +227,13 @@ class ControlPlane:
             replicas=self.replicas,
             has_leader=self._has_leader,
             store=lambda: self._space.health,
-            due_orders=lambda: self._due_orders.rows,
-            budgets=self._budgets.uses,
-            undelivered=lambda now: seconds_behind(self.state, now),
+            features=self._features.figures,
         )
 
     def _has_leader(self) -> bool:
         """Return whether a replica leads, by etcd or, if this one is cut off from it, by a peer."""
         by_etcd = self._election.leader is not None and self._freshness.is_current()
         return by_etcd or self._following.is_led()
-
-    def _unrecorded_sender(self) -> Sender:
-        """Return what sends the alerts that cannot be recorded."""
-        ports, cell = self._ports, self._ports.bootstrap.cluster.cell
-        news = AlertsWithoutStore(
-            self.state,
-            ports.clock,
-            cell,
-            self.alert_watch.faults,
-            lambda: str(self._election.leader_revision),
-        )
-        composer = Composer(
-            cell, lambda: public_url_or(self.state, self._settings.url), ports.clock
-        )
-        return Sender(news, ports.receivers, composer, ports.rng)
 
     def _leader_parts(self) -> LeaderDependencies:
         ports, settings = self._ports, self._settings
@@ -294,32 +256,12 @@ class ControlPlane:
             boot_id=settings.boot_id,
             rng=ports.rng,
             loads=lambda: self._loads.all,
-            receivers=ports.receivers,
-            url=settings.url,
-            alert_watch=self.alert_watch,
-            ledger=self.ledger,
-            latest=self._reads.latest,
-            outside=Outside(
-                reader=HistoryReader(self.state, ports.history, self._reads),
-                webhooks=ports.webhooks,
-                sinks=ports.sinks,
-                cell=ports.bootstrap.cluster.cell,
-                console=lambda: public_url_or(self.state, settings.url),
-            ),
-            ledger_times=settings.ledger,
+            replica=self._features,
             picture=lambda vm: take_picture(self.consoles.open, vm),
             serial=lambda vm, typed, answer: ask_serial(self.consoles.open, vm, typed, answer),
             vaults=ports.vaults,
-            own_backup=OwnBackup(self._own_backup, settings.keys_file),
-            ovn=ports.ovn,
-            reserve_ovn=self._ovn_copy.reserved,
-            replica=settings.name,
             cpu_use=self._cpu_use,
         )
-
-    def _own_backup(self, cluster: Cluster, now: datetime) -> AsyncGenerator[bytes]:
-        ports, release = self._ports, self._settings.version
-        return take(ports.store, ports.history, cluster, release, now, self.ledger.recent_files)
 
     async def run(self) -> None:
         """Follow the leader, copy and forget history, and campaign, until cancelled."""
@@ -335,8 +277,7 @@ class ControlPlane:
             self.state.observe(self._record_changed)
             self.state.observe_history(self._entry_added)
             tasks.create_task(loop.run(self._copy, self.state.changes))
-            for each in (self._forget, self._keep, self.ledger.rooms):
-                tasks.create_task(loop.run_periodically(each))
+            tasks.create_task(loop.run_periodically(self._forget))
             tasks.create_task(loop.run_periodically(self._write_refusals))
             tasks.create_task(self._comparison.run())
             tasks.create_task(self._freshness.run())
@@ -348,16 +289,12 @@ class ControlPlane:
             tasks.create_task(self._following.run())
             tasks.create_task(loop.run_periodically(self._loads))
             tasks.create_task(loop.run_periodically(self._cpu_week))
-            tasks.create_task(loop.run_periodically(self._budgets))
-            tasks.create_task(loop.run_periodically(self._due_orders))
+            for job in self._features.jobs:
+                tasks.create_task(job())
             tasks.create_task(loop.run_periodically(self.health))
-            tasks.create_task(loop.run_periodically(self.alert_watch))
-            tasks.create_task(self._unrecorded_sender().run())
             tasks.create_task(self.images.run())
             tasks.create_task(self._power_checks.run())
-            tasks.create_task(self._ovn_copy.run())
             tasks.create_task(loop.run_periodically(self._note_uses))
-            tasks.create_task(loop.run_periodically(CheckProviders(self.state, self._providers)))
             tasks.create_task(self._stay_registered())
             tasks.create_task(self._read_replicas())
 
@@ -428,18 +365,11 @@ class ControlPlane:
             key_uses=self._key_uses,
             refusals=self._refusals,
             snapshots=self._snapshots,
-            providers=self._providers,
+            ports=self._features.ports,
             health=lambda: self.health.tables,
-            budgets=self._budgets.uses,
-            vm_days=self._vm_days(),
             prometheus=self._ports.prometheus,
-            receivers=self._ports.receivers,
             vaults=self._ports.vaults,
-            webhooks=self._ports.webhooks,
-            sinks=self._ports.sinks,
             peer_history=self._reads,
-            forecasts=self._forecasts,
-            ledger=self.ledger,
             cpu_use=self._cpu_use,
         )
 
@@ -462,9 +392,6 @@ class ControlPlane:
 
     def _agent_addresses(self) -> dict[str, str]:
         return {replica.name: replica.agent_address for replica in self.replicas()}
-
-    def _alerts(self) -> Iterator[Alert]:
-        return (stored.record for stored in self.state.all_of(Alert))
 
     def _cpus(self) -> dict[str, int]:
         """Return the number of CPUs of each node that has reported them."""
@@ -552,7 +479,9 @@ class ControlPlane:
             try:
                 if lease == 0 or await self._ports.store.renew_lease(lease) <= 0:
                     lease, written = await self._ports.store.grant_lease(REGISTRATION_TTL_S), None
-                mine = replace(self._registration, has_ovn_copy=self._ovn_copy.has_copy)
+                mine = self._registration
+                for complete in self._features.registration:
+                    mine = complete(mine)
                 if mine != written:
                     await self._ports.store.register_replica(self._settings.name, pack(mine), lease)
                     written = mine
@@ -578,5 +507,4 @@ def _registration(settings: ReplicaSettings, ports: ReplicaPorts) -> Replica:
         started_at=ports.clock.now(),
         boot_id=settings.boot_id,
         certificate_ends_at=settings.certificate_ends_at,
-        ovn_port=ports.ovn.copy_port,
     )

@@ -4,6 +4,7 @@ On takeover all state is listed at a revision not older than the term; from then
 leader's own commits advance it. Everything here ends with the term. A replica never leads a cluster
 whose schema level is above its release's: it would drop the fields of newer releases.
 
+Features add their loops in ``Feature.on_term``.
 Loops do not call one another: each wakes up by a change of the records, and changes others. So a VM
 gets from its creation to a running guest, and from a node that dies to another one:
 
@@ -26,7 +27,6 @@ gets from its creation to a running guest, and from a node that dies to another 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import random
 from collections.abc import Callable, Mapping
@@ -39,38 +39,10 @@ from controlplane.commands.upgrade import why_unfit
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.election import ElectedTerm, SteppedDown
 from controlplane.encryption import Encryptor
-from controlplane.features.alerts.notifications import Composer
-from controlplane.features.alerts.port import NoReceivers, Receivers
-from controlplane.features.alerts.reconcilers.alert_sending import RecordedNews
-from controlplane.features.alerts.reconcilers.alerts import RecordAlerts
-from controlplane.features.alerts.sender import Sender
-from controlplane.features.alerts.watch import AlertWatch
-from controlplane.features.backups.reconcilers.backup_index import DropLostIndexes
-from controlplane.features.backups.reconcilers.backup_plans import BackUpByPlans, VerifyByPlans
-from controlplane.features.backups.reconcilers.backup_retention import DeleteSurplusBackups
-from controlplane.features.backups.reconcilers.own_backups import (
-    NO_BACKUP,
-    KeepOwnBackups,
-    OwnBackup,
-)
-from controlplane.features.backups.reconcilers.replaced_disks import ForgetReplaced
-from controlplane.features.backups.reconcilers.vaults import WatchVaults
-from controlplane.features.imports.reconcilers import WatchOldGuests
-from controlplane.features.ledger.ledger import Ledger
-from controlplane.features.ledger.reconcilers import CloseDays, Latest, OpenLedger
-from controlplane.features.ledger.times import LedgerTimes
-from controlplane.features.ovn.port import Databases, NoOvn
-from controlplane.features.ovn.reconcilers.connections import Connections
-from controlplane.features.ovn.reconcilers.service import Reserve, ServeOvn
-from controlplane.features.ovn.reconcilers.status import RecordOvnStatus
-from controlplane.features.rebalance.reconcilers.advice import AdviseRebalancing
-from controlplane.features.rebalance.reconcilers.automatic import RebalanceAutomatically
-from controlplane.features.standbys.reconcilers.placement import PlaceStandbys
-from controlplane.features.standbys.reconcilers.salvage import SalvageVolumes
-from controlplane.features.standbys.reconcilers.transfers import TransferCopies
-from controlplane.features.webhooks.reconcilers.dispatcher import SendEvents
-from controlplane.features.webhooks.reconcilers.sender import Outside
+from controlplane.feature import ReplicaSetup, TermSetup
+from controlplane.features.installed import FEATURES
 from controlplane.fencing.ports import Fencing
+from controlplane.ports.registry import Ports
 from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.reconcilers import loop
@@ -98,13 +70,20 @@ from controlplane.reconcilers.resources.image_release import ReleaseImages
 from controlplane.reconcilers.resources.temporary_snapshots import DropTemporarySnapshots
 from controlplane.reconcilers.resources.volumes import DeleteVolumes
 from controlplane.reconcilers.term_parts import TermParts
-from controlplane.sagas.context import Picture, SagaDependencies, Serial, no_picture, no_serial
+from controlplane.registry import SAGAS, SECRETS
+from controlplane.replica_ports import Bootstrap
+from controlplane.sagas.context import (
+    OvnConnections,
+    Picture,
+    SagaDependencies,
+    Serial,
+    no_picture,
+    no_serial,
+)
 from controlplane.sagas.engine import SagaEngine
 from controlplane.sagas.fence_facts import SilentNodes
-from controlplane.sagas.workflows import SAGAS
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.services.context import Result
-from controlplane.services.public_urls import public_url_or
 from controlplane.sessions.agent_sessions import AgentSessions, AgentSessionSettings
 from controlplane.state import ClusterState
 from controlplane.store import keys
@@ -115,7 +94,7 @@ from controlplane.telemetry.exporter import Metrics
 from shared.derived.busy_moments import CpuUse, NoCpuUse
 from shared.errors import LeadershipLost, NoLeader, NovacronError
 from shared.messages.protocol import ImageProgress, MigrationProgress, Query
-from shared.model import ApiKey, Cluster, Term
+from shared.model import Cluster, Term
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload
 from shared.runtime.ids import IdSource
@@ -127,19 +106,10 @@ log = logging.getLogger(__name__)
 ANSWERS_FIRST_S = 0.1
 
 
-class Bootstrap(Struct, frozen=True):
-    """The first records of a new cluster, created by ``novacron init``."""
-
-    cluster: Cluster
-    admin_key: ApiKey
-
-
 class LeaderDependencies(Struct, frozen=True):
     """Dependencies that outlive a term. ``boot_id`` is that of this replica's machine.
 
-    ``loads`` returns how busy each node is. ``url`` is this replica's for users.
-    ``own_backup`` makes backups of the control plane. ``reserve_ovn`` ends the copying of OVN's
-    database while this replica serves it.
+    ``loads`` returns how busy each node is. ``replica`` is what features have set up on it.
     """
 
     store: Store
@@ -157,23 +127,13 @@ class LeaderDependencies(Struct, frozen=True):
     copied: Callable[[], int]
     encryptor: Encryptor | None
     rng: random.Random
-    alert_watch: AlertWatch
-    ledger: Ledger
-    latest: Latest
-    outside: Outside
-    ledger_times: LedgerTimes = LedgerTimes()
+    replica: ReplicaSetup
     power: PowerSwitch = NoPowerDevices()
     boot_id: str = ""
     loads: Callable[[], Mapping[str, float]] = dict
-    receivers: Receivers = NoReceivers()
-    replica: str = ""
-    url: str = ""
     picture: Picture = no_picture
     serial: Serial = no_serial
     vaults: VaultCalls = no_vaults
-    own_backup: OwnBackup = NO_BACKUP
-    ovn: Databases = NoOvn()
-    reserve_ovn: Reserve = contextlib.nullcontext
     cpu_use: CpuUse = NoCpuUse()
 
 
@@ -249,14 +209,19 @@ class Leader:
                 capacity = Capacity(parts.state, sessions, parts.scheduler, parts.loads)
                 await capacity.build(parts.offload)
                 term = self._term_parts(applier, sessions)
-                self._keep_ledger(tasks, term)
-                ovn = self._serve_ovn(tasks, term, elected)
-                sagas = self._sagas(term, capacity, ovn)
-                sessions.on_migration_report(sagas.wake)
+                setup = TermSetup(
+                    replica=parts.replica,
+                    term=term,
+                    elected=elected,
+                    capacity=capacity,
+                    tasks=tasks,
+                )
+                for feature in FEATURES:
+                    feature.on_term(setup)
+                sagas = self._sagas(term, capacity)
+                for on_change in (sessions.on_migration_report, *setup.saga_triggers):
+                    on_change(sagas.wake)
                 tasks.create_task(sagas.run())
-                tasks.create_task(self._alert_sender(term).run())
-                tasks.create_task(SendEvents(term, parts.outside).run())
-                tasks.create_task(TransferCopies(term).run())
                 others = SeekOtherNodes(term, capacity)
                 tasks.create_task(loop.run_periodically(others))
                 for reconciler in self._reconcilers(term, capacity, others):
@@ -314,29 +279,10 @@ class Leader:
             vaults=parts.vaults,
             encryptor=parts.encryptor,
             cpu_use=parts.cpu_use,
-            ledger=parts.ledger,
+            ports=Ports(parts.replica.ports),
         )
 
-    def _keep_ledger(self, tasks: asyncio.TaskGroup, term: TermParts) -> None:
-        opening = OpenLedger(term)
-        tasks.create_task(loop.run(opening, term.state.changes))
-        parts = self._parts
-        closing = CloseDays(term, parts.ledger, opening, parts.ledger_times, parts.latest)
-        tasks.create_task(loop.run_periodically(closing))
-
-    def _serve_ovn(
-        self, tasks: asyncio.TaskGroup, term: TermParts, elected: ElectedTerm
-    ) -> ServeOvn:
-        def led_before(seconds: float) -> bool:
-            return elected.lasts_at(term.clock.boottime_s() - seconds)
-
-        service = ServeOvn(term.state, self._parts.ovn, self._parts.reserve_ovn, led_before)
-        tasks.create_task(service.run())
-        status = RecordOvnStatus(term, service, self._parts.replica)
-        tasks.create_task(loop.run(status, service.changes))
-        return service
-
-    def _sagas(self, term: TermParts, capacity: Capacity, ovn: ServeOvn) -> SagaEngine:
+    def _sagas(self, term: TermParts, capacity: Capacity) -> SagaEngine:
         parts = self._parts
         saga_parts = SagaDependencies(
             state=term.state,
@@ -348,7 +294,7 @@ class Leader:
             offload=term.offload,
             since=term.clock.now(),
             fencing=self._fencing(term),
-            ovn=Connections(term.state, ovn),
+            ovn=term.ports[OvnConnections],
             picture=parts.picture,
             serial=parts.serial,
             vaults=term.vaults,
@@ -356,9 +302,7 @@ class Leader:
             addresses=self._replica_addresses,
             cpu_use=term.cpu_use,
         )
-        sagas = SagaEngine(saga_parts, SAGAS)
-        ovn.on_change(sagas.wake)
-        return sagas
+        return SagaEngine(saga_parts, SAGAS)
 
     def _fencing(self, term: TermParts) -> Fencing:
         parts = self._parts
@@ -372,12 +316,6 @@ class Leader:
             agents=lambda: term.sessions.agents().versions,
             count_silent=SilentNodes(term.state, term.sessions.trusts, term.clock).count,
         )
-
-    def _alert_sender(self, term: TermParts) -> Sender:
-        parts = self._parts
-        cell = parts.bootstrap.cluster.cell
-        composer = Composer(cell, lambda: public_url_or(parts.state, parts.url), parts.clock)
-        return Sender(RecordedNews(term), parts.receivers, composer, parts.rng)
 
     def _reconcilers(
         self, term: TermParts, capacity: Capacity, others: SeekOtherNodes
@@ -408,24 +346,11 @@ class Leader:
             ArmReboots(term, capacity),
             Recover(term),
             DeleteVolumes(term),
-            PlaceStandbys(term, capacity),
-            SalvageVolumes(term),
-            DropLostIndexes(term),
-            WatchVaults(term),
-            WatchOldGuests(term),
-            BackUpByPlans(term),
-            VerifyByPlans(term),
-            DeleteSurplusBackups(term),
-            ResealSecrets(term),
+            ResealSecrets(term, SECRETS),
             RotateSigningKeys(term),
             ForgetOldLogins(term),
             WatchKeyEnds(term),
-            RecordAlerts(term, parts.alert_watch),
-            ForgetReplaced(term),
             DropTemporarySnapshots(term),
-            KeepOwnBackups(term, parts.own_backup),
-            AdviseRebalancing(term, capacity),
-            RebalanceAutomatically(term, capacity),
         ]
 
 

@@ -16,7 +16,7 @@ from controlplane import pki
 from controlplane.config import BootstrapConfig, EnrolmentConfig, SealingConfig, TlsConfig
 from controlplane.encryption import KeyRing, read_key_file
 from controlplane.issuer import Issuer, Trust
-from controlplane.leader import Bootstrap
+from controlplane.replica_ports import Bootstrap
 from controlplane.store.etcd_grpc import EtcdTls
 from shared.errors import ConfigInvalid, FieldError, TextUnreadable, ValidationFailed
 from shared.model import ApiKey, Cluster

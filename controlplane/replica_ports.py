@@ -12,16 +12,9 @@ from msgspec import Struct, field
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.election import ElectionSettings
 from controlplane.encryption import Encryptor
-from controlplane.features.alerts.port import NoReceivers, Receivers
-from controlplane.features.ledger.files import LedgerFiles, LedgerMemory
-from controlplane.features.ledger.times import LedgerTimes
-from controlplane.features.ovn.port import Databases, NoOvn
-from controlplane.features.sign_on.port import NoWire, Wire
-from controlplane.features.webhooks.port import NoWebhooks, WebhookWire
-from controlplane.features.webhooks.sink_port import NoSinks, SinkWire
 from controlplane.images.settings import ImageSettings
 from controlplane.issuer import CertificateIssuer
-from controlplane.leader import Bootstrap
+from controlplane.ports.registry import Ports
 from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.replica_images import ReplicaImagePorts
@@ -37,6 +30,7 @@ from controlplane.telemetry.cpu_week import WeekFiles
 from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.windows import Windows
+from shared.model import ApiKey, Cluster
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload, inline
 
@@ -65,7 +59,6 @@ class ReplicaSettings(Struct, frozen=True, kw_only=True):
     boot_id: str = ""
     certificate_ends_at: datetime | None = None
     keys_file: Path | None = None
-    ledger: LedgerTimes = LedgerTimes()
 
 
 class ReplicaPorts(Struct, frozen=True):
@@ -74,8 +67,7 @@ class ReplicaPorts(Struct, frozen=True):
     ``settle_memory`` is called after the first listing, whose records stay for long: a process of
     its own then exempts them from garbage collection. ``issuer`` is set where this replica holds
     the nodes' CAs, ``encryptor`` where it has a key file. ``hashing`` runs the hashes of passwords.
-    ``receivers`` take the messages about alerts. ``prometheus`` is set if one is configured.
-    ``ledger_work`` runs what reads or writes the ``ledger_files``, one piece of work at a time.
+    ``prometheus`` is set if one is configured. ``adapters`` implement the ports of features.
     """
 
     store: Store
@@ -95,12 +87,13 @@ class ReplicaPorts(Struct, frozen=True):
     encryptor: Encryptor | None = None
     power: PowerSwitch = NoPowerDevices()
     hashing: Offload = inline
-    receivers: Receivers = NoReceivers()
     prometheus: UsageArchive | None = None
     vaults: VaultCalls = no_vaults
-    ovn: Databases = NoOvn()
-    providers: Wire = NoWire()
-    ledger_files: LedgerFiles = field(default_factory=LedgerMemory)
-    ledger_work: Offload = inline
-    webhooks: WebhookWire = NoWebhooks()
-    sinks: SinkWire = NoSinks()
+    adapters: Ports = field(default_factory=Ports)
+
+
+class Bootstrap(Struct, frozen=True):
+    """The first records of a new cluster, created by ``novacron init``."""
+
+    cluster: Cluster
+    admin_key: ApiKey

@@ -20,7 +20,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     ├── Conflict                  409
     │   ├── NameTaken
     │   ├── StateConflict              the action does not fit the object's state
-    │   ├── IllegalTransition          a table in shared.states has no such row
+    │   ├── IllegalTransition          a table of states.py has no such row
     │   ├── ChangeTooLarge             more writes than one transaction may hold
     │   ├── SignOnPending              nobody has confirmed a device's code yet; also SlowDown
     │   ├── InUse                      another object needs it

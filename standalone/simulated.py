@@ -25,12 +25,16 @@ from controlplane.cell_files import SEALING_KEYS, CellFiles
 from controlplane.commands.node.admission import MakeJoinToken
 from controlplane.commands.transaction import Author
 from controlplane.config import BootstrapConfig, EnrolmentConfig, SealingConfig
+from controlplane.encryption import Encryptor
+from controlplane.features.alerts.port import Receivers
 from controlplane.features.alerts.receivers import ConfiguredReceivers
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.backups.commands.vaults import EnrolVault
 from controlplane.features.backups.simulated import SimulatedVaults
 from controlplane.features.ovn.port import Databases
 from controlplane.features.ovn.simulated import SimulatedOvn
+from controlplane.features.webhooks.port import WebhookWire
+from controlplane.features.webhooks.sink_port import SinkWire
 from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from controlplane.images.download import fetcher
@@ -38,6 +42,8 @@ from controlplane.images.files import ImageFolder
 from controlplane.images.settings import ImageSettings
 from controlplane.issuer import VAULT_LIFETIME, Issuer
 from controlplane.pki import end_of
+from controlplane.ports.registry import Ports
+from controlplane.registry import ROUTES
 from controlplane.replica_files import read_bootstrap, read_issuer, read_key_ring
 from controlplane.replica_images import ReplicaImagePorts
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
@@ -168,15 +174,12 @@ class _Replica:
             issuer=self._issuer,
             encryptor=encryptor,
             hashing=self._passwords,
-            receivers=ConfiguredReceivers(AlertSettings(), encryptor, SystemClock()),
-            webhooks=HttpWebhooks(AlertSettings(), SystemClock()),
-            sinks=NetworkSinks(AlertSettings()),
             vaults=vaults,
-            ovn=ovn,
+            adapters=_adapters(encryptor, ovn),
         )
         self._control_plane = ControlPlane(self._settings(), self._ports)
         self._api = ApiServer(
-            build_app(self._control_plane.context(), metrics),
+            build_app(self._control_plane.context(), metrics, ROUTES),
             ApiServerSettings(
                 host=LOOPBACK,
                 port=api_port,
@@ -278,3 +281,12 @@ def _issuer(files: CellFiles, cell: str, ca: bytes) -> Issuer:
 
 def _leave_memory() -> None:
     """Skip freezing the garbage collector's objects: the agents in this process change them."""
+
+
+def _adapters(encryptor: Encryptor | None, ovn: Databases) -> Ports:
+    ports = Ports()
+    ports[Receivers] = ConfiguredReceivers(AlertSettings(), encryptor, SystemClock())
+    ports[WebhookWire] = HttpWebhooks(AlertSettings(), SystemClock())
+    ports[SinkWire] = NetworkSinks(AlertSettings())
+    ports[Databases] = ovn
+    return ports

@@ -12,13 +12,29 @@ ROOT = Path(__file__).parent.parent
 PACKAGES = ("agent", "controlplane", "shared", "standalone", "vault")
 # Made by protoc; its own test regenerates it.
 GENERATED = frozenset({"controlplane/store/etcd_pb2.py"})
+FEATURES = "controlplane.features"
+# The fixed names of a feature's modules and packages, and the layer whose rules each one follows.
+ROLES = {
+    "commands": "commands",
+    "services": "services",
+    "schemas": "services",
+    "checks": "services",
+    "routes": "api",
+    "reconcilers": "reconcilers",
+    "sagas": "sagas",
+    "feature": "feature",
+}
 _WORD = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+")
+
+
+@cache
+def _files(folder: str) -> list[str]:
+    return [str(path.relative_to(ROOT)) for path in (ROOT / folder).rglob("*.py")]
 
 
 def files(*folders: str) -> list[str]:
     """Return the hand-written Python files below some folders, as paths from the root."""
-    found = (path for folder in folders for path in (ROOT / folder).rglob("*.py"))
-    names = sorted(str(path.relative_to(ROOT)) for path in found)
+    names = sorted(name for folder in folders for name in _files(folder))
     return [name for name in names if name not in GENERATED]
 
 
@@ -41,6 +57,28 @@ def nodes(file: str) -> tuple[ast.AST, ...]:
 def module_name(file: str) -> str:
     parts = Path(file).with_suffix("").parts
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
+
+
+def feature_of(module: str) -> str | None:
+    """Return the name of the feature that a module belongs to."""
+    parts = module.split(".")
+    return parts[2] if module.startswith(f"{FEATURES}.") and parts[2] != "installed" else None
+
+
+def in_core_terms(module: str) -> str:
+    """Return a feature's module as if it were in the core layer of its role; others unchanged."""
+    feature, role = feature_of(module), (*module.split("."), "", "", "")[3]
+    return f"controlplane.{ROLES[role]}.{feature}" if feature and role in ROLES else module
+
+
+def files_of_layer(layer: str) -> list[str]:
+    """Return the files of a folder or module, and those with its role in features."""
+    name = layer.removesuffix(".py").replace("/", ".")
+    return [
+        file
+        for file in files(*PACKAGES)
+        if f"{in_core_terms(module_name(file))}.".startswith(f"{name}.")
+    ]
 
 
 @cache

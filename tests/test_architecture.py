@@ -10,21 +10,28 @@ import sys
 
 import pytest
 
+from controlplane.feature import Feature
+from controlplane.features.installed import FEATURES
 from tests.reserved_packages import RESERVED
 from tests.source_tree import (
     PACKAGES,
     ROOT,
     circles,
+    feature_of,
     files,
+    files_of_layer,
     imports,
     imports_any,
+    in_core_terms,
     module_name,
 )
 
 CODE = files(*PACKAGES)
 OURS = frozenset(module_name(file) for file in CODE if not file.endswith("__init__.py"))
 
-# A folder or module, and everything of ours that it may import besides itself.
+# A folder or module, and everything of ours that it may import besides itself. A feature's
+# commands, services and other ``ROLES`` follow the rules of that layer; its own entry is for the
+# rest of it.
 LAYERS: dict[str, tuple[str, ...]] = {
     "shared": (),
     "agent": ("shared",),
@@ -54,30 +61,31 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.derived.vm_sizes",
     ),
     # Pure: what will be full follows from the ledger's days alone.
-    "controlplane/forecast": ("shared.records.ledger",),
-    # Pure: costs follow from the ledger's days and a price list.
-    "controlplane/costs": ("shared.records.ledger", "shared.records.price_lists"),
+    "controlplane/features/forecast": ("shared.records.ledger",),
+    # Costs follow from the ledger's days and a price list; budgets are health figures.
+    "controlplane/features/costs": (
+        "controlplane.ports.ledger",
+        "controlplane.state",
+        "controlplane.telemetry.health",
+        "shared",
+    ),
     # Health figures are made of the records.
     "controlplane/telemetry": (
         # Pure: which API keys end soon.
         "controlplane.commands.identity.key_expiry",
-        # Pure: what tenants have spent of their budgets, by the ledger's days.
-        "controlplane.costs",
-        "controlplane.ports.ledger",
         # Asks a Prometheus.
         "controlplane.http_client",
         "controlplane.state",
-        # Pure: which VMs lack backups.
-        "shared.derived.backup_coverage",
         "shared",
     ),
     # Pure: recommendations follow from records, the ledger's days and figures.
-    "controlplane/recommendations": (
+    "controlplane/features/recommendations": (
         "controlplane.commands.holdings",
         "controlplane.telemetry.vm_days",
         "shared",
     ),
-    "controlplane/ovn": ("controlplane.state", "shared"),
+    "controlplane/features/ovn": ("controlplane.state", "shared"),
+    "controlplane/ports": ("shared",),
     "controlplane/record_history.py": (),
     "controlplane/record_kinds.py": ("shared",),
     "controlplane/state.py": (
@@ -94,7 +102,6 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # Pure: whether a VM waits for room, and whether a rebalancing's window is open.
         "controlplane.scheduler.reserved_capacity",
         "controlplane.state",
-        "shared.derived.backup_schedule",
         "shared",
     ),
     "controlplane/store": (
@@ -107,8 +114,6 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/cluster_backup": (
         # A restore's audit record begins a new chain.
         "controlplane.commands.audit_chain",
-        # The disks of a guest that runs from its backup go on following.
-        "controlplane.features.backups.commands.restores",
         # The moves of a rebalancing end with it.
         "controlplane.commands.rebalance_journal",
         "controlplane.commands.sagas",
@@ -124,7 +129,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/power": ("controlplane.encryption", "shared"),
     "controlplane/sessions": (
         # What followers tell the leader for alerts.
-        "controlplane.features.alerts.watch",
+        "controlplane.ports.faults",
         "controlplane.commands",
         # What nodes and peers are sent.
         "controlplane.images.contents",
@@ -153,13 +158,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared",
     ),
     "controlplane/services": (
-        # Pure: which nodes have VMs in overlay networks.
-        "controlplane.features.ovn.projection",
-        "controlplane.ports.vaults",
-        "shared.derived.backup_coverage",
-        "shared.derived.backup_schedule",
-        # The rules, for what is shown of alerts, and what can be silenced.
-        "controlplane.alerts",
+        # The logic and ports of features, for the features' own services.
+        "controlplane.features",
+        "controlplane.ports",
         "controlplane.cluster_backup.take",
         "controlplane.commands",
         # What this replica takes in and has, and where it may import from.
@@ -167,15 +168,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.images.sources",
         # The port and the adapter that signs what a use case has let in.
         "controlplane.issuer",
-        "controlplane.outbound",
-        "controlplane.costs",
-        "controlplane.forecast",
-        "controlplane.ports.ledger",
-        "controlplane.recommendations",
         "controlplane.rules",
         "controlplane.sagas",
         "controlplane.scheduler",
-        "controlplane.sign_on",
         # The port: what a new VM is told is sealed before it is handed on.
         "controlplane.encryption",
         # Which devices there are, and their passwords; services switch nothing.
@@ -199,9 +194,14 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared",
     ),
     # The port to identity providers, their protocols, and its adapter.
-    "controlplane/sign_on": ("controlplane.encryption", "controlplane.http_client", "shared"),
+    "controlplane/features/sign_on": (
+        "controlplane.encryption",
+        "controlplane.http_client",
+        "shared",
+    ),
     # Days are made of history, and their room of the scheduler's snapshot.
-    "controlplane/ledger": (
+    "controlplane/features/ledger": (
+        "controlplane.ports.ledger",
         "controlplane.scheduler.request",
         "controlplane.scheduler.snapshot",
         "controlplane.state",
@@ -210,15 +210,15 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared",
     ),
     # The ports to webhooks and sinks, and their adapters, which share parts with those of alerts.
-    "controlplane/outbound": (
-        "controlplane.alerts",
+    "controlplane/features/webhooks": (
+        "controlplane.features.alerts",
         "controlplane.encryption",
         "controlplane.http_client",
         "controlplane.state",
         "shared",
     ),
-    # The port to vaults, and its adapter.
-    "controlplane/vaults": ("shared",),
+    # The adapters of the port to vaults, and the rules of retention.
+    "controlplane/features/backups": ("controlplane.ports.vaults", "shared"),
     # Pure rules; ``ports.py`` names what the saga asks.
     "controlplane/fencing": (
         "controlplane.power.port",
@@ -226,7 +226,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared",
     ),
     # Pure rules and their judgement, and messages to people.
-    "controlplane/alerts": (
+    "controlplane/features/alerts": (
+        "controlplane.ports.faults",
         # Opens the keys that sign webhooks' messages.
         "controlplane.encryption",
         # Sends to webhooks.
@@ -248,8 +249,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared",
     ),
     "controlplane/sagas": (
-        # The port: the leader directs vaults.
-        "controlplane.ports.vaults",
+        # The logic and ports of features, for the features' own sagas.
+        "controlplane.features",
+        "controlplane.ports",
         "controlplane.commands",
         "controlplane.fencing",
         # The port by which nodes are switched off.
@@ -268,18 +270,12 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared",
     ),
     "controlplane/reconcilers": (
-        # The port, and the pure rules of plans.
-        "controlplane.vaults",
-        # What is sent to whom, and the keys of webhooks, for another key.
-        "controlplane.alerts",
+        # The logic and ports of features, for the features' own reconcilers.
+        "controlplane.features",
+        "controlplane.ports",
         "controlplane.commands",
         "controlplane.images",
-        "controlplane.ledger",
-        "controlplane.outbound",
         "controlplane.record_kinds",
-        "controlplane.features.ovn.port",
-        "controlplane.features.ovn.projection",
-        "controlplane.features.ovn.wiring",
         # The port, to ask devices, and what they have said; and their passwords, for another key.
         "controlplane.power.answers",
         "controlplane.power.passwords",
@@ -290,8 +286,6 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.encryption",
         "controlplane.services",
         "controlplane.sessions.agent_sessions",
-        "controlplane.features.sign_on.client_secret",
-        "controlplane.features.sign_on.providers",
         "controlplane.state",
         "controlplane.store.applier",
         "controlplane.store.history",
@@ -337,6 +331,16 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "standalone": ("agent", "controlplane", "shared"),
 }
 
+# The only modules of the core that import features.
+FEATURE_WIRING = {
+    "controlplane/registry.py": "combines the tables of all features",
+    "controlplane/app.py": "starts all features on a replica",
+    "controlplane/leader.py": "starts all features in a term",
+    "controlplane/__main__.py": "creates their real adapters",
+    "controlplane/config.py": "has their sections of the configuration file",
+    "controlplane/restore.py": "writes the ledger's files from a backup",
+}
+
 # Where a process begins that must start at once, since migrations wait for it.
 QUICK_PROCESSES = (
     "agent/relay/dial.py",
@@ -352,22 +356,62 @@ WITNESSES = ("tests/lab/pulses.py", "tests/lab/witness.py")
 WATCHING_WITH = {"hypothesis", "msgspec", "pytest"}
 
 
-def allowed(file: str, layer: str, named: tuple[str, ...], name: str) -> bool:
-    own = layer.removesuffix(".py").replace("/", ".")
-    return any(name == each or name.startswith(each + ".") for each in (own, *named))
+def is_below(name: str, packages: tuple[str, ...]) -> bool:
+    return any(name == package or name.startswith(f"{package}.") for package in packages)
 
 
 @pytest.mark.parametrize("layer", LAYERS)
 def test_a_layer_imports_only_what_lies_below_it(layer: str) -> None:
-    inside = [file for file in CODE if file == layer or file.startswith(layer + "/")]
-    ours = [
+    allowed = (layer.removesuffix(".py").replace("/", "."), *LAYERS[layer])
+    inside = files_of_layer(layer)
+    forbidden = [
         (file, name)
         for file in inside
         for name in sorted(imports(file))
-        if name.split(".")[0] in (*PACKAGES, "tests")
+        if is_below(name, (*PACKAGES, "tests")) and not is_below(in_core_terms(name), allowed)
     ]
 
-    assert [each for each in ours if not allowed(each[0], layer, LAYERS[layer], each[1])] == []
+    assert inside
+    assert forbidden == []
+
+
+def test_the_core_imports_no_feature() -> None:
+    importers = {
+        file
+        for file in files("controlplane")
+        if imports_any(file, "controlplane.features")
+        and not file.startswith("controlplane/features/")
+    }
+
+    assert importers == FEATURE_WIRING.keys()
+
+
+@pytest.mark.parametrize(
+    "file", ["controlplane/app.py", "controlplane/leader.py", "controlplane/registry.py"]
+)
+def test_the_wiring_of_a_replica_names_no_feature(file: str) -> None:
+    assert [name for name in imports(file) if feature_of(name)] == []
+
+
+def test_every_feature_is_installed_and_explained() -> None:
+    packages = {feature_of(module_name(file)) for file in CODE} - {None}
+
+    assert sorted(feature.name for feature in FEATURES) == sorted(packages)
+    assert [
+        name
+        for name in packages
+        if not (ROOT / "controlplane/features" / name / "README.md").exists()
+    ] == []
+
+
+@pytest.mark.parametrize("feature", FEATURES, ids=lambda feature: feature.name)
+def test_a_feature_requires_the_features_that_it_imports(feature: Feature) -> None:
+    own = files(f"controlplane/features/{feature.name}")
+    imported = {feature_of(name) for file in own for name in imports(file)} - {None, feature.name}
+    earlier = {other.name for other in FEATURES[: FEATURES.index(feature)]}
+
+    assert imported == set(feature.requires)
+    assert imported <= earlier
 
 
 def test_no_module_imports_in_a_circle() -> None:
@@ -396,9 +440,12 @@ def test_no_package_imports_in_a_circle() -> None:
 
 def test_every_folder_has_its_rule() -> None:
     """Modules outside the layers are wiring, at the top of the control plane."""
-    free = {file for file in CODE if not any(file.startswith(layer) for layer in LAYERS)}
+    free = set(CODE).difference(*map(files_of_layer, LAYERS))
+    registration = ("/feature.py", "/installed.py", "/__init__.py")
 
-    assert {file for file in free if file.count("/") > 1} == set()
+    assert {
+        file for file in free if file.count("/") > 1 and not file.endswith(registration)
+    } == set()
 
 
 @pytest.mark.parametrize("file", files("tests/histories") + list(WITNESSES))

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Set
 
 import pytest
 
-from tests.source_tree import PACKAGES, dotted, files, imports, nodes, tree
+from tests.source_tree import PACKAGES, dotted, files, files_of_layer, imports, nodes, tree
 
 CODE = files(*PACKAGES)
 
@@ -42,6 +42,8 @@ CALLED_BY_USE_CASES: dict[str, str] = {
     "list_items": "the permission depends on the resource's kind",
     "open_own_session": "is a way of ``open_session``",
     "open_with_terminal_code": "is a way of ``open_session``",
+    "open_provider_session": "is a way of ``open_session``",
+    "check_directory_password": "checks the caller's password once more",
     "planned": "is part of a plan",
     "proven_user": "checks the caller's password once more",
     "room_moves": "is part of an explanation, and empty for who may not see nodes",
@@ -59,6 +61,8 @@ UNCHECKED: dict[str, str] = {
     "log_out_by_provider": "checks the provider's token",
     "narrowed": "hands the principal to the function of the resource's kind",
     "open_own_session": "is part of a login",
+    "open_provider_session": "is part of a login",
+    "check_directory_password": "checks the caller's password",
     "open_session": "is the login itself",
     "open_with_terminal_code": "is part of a login",
     "own_user": "finds the caller",
@@ -204,7 +208,7 @@ def test_services_check_who_asks() -> None:
 
 def _with_principal() -> Iterator[tuple[ast.FunctionDef | ast.AsyncFunctionDef, str]]:
     """Yield the functions of services that take a principal, with its name."""
-    for file in files("controlplane/services"):
+    for file in files_of_layer("controlplane/services"):
         for found in tree(file).body:
             if isinstance(found, ast.FunctionDef | ast.AsyncFunctionDef):
                 for principal in _principals(found):

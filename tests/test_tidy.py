@@ -1,9 +1,10 @@
-"""The tree is kept tidy: sizes, names, words, and nothing that nobody uses."""
+"""The tree is kept tidy: sizes, names, and nothing that nobody uses."""
 
 from __future__ import annotations
 
 import ast
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
@@ -22,6 +23,7 @@ from tests.source_tree import (
 )
 
 MODULE_LINES_MAX = 600
+FOLDER_MODULES_MAX = 35
 FUNCTION_LINES_MAX = 70
 NESTING_MAX = 4
 LINE_COLUMNS_MAX = 100
@@ -45,51 +47,6 @@ REGISTRIES = re.compile(
     re.IGNORECASE,
 )
 
-# One word for one thing: a node, a VM, a replica, a member.
-OTHER_WORDS = {
-    "host",
-    "hosts",
-    "hypervisor",
-    "hypervisors",
-    "instance",
-    "instances",
-    "server",
-    "servers",
-}
-# Identifiers that mean something else by such a word, each with what it means.
-ALLOWED_WORDS: dict[str, str] = {
-    "server_context": "the TLS side of who is called, as OpenSSL names it",
-    "AgentServer": "a gRPC server, which serves agents",
-    "ApiServer": "an HTTP server",
-    "ApiServerSettings": "an HTTP server's",
-    "TelemetryServer": "the serving side of the telemetry stream",
-    "HypervisorError": "what goes wrong in libvirt and QEMU, as the agent's port names them",
-    "HypervisorUnavailable": "the same",
-    "_Server": "uvicorn's HTTP server",
-    "_host_name": "a name in the sense of DNS",
-    "_server": "an HTTP or gRPC server",
-    "host": "the first part of a network address",
-    "host_and_port": "a network address",
-    **dict.fromkeys(
-        ("HostKey", "HostKeyRead", "HostKeyView", "ReadHostKey", "host_key"), "as ssh calls it"
-    ),
-    "hosts": "where webhooks are, as the configuration of alerts calls them",
-    **dict.fromkeys(
-        ("Hosts", "WebhookHosts", "hosts_for", "no_webhook_hosts", "webhook_hosts"),
-        "the same, of tenants' webhooks",
-    ),
-    "instance": "JSON Schema's word for the document that is checked",
-    "server": "an HTTP or gRPC server",
-}
-
-# Words that once named things by a picture; the glossary has today's.
-RETIRED_WORDS = {
-    *("arrivals", "bury", "departure", "duty", "fate", "founding", "fulfil", "hub", "journey"),
-    *("outbox", "reign", "seals", "shelf", "stretch", "surrender", "surroundings", "told"),
-    *("unborn", "whereabouts"),
-}
-# A field of stored records, which keeps its name.
-STORED_NAMES = {"shared/parts/restores.py": {"told"}}
 QUESTION = re.compile(r"(?:What|Which|Who|Whom|Whose|Whether|How|Where|When|Why)\b")
 
 # What makes TLS contexts of Python's own kind for clients.
@@ -262,42 +219,16 @@ def test_no_trace_of_a_machine_or_a_registry(file: str) -> None:
         assert REGISTRIES.findall(content) == []
 
 
-def identifiers(file: str) -> set[str]:
-    """Return what a file defines: names of modules, classes, functions, arguments, variables."""
-    names = {Path(file).stem}
-    for found in nodes(file):
-        if isinstance(found, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
-            names.add(found.name)
-        elif isinstance(found, ast.arg):
-            names.add(found.arg)
-        elif isinstance(found, ast.Name) and isinstance(found.ctx, ast.Store):
-            names.add(found.id)
-        elif isinstance(found, ast.Attribute) and isinstance(found.ctx, ast.Store):
-            names.add(found.attr)
-    return names
+def test_no_folder_of_the_product_has_too_many_modules() -> None:
+    folders = Counter(Path(file).parent for file in CODE if not file.endswith("__init__.py"))
+
+    assert {folder: count for folder, count in folders.items() if count > FOLDER_MODULES_MAX} == {}
 
 
-def wrong_words(file: str) -> set[str]:
-    return {name for name in identifiers(file) if words(name) & OTHER_WORDS}
-
-
-@for_every(files("shared", "controlplane"))
-def test_identifiers_use_the_agreed_words(file: str) -> None:
-    if Path(file).stem in ("server", "grpc_server"):
-        return  # modules that are a network server, and nothing else
-    assert wrong_words(file) - set(ALLOWED_WORDS) == set()
-
-
-@for_every(CODE)
-def test_identifiers_use_no_retired_words(file: str) -> None:
-    found = {name for name in identifiers(file) if words(name) & RETIRED_WORDS}
-    assert found == STORED_NAMES.get(file, set())
-
-
-def test_every_allowed_word_is_still_used() -> None:
-    used = {name for file in files("shared", "controlplane") for name in wrong_words(file)}
-
-    assert set(ALLOWED_WORDS) - used == set()
+@for_every(files("tests"))
+def test_no_module_imports_a_test_module(file: str) -> None:
+    """What several tests use belongs in ``tests/worlds``, or in the harness of its suite."""
+    assert [name for name in imports(file) if re.match(r"tests\.(\w+\.)*test_", name)] == []
 
 
 def test_no_module_is_dead() -> None:

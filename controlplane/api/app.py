@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable
@@ -22,7 +21,6 @@ from controlplane.api.openapi import build_document
 from controlplane.api.problems import WrongMethod
 from controlplane.api.rate_limits import Pacer
 from controlplane.api.route import BASE, Route
-from controlplane.api.routes import ROUTES
 from controlplane.api.stream import EventStreams
 from controlplane.console.files import own_files
 from controlplane.services.authentication import authenticator_of
@@ -33,9 +31,10 @@ from shared.runtime.codec import to_json
 DOCUMENT_PATHS = ("/openapi.json", f"{BASE}/openapi.json")
 _ID_PREFIX_BYTES = 5
 _BELOW_BASE = f"{BASE}/"
+_documents: dict[tuple[object, ...], bytes] = {}
 
 
-def build_app(context: Context, metrics: Metrics) -> Starlette:
+def build_app(context: Context, metrics: Metrics, routes: tuple[Route, ...]) -> Starlette:
     """Return the application; ``app.state.streams.close()`` ends the event streams.
 
     ``app.state.console`` serves the pages for people.
@@ -49,10 +48,10 @@ def build_app(context: Context, metrics: Metrics) -> Starlette:
         yield
         streams.close()
 
-    document = _Document(_document(context.version), pacer)
+    document = _Document(_document(context.version, routes), pacer)
     endpoints: dict[str, ASGIApp] = {
         path: Endpoint(path, group, context, metrics, streams, authenticator, pacer)
-        for path, group in _by_path().items()
+        for path, group in _by_path(routes).items()
     }
     endpoints |= dict.fromkeys(DOCUMENT_PATHS, document)
     socket = WebSocketRoute(CONSOLE_PATH, endpoint=ConsoleSocket(context))
@@ -95,9 +94,12 @@ def _resource(path: str) -> str:
     return path.removeprefix(_BELOW_BASE).partition("/")[0]
 
 
-@functools.cache
-def _document(version: str) -> bytes:
-    return to_json(build_document(version))
+def _document(version: str, routes: tuple[Route, ...]) -> bytes:
+    """Return the OpenAPI document; it is slow to build, so all apps of a process share it."""
+    key = (version, *((route.method, route.path) for route in routes))
+    if key not in _documents:
+        _documents[key] = to_json(build_document(version, routes))
+    return _documents[key]
 
 
 class _Document:
@@ -117,8 +119,8 @@ class _Document:
         await send_answer(send, self._answer, with_body=method == "GET")
 
 
-def _by_path() -> dict[str, tuple[Route, ...]]:
+def _by_path(routes: tuple[Route, ...]) -> dict[str, tuple[Route, ...]]:
     paths: dict[str, tuple[Route, ...]] = {}
-    for route in ROUTES:
+    for route in routes:
         paths[route.path] = (*paths.get(route.path, ()), route)
     return paths

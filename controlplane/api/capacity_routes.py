@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from controlplane.api.route import Route, get, post
-from controlplane.features.forecast.services import forecasts
 from controlplane.services.cluster import capacity
 from controlplane.services.placement import fit
 
@@ -17,10 +16,5 @@ ROUTES: tuple[Route, ...] = (
         "/capacity/fit",
         fit.fit_vms,
         "Count how many more VMs of one kind fit, now and after the loss of nodes",
-    ),
-    get(
-        "/forecasts",
-        forecasts.get_forecasts,
-        "Get when memory, vCPUs and pools will be full, and by when to order more",
     ),
 )

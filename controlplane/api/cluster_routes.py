@@ -5,7 +5,6 @@ from __future__ import annotations
 from controlplane.api.answer import BYTES, Response, json_answer
 from controlplane.api.rate_limits import Pace
 from controlplane.api.route import Call, Route, get, patch, post
-from controlplane.features.selftest.services import selftests
 from controlplane.services.checks import findings
 from controlplane.services.cluster import backups, cluster, scrape, settings, summary, usage
 from controlplane.services.schemas.requests import DryRunQuery
@@ -74,14 +73,6 @@ ROUTES: tuple[Route, ...] = (
         "/cluster/actions/repair-store",
         cluster.repair_store,
         "Free space in etcd: compact, defragment, clear its alarm",
-    ),
-    get("/selftests", selftests.list_selftests, "List the reports of self-tests, newest first"),
-    get("/selftests/{selftest}", selftests.get_selftest, "Get the report of a self-test"),
-    post(
-        "/selftests",
-        selftests.start_selftest,
-        "Test nodes and pools with small VMs, which are deleted afterwards",
-        plan=selftests.plan_selftest,
     ),
     Route(
         method="GET",

@@ -1,7 +1,8 @@
 """Serves the WebSocket of a console: checks the ticket and forwards bytes in both directions.
 
-The close code (``shared.messages.consoles.ConsoleClose``) and its reason tell the client why a console
-ended. A slow client delays only its own console: the next output is read after it took the last.
+The close code (``shared.messages.consoles.ConsoleClose``) and its reason tell the client why a
+console ended. A slow client delays only its own console: the next output is read after it took the
+last.
 """
 
 from __future__ import annotations

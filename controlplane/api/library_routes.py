@@ -6,8 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from controlplane.api.route import BASE, Route, post
-from controlplane.features.alerts.services.alert_routes import send_test_message
-from controlplane.services.resource_kinds import RESOURCE_KINDS
+from controlplane.services.resource_kinds import CORE_KINDS
 from controlplane.services.resources.images import IMAGES
 from controlplane.services.resources.named_resources import (
     ResourceKind,
@@ -64,7 +63,7 @@ def resource_routes(kind: ResourceKind[Any, Any, Any]) -> Iterator[Route]:
 ROUTES: tuple[Route, ...] = (
     *(
         route
-        for kind in RESOURCE_KINDS
+        for kind in CORE_KINDS
         if kind not in (IMAGES, VOLUMES)
         for route in resource_routes(kind)
     ),
@@ -72,10 +71,5 @@ ROUTES: tuple[Route, ...] = (
         "/placement-rules/actions/check",
         check_expression,
         "Try an expression on a VM and all nodes, without adding a rule",
-    ),
-    post(
-        "/alert-routes/{alert_route}/actions/test",
-        send_test_message,
-        "Send a test message to a route's mail addresses or webhook",
     ),
 )

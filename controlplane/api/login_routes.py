@@ -8,16 +8,21 @@ from controlplane.api.answer import Response, json_answer
 from controlplane.api.auth import cell_of, cookie_header, ended_cookies
 from controlplane.api.rate_limits import Pace
 from controlplane.api.route import Call, Route, delete, get, post, put
-from controlplane.features.sign_on.services import logins as ways_in
-from controlplane.features.sign_on.services import second_factor
-from controlplane.services.identity import api_keys, logins, own_account, preferences, signing
+from controlplane.services.identity import (
+    api_keys,
+    login_methods,
+    logins,
+    own_account,
+    preferences,
+    signing,
+)
 from controlplane.services.schemas.login_views import NewSession, SessionTokens
 
 PASSWORD = frozenset({"password"})
 
 
 async def _log_in(call: Call) -> Response:
-    login = await ways_in.open_session(
+    login = await login_methods.open_session(
         call.context, call.principal, call.body, is_own_page=call.is_own_page
     )
     session = login.tokens
@@ -38,7 +43,7 @@ async def _log_out(call: Call) -> object:
 ROUTES: tuple[Route, ...] = (
     post(
         "/sessions",
-        ways_in.open_session,
+        login_methods.open_session,
         "Log in with a name and a password, at an identity provider, or as a program",
         handler=_log_in,
         view=SessionTokens,
@@ -105,7 +110,7 @@ ROUTES: tuple[Route, ...] = (
     ),
     post(
         "/me/actions/end-second-factor",
-        second_factor.end_own_second_factor,
+        login_methods.end_own_second_factor,
         "Log in with the password alone again",
         secrets=PASSWORD,
     ),

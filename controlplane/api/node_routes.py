@@ -7,9 +7,8 @@ from functools import partial
 from msgspec import Struct
 
 from controlplane.api.route import Call, Route, delete, get, post
-from controlplane.features.standbys.services import node_off
 from controlplane.services.cluster import usage
-from controlplane.services.node import drains, fencing, lost_nodes, nodes, standby_copies
+from controlplane.services.node import drains, fencing, lost_nodes, nodes, off_plans, standby_copies
 from controlplane.services.schemas.requests import RemoveNodeQuery
 from controlplane.services.vm import adoption
 
@@ -64,13 +63,13 @@ ROUTES: tuple[Route, ...] = (
         f"{_ACTIONS}/fence",
         fencing.fence_node,
         "Switch a silent node off and on again, so that its VMs start on other nodes",
-        plan=node_off.plan_fence,
+        plan=off_plans.plan_fence,
     ),
     post(
         f"{_ACTIONS}/confirm-off",
         nodes.confirm_off,
         "Confirm that a silent node is off, so that its VMs start on other nodes",
-        plan=node_off.plan_confirm_off,
+        plan=off_plans.plan_confirm_off,
         plans=True,
     ),
     post(

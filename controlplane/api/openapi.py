@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Any
 
 from msgspec import Struct
@@ -11,7 +12,6 @@ from controlplane.api.answer import BYTES
 from controlplane.api.preconditions import IDEMPOTENCY_KEY, KEY_LENGTH_MAX, KEY_PATTERN, PATCH_TYPES
 from controlplane.api.rate_limits import Pace
 from controlplane.api.route import BASE, Route
-from controlplane.api.routes import ROUTES
 from controlplane.api.schema import Schema, components, input_components
 from controlplane.services.etags import IF_MATCH
 from controlplane.services.schemas.image_views import ImageView
@@ -89,19 +89,19 @@ _SUMMARIES = {
 }
 
 
-def build_document(version: str) -> Schema:
+def build_document(version: str, routes: Sequence[Route]) -> Schema:
     """Return the document; ``version`` is the release that serves it."""
-    views: list[type[Struct]] = [r.view for r in ROUTES if r.view is not None]
-    views += [route.plan_view for route in ROUTES]
-    views += [route.rows for route in ROUTES if route.rows is not None]
-    inputs = [route.body for route in ROUTES if route.body is not NoBody]
-    inputs += [route.query for route in ROUTES]
+    views: list[type[Struct]] = [r.view for r in routes if r.view is not None]
+    views += [route.plan_view for route in routes]
+    views += [route.rows for route in routes if route.rows is not None]
+    inputs = [route.body for route in routes if route.body is not NoBody]
+    inputs += [route.query for route in routes]
     found = {f"{k}Input": v for k, v in input_components(inputs, _INPUTS).items()}
     schemas = {**components([*views, Problem], _VIEWS), **found}
     paths: dict[str, Schema] = {}
-    for route in ROUTES:
+    for route in routes:
         paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, schemas)
-    for name in {f"{route.query.__name__}Input" for route in ROUTES}:
+    for name in {f"{route.query.__name__}Input" for route in routes}:
         schemas.pop(name, None)  # queries are listed parameter by parameter
     return {
         "openapi": VERSION,

@@ -1,16 +1,19 @@
 """Collects the commands that one replica may forward to the leader: those with a tag.
 
 Clients' requests become such commands. The tag is the command's name on the wire; a command without
-one never leaves its process. All modules below this package are searched: a new command needs no
-entry here.
+one never leaves its process. All modules below this package, and the ``commands`` of each
+feature, are searched: a new command needs no entry here.
 """
 
 from __future__ import annotations
 
 import functools
 import importlib
+import importlib.util
 import operator
 import pkgutil
+from collections.abc import Iterator
+from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
@@ -18,13 +21,27 @@ from msgspec import Struct
 from controlplane import commands
 from controlplane.commands.transaction import Command
 
+FEATURES_PACKAGE = "controlplane.features"
+
+
+def _places() -> Iterator[str]:
+    """Yield the modules and packages that define commands."""
+    yield commands.__name__
+    features = importlib.import_module(FEATURES_PACKAGE)
+    for feature in pkgutil.iter_modules(features.__path__, f"{FEATURES_PACKAGE}."):
+        if feature.ispkg and importlib.util.find_spec(f"{feature.name}.commands") is not None:
+            yield f"{feature.name}.commands"
+
+
+def _modules_in(place: str) -> Iterator[ModuleType]:
+    yield (top := importlib.import_module(place))
+    for module in pkgutil.walk_packages(getattr(top, "__path__", ()), f"{place}."):
+        if module.name != __name__:
+            yield importlib.import_module(module.name)
+
 
 def _tagged_commands() -> list[type[Struct]]:
-    modules = (
-        importlib.import_module(module.name)
-        for module in pkgutil.walk_packages(commands.__path__, f"{commands.__name__}.")
-        if module.name != __name__
-    )
+    modules = (module for place in _places() for module in _modules_in(place))
     return [
         kind
         for module in modules

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Protocol
+
 from msgspec import Struct
 
 
@@ -19,3 +21,14 @@ class FaultReport(Struct, frozen=True):
 
     faults: tuple[SeenFault, ...] = ()
     over: tuple[str, ...] = ()
+
+
+class FaultExchange(Protocol):
+    @property
+    def mine(self) -> FaultReport:
+        """This replica's report. A new report is a new object, so ``is`` detects a change."""
+        ...
+
+    def take(self, replica: str, report: FaultReport) -> None:
+        """Replace the last report of a follower."""
+        ...

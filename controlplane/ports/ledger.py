@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from datetime import date, datetime
 from typing import Protocol, TypeVar
 
@@ -77,3 +77,14 @@ class NoLedger:
     async def recent_files(self) -> AsyncIterator[tuple[date, bytes]]:
         for each in tuple[tuple[date, bytes], ...]():
             yield each
+
+
+class LedgerReplication(Struct, frozen=True, kw_only=True):
+    """What the rest of a replica needs to know of its ledger files.
+
+    ``filed_seq`` returns up to which entry the files cover history, or None without a ledger: later
+    entries must not be deleted. ``day_file`` returns the file of a day for a peer, or no bytes.
+    """
+
+    filed_seq: Callable[[], Awaitable[int | None]]
+    day_file: Callable[[date], Awaitable[bytes]]

@@ -7,7 +7,7 @@ import random
 from msgspec import Struct
 
 from controlplane.encryption import Encryptor
-from controlplane.ports.ledger import LedgerReader, NoLedger
+from controlplane.ports.registry import Ports
 from controlplane.ports.vaults import VaultCalls
 from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.state import ClusterState
@@ -30,5 +30,5 @@ class TermParts(Struct, frozen=True):
     rng: random.Random
     vaults: VaultCalls
     encryptor: Encryptor | None
+    ports: Ports
     cpu_use: CpuUse = NoCpuUse()
-    ledger: LedgerReader = NoLedger()

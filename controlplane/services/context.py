@@ -12,16 +12,10 @@ from msgspec import Struct, field
 from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.encryption import Encryptor
-from controlplane.features.alerts.port import NoReceivers, Receivers
-from controlplane.features.costs.budgets import BudgetUse
-from controlplane.features.forecast.services.cache import KeptForecasts
-from controlplane.features.sign_on.providers import Providers
-from controlplane.features.webhooks.port import NoWebhooks, WebhookWire
-from controlplane.features.webhooks.sink_port import NoSinks, SinkWire
 from controlplane.images.contents import ImageContents
 from controlplane.images.sources import ImageSources
 from controlplane.issuer import CertificateIssuer
-from controlplane.ports.ledger import LedgerReader, NoLedger
+from controlplane.ports.registry import Ports
 from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
@@ -29,7 +23,6 @@ from controlplane.services.console_tickets import ConsoleTickets
 from controlplane.services.key_uses import KeyUses
 from controlplane.services.passwords import Passwords
 from controlplane.services.refusals import Refusals
-from controlplane.services.report_limiter import ReportTurns
 from controlplane.services.snapshot_cache import Snapshots
 from controlplane.services.untrusted_proxies import UntrustedProxies
 from controlplane.state import ClusterState
@@ -43,7 +36,6 @@ from controlplane.telemetry.windows import Rates, Series
 from shared.derived.busy_moments import CpuUse, NoCpuUse
 from shared.messages.consoles import ConsoleKind, ConsolePass
 from shared.messages.protocol import Query
-from shared.messages.vm_day_rows import GatherRows, no_rows
 from shared.model import DEFAULT_TENANT, Record, Vm
 from shared.records.coordination import Replica
 from shared.runtime.clock import Clock
@@ -308,8 +300,9 @@ class Context(Struct, frozen=True):
     whether this replica has had all changes of the last seconds. ``passwords`` hashes and checks
     them, ``key_uses`` collects the API keys that clients use, and ``refusals`` the refused
     attempts. ``snapshots`` has what plans are made of, ``health`` the figures by which alerts are
-    judged. ``receivers`` take messages about alerts. ``prometheus`` is set if one is configured.
-    ``vaults`` calls the machines that keep backups, ``providers`` the identity providers.
+    evaluated. ``prometheus`` is set if one is configured. ``vaults`` calls the backup servers.
+
+    A feature adds no field here: it gets its dependencies from ``ports``, by type.
     """
 
     state: ClusterState
@@ -340,20 +333,12 @@ class Context(Struct, frozen=True):
     key_uses: KeyUses
     refusals: Refusals
     snapshots: Snapshots
-    providers: Providers
+    ports: Ports
     health: Callable[[], Mapping[str, FigureTable]] = dict
     prometheus: UsageArchive | None = None
-    receivers: Receivers = NoReceivers()
     vaults: VaultCalls = no_vaults
     cpu_use: CpuUse = NoCpuUse()
-    vm_days: GatherRows = no_rows
-    ledger: LedgerReader = NoLedger()
-    webhooks: WebhookWire = NoWebhooks()
-    sinks: SinkWire = NoSinks()
     peer_history: PeerHistory = NoPeers()
-    budgets: Callable[[], list[BudgetUse] | None] = list
-    forecasts: KeptForecasts = field(default_factory=KeptForecasts)
-    report_turns: ReportTurns = field(default_factory=ReportTurns)
     untrusted_proxies: UntrustedProxies = field(default_factory=UntrustedProxies)
 
     @property

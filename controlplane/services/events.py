@@ -84,11 +84,11 @@ async def start(context: Context, principal: Principal, query: EventQuery) -> St
         raise _last_refused(
             "cannot be used while following events: these begin now, or after since"
         )
-    for permission in _needed(query):
+    for permission in _needed(context, query):
         authorize(principal, permission)
     errors = kind_errors("/kind", query.kind, event_kinds(of_cluster=owners_seen(principal).cell))
     # A follower of objects or progress may use such a kind to get no events.
-    if errors and not _needed(query):
+    if errors and not _needed(context, query):
         raise ValidationFailed(tuple(errors))
     state = context.state
     if query.since is None:
@@ -112,15 +112,15 @@ async def start(context: Context, principal: Principal, query: EventQuery) -> St
 
 def may_follow(context: Context, principal: Principal, query: EventQuery) -> bool:
     """Return whether a follower's login still allows all that it did at the start."""
-    needed = [Permission.EVENTS_READ, *_needed(query)]
+    needed = [Permission.EVENTS_READ, *_needed(context, query)]
     if principal.sees_cell:
         needed.append(Permission.CLUSTER_READ)
     return still_holds(context, principal, *needed)
 
 
-def _needed(query: EventQuery) -> list[Permission]:
+def _needed(context: Context, query: EventQuery) -> list[Permission]:
     """Return the permissions for all that a follower wants besides events."""
-    needed = [permission_of(kind) for kind in query.objects]
+    needed = [permission_of(context, kind) for kind in query.objects]
     return [*needed, Permission.OPERATIONS_READ] if query.progress else needed
 
 

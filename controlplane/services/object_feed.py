@@ -13,14 +13,12 @@ from typing import Any
 
 from msgspec import Struct
 
-from controlplane.features.alerts.schemas import alert_view
-from controlplane.features.alerts.services.alerts import silences_of
 from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.extensions import Extensions
 from controlplane.services.history.operations import any_operation, show_operation
 from controlplane.services.node.node_rows import node_row
 from controlplane.services.object_changes import RECORDS, Before, ObjectChanges
-from controlplane.services.resource_kinds import RESOURCE_KINDS
-from controlplane.services.resources.named_resources import ResourceKind, narrowed, sight
+from controlplane.services.resources.named_resources import narrowed, sight
 from controlplane.services.revisions import (
     ClusterRevision,
     catch_up,
@@ -43,15 +41,11 @@ from shared.runtime.codec import to_json
 # Encoded rows kept while the cluster does not change: some 7 MB.
 FRAMES_KEPT_MAX = 10_000
 
-_RESOURCES: dict[ObjectKind, ResourceKind[Any, Any, Any]] = {
-    ObjectKind(kind.name): kind for kind in RESOURCE_KINDS
-}
 _PERMISSIONS = {
     ObjectKind.VM: Permission.VMS_READ,
     ObjectKind.NODE: Permission.NODES_READ,
     ObjectKind.OPERATION: Permission.OPERATIONS_READ,
     ObjectKind.ALERT: Permission.CLUSTER_READ,
-    **{name: kind.reads for name, kind in _RESOURCES.items()},
 }
 
 # Returns whether a follower may see a record.
@@ -82,9 +76,9 @@ class Group(Struct, frozen=True):
     frames: AsyncIterator[bytes] | None
 
 
-def permission_of(kind: ObjectKind) -> Permission:
+def permission_of(context: Context, kind: ObjectKind) -> Permission:
     """Return the permission to read objects of a kind."""
-    return _PERMISSIONS[kind]
+    return _PERMISSIONS.get(kind) or context.ports[Extensions].kinds[kind].reads
 
 
 async def resumed_revision(context: Context, account: str, since: str) -> int | None:
@@ -111,6 +105,8 @@ class ObjectFeed:
 
     def __init__(self, context: Context) -> None:
         self.context = context
+        self.kinds = context.ports[Extensions].kinds
+        self._rows = context.ports[Extensions].rows
         self._moment = ClusterRevision(0, -1, -1)
         self._changes: dict[int, ObjectChanges | None] = {}
         self._frames: dict[tuple[object, ...], bytes] = {}
@@ -139,7 +135,7 @@ class ObjectFeed:
         """Return the encoded frame with an object's row, as the principal may see it."""
         at, record_id = self.moment(), now.record.id
         # These rows do not depend on their reader.
-        is_same = kind in (ObjectKind.VM, ObjectKind.NODE, ObjectKind.ALERT)
+        is_same = kind in (ObjectKind.VM, ObjectKind.NODE) or kind in self._rows
         reader = None if is_same else (principal.account, principal.permissions, principal.scope)
         key = (kind, record_id, reader)
         frame = self._frames.get(key)
@@ -163,9 +159,9 @@ class ObjectFeed:
             return node_row(context.state, context.scheduler, now)
         if kind is ObjectKind.OPERATION:
             return show_operation(context, principal, now.record)
-        if kind is ObjectKind.ALERT:
-            return alert_view(now.record, silences_of(context.state), context.clock.now())
-        resource = _RESOURCES[kind]
+        if kind in self._rows:
+            return self._rows[kind](context, now.record)
+        resource = self.kinds[kind]
         shown: Struct = narrowed(context, principal, resource, resource.view(context, now))
         return shown
 
@@ -251,7 +247,7 @@ class ObjectReader:
             earlier = versions.get(object_id) or [objects[object_id]]
             return (versioned.record for versioned in earlier if versioned is not None)
 
-        if kind in _RESOURCES:
+        if kind in self._feed.kinds:
             return self._changed_resources(kind, changes, objects, known)
         sees = self._sight(kind)
         return _Changed(kind, objects, sees, lambda object_id: any(map(sees, known(object_id))))
@@ -264,7 +260,7 @@ class ObjectReader:
         known: Callable[[str], Iterator[Record]],
     ) -> _Changed:
         """Return the changed resources of a kind; other tenants may see them while they share."""
-        context, principal, resource = self._feed.context, self._principal, _RESOURCES[kind]
+        context, principal, resource = self._feed.context, self._principal, self._feed.kinds[kind]
         shares, get_share = changes.versions(Share), partial(context.state.get, Share)
         # Read now: the share of an object is deleted with it, and that is no permission for others.
         unchanged = {object_id: [get_share(object_id)] for object_id in objects}
@@ -299,7 +295,7 @@ class ObjectReader:
         return {**found, **objects}
 
     def _seen_ids(self, kind: ObjectKind) -> frozenset[str] | None:
-        seen = _RESOURCES[kind].seen if kind in _RESOURCES else None
+        seen = self._feed.kinds[kind].seen if kind in self._feed.kinds else None
         return None if seen is None else seen(self._feed.context, self._principal)
 
 

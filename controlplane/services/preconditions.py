@@ -17,15 +17,14 @@ from controlplane.commands.preconditions import (
 from controlplane.commands.read_barrier import ReadBarrier
 from controlplane.commands.resources.shares import SHARED
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
-from controlplane.features.recommendations.services import recommendations
 from controlplane.services.cluster import cluster, settings
 from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context, Principal
+from controlplane.services.extensions import Extensions
 from controlplane.services.history.operations import any_operation, narrowed_operation
 from controlplane.services.identity import shares
 from controlplane.services.node.admission import admission_view
 from controlplane.services.node.nodes import node_view
-from controlplane.services.resource_kinds import RESOURCE_KINDS
 from controlplane.services.resources.named_resources import item_after, narrowed
 from controlplane.services.schemas.views import operation_view
 from controlplane.services.scope import find_node
@@ -107,18 +106,19 @@ async def _answer_again(context: Context, principal: Principal, key: RequestKey)
 
 
 async def _shown(context: Context, principal: Principal, result: str) -> Struct:
-    state = context.state
+    state, extensions = context.state, context.ports[Extensions]
     if result.startswith(VM_ID_PREFIX):
         return vms.changed(context, result)
-    if result.startswith(recommendations.RESULT_PREFIXES):
-        return await recommendations.answer_to(context, result)
+    for repeated in extensions.results:
+        if result.startswith(repeated.prefixes):
+            return await repeated.response(context, result)
     if result in state.nodes:
         return node_view(state, find_node(context, result))
     if result.startswith(NODE_ID_PREFIX):
         raise DeletedSince(
             f"the request succeeded earlier, but node {result} has been removed since"
         )
-    for kind in RESOURCE_KINDS:
+    for kind in extensions.kinds.values():
         if result.startswith(f"{kind.name}-"):
             item: Struct = narrowed(context, principal, kind, item_after(context, kind, result))
             return item

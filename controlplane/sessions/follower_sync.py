@@ -12,8 +12,7 @@ import logging
 import math
 from collections.abc import Callable
 
-from controlplane.features.alerts.watch import AlertWatch
-from controlplane.ports.faults import FaultReport
+from controlplane.ports.faults import FaultExchange, FaultReport
 from controlplane.sessions.leader_link import PeerCall
 from controlplane.sessions.peer_messages import AgentList, Exchange, Exchanged
 from controlplane.telemetry.node_loads import NodeLoads
@@ -40,7 +39,7 @@ class Following:
         mine: Callable[[], tuple[ProgressFrame, ...]],
         call: PeerCall,
         loads: NodeLoads,
-        alert_watch: AlertWatch,
+        faults: FaultExchange,
         period_s: float = PERIOD_S,
     ) -> None:
         """``mine`` returns the progress of the operations that this replica runs itself."""
@@ -54,7 +53,7 @@ class Following:
         self._loads = loads
         # Those that the leader has.
         self._loads_sent: dict[str, float] = {}
-        self._alert_watch = alert_watch
+        self._faults = faults
         self._faults_sent: FaultReport | None = None
         self.agents = AgentList()
         self._led_at_s = -math.inf
@@ -76,7 +75,7 @@ class Following:
                 log.debug("cannot exchange messages with the leader at %s: %s", address, error)
 
     async def _exchange(self, address: str) -> None:
-        loads, faults = self._loads.mine, self._alert_watch.mine
+        loads, faults = self._loads.mine, self._faults.mine
         exchange = Exchange(
             replica=self._name,
             copied_seq=self._copied_seq(),

@@ -14,8 +14,8 @@ from collections.abc import Awaitable, Callable
 from datetime import date
 
 from controlplane.commands.preconditions import Conditional
-from controlplane.features.alerts.watch import AlertWatch
 from controlplane.images.contents import ImageContents
+from controlplane.ports.faults import FaultExchange
 from controlplane.sessions.leader_link import Here
 from controlplane.sessions.peer_cpu_use import answer_cpu_use
 from controlplane.sessions.peer_messages import (
@@ -92,7 +92,7 @@ class PeerAnswers:
         contents: ImageContents,
         redeem: Callable[[str, float], ConsolePass],
         loads: NodeLoads,
-        alert_watch: AlertWatch,
+        faults: FaultExchange,
         can_write: Callable[[], bool],
         cpu_week: CpuWeek,
         ledger_file: Callable[[date], Awaitable[bytes]],
@@ -113,7 +113,7 @@ class PeerAnswers:
         self._contents = contents
         self._redeem = redeem
         self._loads = loads
-        self._alert_watch = alert_watch
+        self._faults = faults
         self._cpu_week = cpu_week
         self._ledger_file = ledger_file
         self.copied = CopiedByPeers()
@@ -175,7 +175,7 @@ class PeerAnswers:
         if exchange.loads is not None:
             self._loads.take(exchange.loads)
         if exchange.faults is not None:
-            self._alert_watch.take(exchange.replica, exchange.faults)
+            self._faults.take(exchange.replica, exchange.faults)
         agents = self._agents()
         known = agents.name == exchange.agents_seen
         return Exchanged(

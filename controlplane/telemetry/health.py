@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Protocol
 
 from msgspec import Struct
 
 from controlplane.commands.identity.key_expiry import near_ends
-from controlplane.features.costs.budgets import BudgetUse
 from controlplane.state import ClusterState
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.overdue_backups import BackupWatch
@@ -147,6 +146,8 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
 }
 
 Rows = dict[tuple[str, ...], float]
+# Returns figures by their names in ``FIGURES``, at a given time.
+FigureSource = Callable[[datetime], dict[str, Rows]]
 
 
 class StoreHealth(Protocol):
@@ -174,7 +175,7 @@ class HealthSources(Struct, frozen=True, kw_only=True):
     """What is not in the records.
 
     ``has_leader`` returns whether this replica knows that one leads; ``store`` returns None before
-    the first check, and ``due_orders`` before the first forecast.
+    the first check. Each of ``features`` returns the figures that one feature knows.
     """
 
     clock: Clock
@@ -184,9 +185,7 @@ class HealthSources(Struct, frozen=True, kw_only=True):
     replicas: Callable[[], Iterable[Replica]]
     has_leader: Callable[[], bool]
     store: Callable[[], StoreHealth | None]
-    due_orders: Callable[[], Rows | None] = lambda: None
-    budgets: Callable[[], list[BudgetUse] | None] = list
-    undelivered: Callable[[datetime], Rows] = lambda _: {}
+    features: Sequence[FigureSource] = ()
 
 
 class HealthFigures:
@@ -224,10 +223,8 @@ class HealthFigures:
             (stored.record.name,): int(stored.record.old_runs_since is not None)
             for stored in self._state.all_of(Import)
         }
-        rows["novacron_undelivered_seconds"] = self._sources.undelivered(now)
-        rows |= _of_budgets(self._sources.budgets())
-        if (due := self._sources.due_orders()) is not None:
-            rows["novacron_order_due"] = due
+        for source in self._sources.features:
+            rows |= source(now)
         rows |= {name: {(): value} for name, value in self._of_cell()}
         # To free the memory of the last look takes some time of its own.
         await asyncio.sleep(0)
@@ -324,18 +321,6 @@ class HealthFigures:
             if position % NODES_AT_ONCE == 0:
                 await asyncio.sleep(0)
         return ends
-
-
-def _of_budgets(uses: list[BudgetUse] | None) -> dict[str, Rows]:
-    """Return the figures of budgets; none at all while their use is not known."""
-    if uses is None:
-        return {}
-    return {
-        "novacron_budget_used_percent": {(use.tenant_name,): use.used_percent for use in uses},
-        "novacron_budget_expected_percent": {
-            (use.tenant_name,): use.expected_percent for use in uses
-        },
-    }
 
 
 def _last_backup(cluster: Cluster) -> datetime:

@@ -1,9 +1,9 @@
 """Defines the calls by which replicas have a vault go to an import source.
 
-They are part of ``shared/messages/vault.py``. The vault waits some seconds for the source; then it refuses
-with ``unavailable``, and the same request waits on for the same answer. A source that cannot be
-reached is ``source_unreachable``. One that answers with a fault, refuses the vault's key or shows
-another host key is ``source_failed``: it is not dead.
+They are part of ``shared/messages/vault.py``. The vault waits some seconds for the source; then it
+refuses with ``unavailable``, and the same request waits on for the same answer. A source that
+cannot be reached is ``source_unreachable``. One that answers with a fault, refuses the vault's key
+or shows another host key is ``source_failed``: it is not dead.
 """
 
 from __future__ import annotations

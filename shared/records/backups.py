@@ -1,7 +1,7 @@
 """Defines the records of backups: vaults, targets, plans, and the index of what there is.
 
-The index can be built anew from a target alone (``AdoptTarget`` in ``shared/messages/vault.py``): a backup
-contains the record of its VM.
+The index can be built anew from a target alone (``AdoptTarget`` in ``shared/messages/vault.py``): a
+backup contains the record of its VM.
 """
 
 from __future__ import annotations

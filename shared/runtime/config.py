@@ -3,7 +3,8 @@ on top.
 
 A key that the Struct does not have is a fault. ``NOVACRON_<SECTION>__<KEY>`` overrides a key that
 the Struct has (``NOVACRON_API__LISTEN``); the value is read as TOML if possible, else as text. The
-factor of time limits has a variable of its own (``shared/runtime/timeouts.py``), which is checked here.
+factor of time limits has a variable of its own (``shared/runtime/timeouts.py``), which is checked
+here.
 """
 
 from __future__ import annotations

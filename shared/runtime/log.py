@@ -1,9 +1,9 @@
 """Writes structured logs: fields in systemd's journal, or JSON lines on stderr.
 
 In the journal every field is called ``NOVACRON_…``, so that ``journalctl NOVACRON_VM=vm-…`` finds
-all entries about one VM. Each line also has the fields that ``shared.runtime.tracing`` has bound. Secrets
-never reach a log call; control characters never reach a terminal, since JSON and journalctl escape
-them.
+all entries about one VM. Each line also has the fields that ``shared.runtime.tracing`` has bound.
+Secrets never reach a log call; control characters never reach a terminal, since JSON and journalctl
+escape them.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Ties log lines to the request that caused them: a trace, an operation, a VM.
 
 All that follows from one command of a user has one trace id, as in W3C Trace Context. It is bound
-where work changes hands: at a request, a saga, a message to an agent. From there on ``shared.runtime.log``
-adds the bound fields to each log line; tasks inherit them, threads get a copy.
+where work changes hands: at a request, a saga, a message to an agent. From there on
+``shared.runtime.log`` adds the bound fields to each log line; tasks inherit them, threads get a
+copy.
 """
 
 from __future__ import annotations

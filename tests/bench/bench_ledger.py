@@ -25,6 +25,8 @@ from controlplane.features.ledger.day_file import file_of, packed_room
 from controlplane.features.ledger.files import LedgerFolder, OwnFiles
 from controlplane.features.ledger.ledger import Ledger
 from controlplane.features.ledger.replay import Step, unknown_after
+from controlplane.ports.ledger import LedgerReader
+from controlplane.ports.registry import Ports
 from controlplane.services.context import Context, Permission, Principal, Scope
 from shared.records.ledger import (
     DAY_S,
@@ -143,7 +145,9 @@ def _context(files: LedgerFolder, head: LedgerHead, thread: ThreadOffload) -> Co
     # A closed month on the own disk needs neither peers nor the room of open days.
     unused = cast(Any, None)
     ledger = Ledger(world.state, files, world.history, unused, unused, world.clock, thread)
-    return replace(world.context, ledger=ledger)
+    context = replace(world.context, ports=Ports(world.context.ports))
+    context.ports[LedgerReader] = ledger
+    return context
 
 
 def _write_month(own_files: OwnFiles) -> LedgerHead:

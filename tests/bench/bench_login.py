@@ -23,6 +23,7 @@ from starlette.routing import Route
 
 from controlplane.api.app import build_app
 from controlplane.api.stream import EventStreams
+from controlplane.registry import ROUTES
 from controlplane.services.access_tokens import Claims, sign
 from controlplane.services.context import Permission, Principal, Scope
 from controlplane.services.identity.signing import PRIVATE_BYTES, new_signing_key
@@ -114,7 +115,7 @@ async def _during_attempts(world: World, token: str, directory: Path) -> list[Be
     context = replace(world.context, passwords=Passwords(hashing, SystemClock()))
     vm = f"/api/v1/vms/{sorted(world.state.vms)[VMS // 2]}"
     async with (
-        serving(build_app(context, world.metrics), directory) as port,
+        serving(build_app(context, world.metrics, ROUTES), directory) as port,
         load_client() as client,
         load_client() as guesser,
     ):

@@ -18,6 +18,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from controlplane.api.app import build_app
+from controlplane.registry import ROUTES
 from controlplane.sessions.peer_messages import FiguresRead, PeerAnswer, PeerRequest, ReadFigures
 from controlplane.sessions.peer_reads import PeerReads
 from controlplane.telemetry.metrics_history import MINUTES, PASS_S, QUARTERS, MetricsHistory, Ring
@@ -67,7 +68,7 @@ async def _measure(directory: Path) -> list[BenchResult]:
     reads = PeerReads(
         world.windows, histories["r1"], lambda: REPLICAS[1:], partial(_answer, histories)
     )
-    app = build_app(replace(world.context, figures=reads), world.metrics)
+    app = build_app(replace(world.context, figures=reads), world.metrics, ROUTES)
     async with AsyncExitStack() as stack:
         stack.enter_context(access_log(directory))
         port = await stack.enter_async_context(serving(app, directory))

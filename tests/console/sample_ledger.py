@@ -11,9 +11,10 @@ from typing import TypeVar
 import numpy as np
 from msgspec.structs import replace
 
+from controlplane.ports.ledger import LedgerReader
 from controlplane.telemetry.points import FIGURES, Points
 from controlplane.telemetry.vm_days import QUARTER_MIN, QUARTERS_A_DAY, day_rows
-from shared.messages.vm_day_rows import GatheredRows
+from shared.messages.vm_day_rows import GatheredRows, GatherRows
 from shared.model import DEFAULT_TENANT, Node
 from shared.records.identity import Tenant
 from shared.records.ledger import ONE_DAY, Day, Holding, NodeRoom, PoolRoom, Room, seconds_of
@@ -73,7 +74,8 @@ def _add_ledger(world: World, days: int) -> GivenLedger:
         held = holdings if days_ago < DAYS_WITH_VMS else ()
         made.append(whole_day(now.date() - days_ago * ONE_DAY, *held, room=_room(nodes, fullness)))
     ledger = _RunningLedger(world, made)
-    world.context = replace(world.context, ledger=ledger, vm_days=partial(_rows, world))
+    world.context.ports[LedgerReader] = ledger
+    world.context.ports[GatherRows] = partial(_rows, world)
     shop = Tenant(id=SHOP, name="shop", created_at=now, updated_at=now, budget="500")
     for record in (shop, _price_list(world, now.date() - DAYS_WITH_VMS * ONE_DAY)):
         world.state.put(record, world.state.revision)

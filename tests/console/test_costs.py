@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
+from controlplane.ports.ledger import LedgerReader
 from shared.records.identity import Role
 from shared.records.ledger import ONE_DAY, Gap
 from shared.records.price_lists import PriceList, month_of
@@ -22,7 +23,7 @@ from tests.console.test_create import open_form
 
 def end_of_last_month(served: ServedWorld) -> date:
     """Return a day of the last whole month that the ledger has."""
-    today: date = served.world.context.ledger.days[-2].day
+    today: date = served.world.context.ports[LedgerReader].days[-2].day
     return today.replace(day=1) - ONE_DAY
 
 

@@ -6,7 +6,7 @@ import re
 
 from controlplane.commands.operations import GOALS
 from controlplane.commands.resources.images import COPY, RECEIVE
-from controlplane.sagas.workflows import SAGAS
+from controlplane.registry import SAGAS
 from tests.source_tree import text
 
 

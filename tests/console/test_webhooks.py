@@ -9,13 +9,12 @@ from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import pytest
-from msgspec.structs import replace
 from playwright.sync_api import Locator, Page, expect
 
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.features.alerts.webhook import secret_text
 from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
-from controlplane.features.webhooks.port import Hosts, NotTaken, NoWebhooks
+from controlplane.features.webhooks.port import Hosts, NotTaken, NoWebhooks, WebhookWire
 from controlplane.features.webhooks.secrets import secret_of
 from shared.model import DEFAULT_TENANT
 from shared.records.event_sinks import EventSink
@@ -50,7 +49,7 @@ def hooked(certificate: Path) -> Iterator[ServedWorld]:
     def furnish(world: World) -> None:
         fill(world, vms=10, nodes=4)
         add_webhooks(world)
-        world.context = replace(world.context, webhooks=OneAway())
+        world.context.ports[WebhookWire] = OneAway()
 
     with furnished(certificate, furnish) as served:
         yield served

@@ -32,6 +32,7 @@ from schemathesis.specs.openapi.checks import (
 )
 
 from controlplane.api.openapi import build_document
+from controlplane.registry import ROUTES
 from shared.runtime.codec import to_json
 from shared.version import VERSION
 from tests.integration.replica_api import new_vm
@@ -60,7 +61,7 @@ BOUNDED = settings(
     phases=(Phase.explicit, Phase.generate),
     suppress_health_check=list(HealthCheck),
 )
-DOCUMENT: dict[str, Any] = msgspec.json.decode(to_json(build_document(VERSION)))
+DOCUMENT: dict[str, Any] = msgspec.json.decode(to_json(build_document(VERSION, ROUTES)))
 SETTINGS = "/api/v1/cluster/settings"
 EXISTING = {"path.vm": "existing", "path.node": "n1", "path.image": "existing"}
 

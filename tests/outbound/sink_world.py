@@ -20,6 +20,7 @@ from controlplane.features.webhooks.reconcilers.sender import Outside, Sender
 from controlplane.features.webhooks.sink_secret import with_sink_password
 from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.reconcilers.term_parts import TermParts
+from controlplane.registry import default_ports
 from controlplane.store.history import History
 from controlplane.store.history_reader import HistoryReader, NoPeers
 from shared.errors import LeadershipLost
@@ -93,7 +94,9 @@ class SinkWorld(CoreWorld):
             cell=cell,
             console=str,
         )
-        return sender_for(TermParts(applier, self.state, nothing, *parts), outside, self.sink)
+        return sender_for(
+            TermParts(applier, self.state, nothing, *parts, default_ports()), outside, self.sink
+        )
 
     @asynccontextmanager
     async def leader(self, lease: Lease | None = None, cell: str = CELL) -> AsyncIterator[Sender]:

@@ -21,7 +21,7 @@ from controlplane.features.alerts.rules import (
 
 HEAD = """\
 ---
-# Generated from controlplane/features/alerts/rules.py by `.cache/venv/bin/python -m tests.reference`.
+# Generated from the alert rules by `.cache/venv/bin/python -m tests.reference`.
 """
 LEADER = "novacron_is_leader"
 # The replicas whose figures of records count.

@@ -13,10 +13,10 @@ from functools import cache
 import msgspec
 from msgspec import Struct, inspect
 
-from controlplane.api.routes import ROUTES
 from controlplane.api.stream import Place
 from controlplane.features.rebalance.schemas import RebalancePlanView, RebalanceView
 from controlplane.features.selftest.schemas import SelftestPlanView
+from controlplane.registry import ROUTES
 from controlplane.services.schemas.views import PlanView
 from shared.model import Problem
 

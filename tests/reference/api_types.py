@@ -10,6 +10,7 @@ from typing import Any
 
 from controlplane.api.openapi import build_document
 from controlplane.api.schema import components
+from controlplane.registry import ROUTES
 from controlplane.services.schemas.views import ProgressFrameView
 
 Schema = dict[str, Any]
@@ -34,7 +35,7 @@ PRIMITIVES = {
 
 def render() -> str:
     """Return the whole file."""
-    document = build_document("")
+    document = build_document("", ROUTES)
     # OpenAPI does not describe what is in the event stream.
     streamed = components([ProgressFrameView], "{name}")
     schemas: dict[str, Schema] = {**streamed, **document["components"]["schemas"]}

@@ -23,8 +23,8 @@ import agent.__main__
 import controlplane.__main__
 import vault.__main__
 from controlplane.api.route import BASE, Route
-from controlplane.api.routes import ROUTES
 from controlplane.cli.main import novacron
+from controlplane.registry import ROUTES
 from shared.runtime import daemon
 from tests.reference.cli import find_command
 from tests.source_tree import ROOT

@@ -22,6 +22,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from controlplane.api.openapi import build_document
 from controlplane.cli.main import novacron
+from controlplane.registry import ROUTES
 from shared.errors import NovacronError
 from shared.runtime.logger_names import EARLIER_LOGGERS
 from shared.version import VERSION
@@ -50,7 +51,7 @@ def _import_all(package: str) -> None:
 
 
 def _api() -> Iterator[str]:
-    document = build_document("")
+    document = build_document("", ROUTES)
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
             name = f"api {method.upper()} {path}"

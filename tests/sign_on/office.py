@@ -5,7 +5,6 @@ from __future__ import annotations
 from datetime import timedelta
 
 import httpx2
-from msgspec.structs import replace
 
 from controlplane.features.sign_on.providers import Providers
 from shared.records.identity import User
@@ -23,7 +22,7 @@ class Office(World):
         super().__init__()
         if wire is not None:
             providers = Providers(wire, self.clock, self.context.encryptor)
-            self.context = replace(self.context, providers=providers)
+            self.context.ports[Providers] = providers
         self._app = None
 
     async def begin(self, body, *groups):

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.vm.migrations import MIGRATE
-from controlplane.sagas.workflows import SAGAS
+from controlplane.registry import SAGAS
 from shared.model import Operation
 from tests.sim.replay import Committed, Replay, SimEvent
 from tests.sim.workload import Workload

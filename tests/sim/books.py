@@ -10,6 +10,7 @@ from datetime import date, timedelta
 from msgspec.structs import replace
 
 from controlplane.features.ledger.times import LedgerTimes
+from controlplane.ports.ledger import LedgerReader
 from shared.errors import NovacronError
 from shared.records.ledger import Day, seconds_of
 from tests.sim.cluster import ClusterSettings, SimCluster
@@ -58,7 +59,10 @@ class DiskTrouble:
 
 async def days_at(cluster: SimCluster, name: str) -> list[Day]:
     """Return all days as a replica tells them. Raises NovacronError."""
-    process, ledger = cluster.replicas[name].process, cluster.control_plane(name).context().ledger
+    process, ledger = (
+        cluster.replicas[name].process,
+        cluster.control_plane(name).context().ports[LedgerReader],
+    )
     assert process is not None, "it has a control plane"
     return await process.spawn(ledger.read(date.min, date.max, list), "report")
 

@@ -26,7 +26,7 @@ from controlplane.features.ledger.times import LedgerTimes
 from controlplane.features.ovn.simulated import OvnTimes, SimulatedOvn
 from controlplane.features.sign_on.port import NoWire, Wire
 from controlplane.features.webhooks.port import NoWebhooks, WebhookWire
-from controlplane.leader import Bootstrap
+from controlplane.replica_ports import Bootstrap
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.sessions import follower_sync
 from controlplane.sessions.agent_sessions import AgentSessionSettings

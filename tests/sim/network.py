@@ -1,9 +1,9 @@
 """The network between hosts: seeded delays, cuts, stalls and broken streams.
 
-A ``Stream`` is ``shared.transport.channel.Channel`` with the semantics of a gRPC stream over TCP: messages
-arrive in order, or the stream breaks and both ends get an error. No message is reordered or lost
-inside a stream; messages held back by a cut arrive when it heals, unless keep-alive broke the
-stream before. Messages cross as bytes, so that codecs are exercised. Order holds per stream.
+A ``Stream`` is ``shared.transport.channel.Channel`` with the semantics of a gRPC stream over TCP:
+messages arrive in order, or the stream breaks and both ends get an error. No message is reordered
+or lost inside a stream; messages held back by a cut arrive when it heals, unless keep-alive broke
+the stream before. Messages cross as bytes, so that codecs are exercised. Order holds per stream.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from tests.sim.process import Process, current, later
 from tests.sim.trace import Trace
 from tests.sim.virtual_loop import true_time_s
 
-# As agent/session/grpc.py waits for a connection, and as shared/transport/grpc_channel.py's keep-alive finds
-# a dead peer: 20 s of silence, then 5 s for the answer.
+# As agent/session/grpc.py waits for a connection, and as shared/transport/grpc_channel.py's
+# keep-alive finds a dead peer: 20 s of silence, then 5 s for the answer.
 CONNECT_TIMEOUT_S = 5.0
 KEEPALIVE_S = 25.0
 # gRPC's window is 64 KiB: so many small messages may be unread before a sender waits.

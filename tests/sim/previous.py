@@ -25,7 +25,7 @@ from typing import Any
 from msgspec import Struct
 
 from tests.previous_release import ARCHIVE, VERSION
-from tests.sim.previous_names import CLASSES, FIELDS, METHODS, MODULES
+from tests.sim.previous_names import CLASSES, FIELDS, METHODS
 from tests.source_tree import ROOT, files, module_name
 from tests.source_tree import text as text_of
 
@@ -36,15 +36,14 @@ PACKAGES = ("agent", "controlplane", "shared")
 SHARED_BY_DECREE = frozenset({"shared.errors", "controlplane.store.etcd_pb2"})
 # A package whose modules are looked for at run time: each release has to find its own.
 SEARCHED = "controlplane.commands"
-_MODULES_TODAY = {previous: today for today, previous in MODULES.items()}
 _OTHER_FIELDS = FIELDS | {previous: today for today, previous in FIELDS.items()}
-_CLASSES_TODAY = {(module, previous): today for (module, today), previous in CLASSES.items()}
+_CLASSES_TODAY = {previous: today for today, previous in CLASSES.items()}
 
 
 def load(name: str) -> ModuleType:
-    """Return a module, named as it is today, as the previous release's own code has it."""
+    """Return a module of the previous release, by the name that it has there."""
     _install()
-    return importlib.import_module(_its_name(MODULES.get(name, name)))
+    return importlib.import_module(_its_name(name))
 
 
 def to_previous(value: Any) -> Any:
@@ -81,19 +80,54 @@ def _its_name(name: str) -> str:
     return name if name in _shared() else PREFIX + name
 
 
+@cache
 def _its_class(kind: type) -> Any:
     """Return the previous release's class that is ``kind`` in the present one."""
-    module, name = kind.__module__, kind.__name__
-    if module.startswith(PREFIX):
+    if kind.__module__.startswith(PREFIX) or kind.__module__ in _shared():
         return kind
-    return _class(_its_name(MODULES.get(module, module)), CLASSES.get((module, name), name))
+    names = {kind.__name__, CLASSES.get(kind.__name__, kind.__name__)}
+    return _most_similar(kind, names, {_its_name(name): text for name, text in _texts().items()})
 
 
+@cache
 def _our_class(kind: type) -> Any:
     """Return the present release's class that is ``kind`` in the previous one."""
-    module, name = kind.__module__.removeprefix(PREFIX), kind.__name__
-    module = _MODULES_TODAY.get(module, module)
-    return _class(module, _CLASSES_TODAY.get((module, name), name))
+    if not kind.__module__.startswith(PREFIX):
+        return kind
+    names = {kind.__name__, _CLASSES_TODAY.get(kind.__name__, kind.__name__)}
+    return _most_similar(kind, names, _present_texts())
+
+
+def _most_similar(kind: type, names: set[str], texts: dict[str, str]) -> Any:
+    """Return the class with one of ``names`` whose fields are closest to those of ``kind``.
+
+    Classes move between modules from one release to the next, and a name may occur more than once.
+    """
+    _install()
+    candidates = [
+        getattr(importlib.import_module(module), name)
+        for module, text in texts.items()
+        for name in sorted(names)
+        if f"\nclass {name}(" in text and ".cli." not in module
+    ]
+    assert candidates, f"the other release has no {kind.__name__}: see previous_names.py"
+    home = kind.__module__.rpartition(".")[2]
+    return min(
+        candidates,
+        key=lambda other: (
+            len(_members(other) ^ _members(kind)),
+            not other.__module__.endswith(f".{home}"),
+        ),
+    )
+
+
+def _members(kind: Any) -> set[str]:
+    return set(getattr(kind, "__struct_fields__", None) or getattr(kind, "__members__", ()))
+
+
+@cache
+def _present_texts() -> dict[str, str]:
+    return {module_name(file): text_of(file) for file in files(*PACKAGES)}
 
 
 async def _awaited(result: Any) -> Any:
@@ -131,26 +165,6 @@ def _is_known(value: Any, other: Any) -> bool:
         return True
     kind = other(type(value))
     return any(each.value == value.value for each in kind)
-
-
-@cache
-def _class(module: str, name: str) -> Any:
-    """Return a class of either release; it may have moved to another module between them."""
-    _install()
-    is_there = importlib.util.find_spec(module) is not None
-    found = getattr(importlib.import_module(module), name, None) if is_there else None
-    return found if found is not None else _class(_home(module, name), name)
-
-
-def _home(module: str, name: str) -> str:
-    """Return the one module beside ``module`` that defines a class, in the same release."""
-    definition = f"\nclass {name}("
-    if module.startswith(PREFIX):
-        homes = [PREFIX + each for each, text in _texts().items() if definition in text]
-    else:
-        homes = [module_name(file) for file in files(*PACKAGES) if definition in text_of(file)]
-    (home,) = (each for each in homes if each.split(".")[:-1] == module.split(".")[:-1])
-    return home
 
 
 class _Loader(importlib.abc.Loader):

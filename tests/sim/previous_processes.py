@@ -105,19 +105,19 @@ def make_replica(
 
 def replica_kinds() -> dict[str, Any]:
     """Return what such a replica takes the messages of each method for."""
-    protocol = load("shared.messages.protocol")
+    protocol = load("shared.protocol")
     return {
         SESSION_METHOD: protocol.AgentMessage,
         TELEMETRY_METHOD: protocol.TelemetryMessage,
-        IMAGE_METHOD: load("shared.records.images").ImageRequest,
-        CONSOLE_METHOD: load("shared.messages.consoles").FromGuest,
+        IMAGE_METHOD: load("shared.images").ImageRequest,
+        CONSOLE_METHOD: load("shared.consoles").FromGuest,
         PEER_METHOD: load("controlplane.sessions.peer_messages").PeerRequest,
     }
 
 
 def serve_as(control_plane: Any, cell: str) -> Serve:
     """Return what its controlplane/sessions/grpc_server.py does with what a peer has opened."""
-    tls, protocol = load("shared.transport.tls"), load("shared.messages.protocol")
+    tls, protocol = load("shared.tls"), load("shared.protocol")
     greeting_timeout_s = load("controlplane.sessions.agent_sessions").GREETING_TIMEOUT_S
 
     async def serve(method: str, stream: Stream, host: str) -> None:
@@ -157,13 +157,13 @@ def make_agent(
 ) -> Any:
     """Return its ``Agent``, which gets the ports of a present one."""
     app = load("agent.app")
-    answers = load("shared.messages.protocol").LeaderMessage
+    answers = load("shared.protocol").LeaderMessage
 
     async def dial(address: str) -> Stream:
         return await cluster.network.dial(address, SESSION_METHOD, answers)
 
     async def dial_image(address: str, request: Any) -> Stream:
-        pieces = load("shared.records.images").ImageAnswer
+        pieces = load("shared.images").ImageAnswer
         stream = await cluster.network.dial(address, IMAGE_METHOD, pieces)
         await stream.send(request)
         return stream
@@ -178,7 +178,7 @@ def make_agent(
     assert ports.guests is not None
 
     async def dial_console(address: str) -> Stream:
-        typed = load("shared.messages.consoles").ConsoleData
+        typed = load("shared.consoles").ConsoleData
         return await cluster.network.dial(address, CONSOLE_METHOD, typed)
 
     guests = app.GuestPorts(

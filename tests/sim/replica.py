@@ -14,6 +14,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from controlplane.app import ControlPlane
 from controlplane.cluster_backup.file import BackupFile
+from controlplane.features.alerts.port import Receivers
+from controlplane.features.ledger.files import LedgerStorage
+from controlplane.features.ledger.times import LedgerTimes
+from controlplane.features.ovn.port import Databases
+from controlplane.features.sign_on.port import Wire
+from controlplane.features.webhooks.port import WebhookWire
+from controlplane.ports.registry import Ports
 from controlplane.replica_images import ReplicaImagePorts
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.authentication import Authenticator, authenticator_of
@@ -153,6 +160,16 @@ class SimReplica:
         cluster.network.listen(process, self.address, serve, replica_kinds())
         return control_plane, store
 
+    def _adapters(self, process: Process) -> Ports:
+        cluster, ports = self._cluster, Ports()
+        ports[Receivers] = cluster.receivers
+        ports[WebhookWire] = cluster.webhooks
+        ports[Databases] = self.ovn
+        ports[Wire] = cluster.providers
+        ports[LedgerStorage] = LedgerStorage(self.ledger_files, process.offload)
+        ports[LedgerTimes] = cluster.settings.ledger
+        return ports
+
     def _make_present(self, process: Process, rng: random.Random) -> tuple[Any, Any]:
         cluster = self._cluster
         links = [EtcdLink(cluster.network, process, each) for each in cluster.etcd.members]
@@ -176,13 +193,8 @@ class SimReplica:
             images=ReplicaImagePorts(self.images, process.offload, cluster.web.fetch),
             encryptor=PlainEncryptor(),
             power=PowerOfProcess(cluster, process),
-            receivers=cluster.receivers,
-            webhooks=cluster.webhooks,
             vaults=VaultsOfProcess(cluster.network, process, cluster.vaults),
-            ovn=self.ovn,
-            providers=cluster.providers,
-            ledger_files=self.ledger_files,
-            ledger_work=process.offload,
+            adapters=self._adapters(process),
         )
         process.at_death(self.ovn.kill)
         settings = ReplicaSettings(
@@ -195,7 +207,6 @@ class SimReplica:
             sessions=cluster.settings.sessions,
             exchange_period_s=cluster.settings.exchange_period_s,
             comparison_period_s=cluster.settings.comparison_period_s,
-            ledger=cluster.settings.ledger,
         )
         control_plane = self.control_plane = ControlPlane(settings, ports)
         self.authenticator = authenticator_of(control_plane.context())

@@ -42,8 +42,8 @@ from controlplane.features.selftest.services.selftests import start_selftest
 from controlplane.features.standbys.commands.starts import STANDBY_START
 from controlplane.features.standbys.services.standbys import NewStandby, create_standby
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
+from controlplane.registry import SAGAS
 from controlplane.sagas.context import Act, Done, Outcome, Step, StepContext, StepFailed
-from controlplane.sagas.workflows import SAGAS
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.drains import drain_node
 from controlplane.services.node.fencing import fence_node

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from controlplane.features.imports.commands.status import BACK, COPY, START
+from controlplane.registry import SAGAS
 from controlplane.sagas.context import Step
-from controlplane.sagas.workflows import SAGAS
 from shared.journals.selftests import SELFTEST
 from shared.model import OperationState
 from tests.sim.saga_world import (

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Command
 from controlplane.features.sign_on.schemas import LogOutToken, NewLogin, NewSignOn, SignOnView
-from controlplane.features.sign_on.services.logins import open_session
 from controlplane.features.sign_on.services.people import (
     add_login,
     begin_sign_on,
@@ -20,6 +19,7 @@ from controlplane.features.sign_on.services.people import (
 )
 from controlplane.services.authentication import Authenticator, Shown
 from controlplane.services.context import Context, Permission, Principal, Scope
+from controlplane.services.identity.login_methods import open_session
 from controlplane.services.identity.logins import (
     create_login_link,
     create_terminal_code,

@@ -11,9 +11,10 @@ from controlplane.commands.holdings import held_by
 from controlplane.commands.resources.flavors import CreateFlavor
 from controlplane.commands.resources.volumes import CreateVolume
 from controlplane.commands.vm.vms import CreateVm
+from controlplane.ports.ledger import LedgerReader
 from controlplane.telemetry.points import FIGURES, PEAKS, Points
 from controlplane.telemetry.vm_days import DAYS, QUARTER_MIN, QUARTERS_A_DAY, day_rows
-from shared.messages.vm_day_rows import GatheredRows
+from shared.messages.vm_day_rows import GatheredRows, GatherRows
 from shared.model import BootSpec, DiskSpec, Power, Vm, VmSpec
 from shared.records.flavors import Flavor
 from shared.records.ledger import ONE_DAY, days_from, seconds_of
@@ -43,7 +44,8 @@ class Advised:
         self.rows: dict[str, list[bytes]] = {}
         self.unanswered: tuple[str, ...] = ()
         self.node = world.join("n1", cpus=32, memory_mib=262_144)
-        world.context = replace(world.context, ledger=self.ledger, vm_days=self._gather)
+        world.context.ports[LedgerReader] = self.ledger
+        world.context.ports[GatherRows] = self._gather
 
     async def _gather(self, vm_ids):
         return GatheredRows(rows=self.rows, unanswered=self.unanswered)

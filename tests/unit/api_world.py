@@ -30,6 +30,7 @@ from controlplane.images.settings import ImageSettings
 from controlplane.images.sources import ImageSources
 from controlplane.issuer import Issuer, Trust
 from controlplane.pki import make_authority, new_key
+from controlplane.registry import ROUTES, default_ports
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.services.console_tickets import ConsoleTickets
 from controlplane.services.context import Consoles, Context, Leadership
@@ -216,12 +217,15 @@ class World:
             key_uses=KeyUses(),
             refusals=Refusals(),
             snapshots=Snapshots(self.state, SchedulerSettings()),
-            providers=Providers(self.provider, self.clock, KeyRing([bytes(KEY_BYTES)])),
+            ports=default_ports(),
             vaults=self.vaults,
+        )
+        self.context.ports[Providers] = Providers(
+            self.provider, self.clock, KeyRing([bytes(KEY_BYTES)])
         )
 
     def app(self) -> Starlette:
-        return build_app(self.context, self.metrics)
+        return build_app(self.context, self.metrics, ROUTES)
 
     def client(self, *, token: str | None = "") -> httpx2.AsyncClient:
         """Return a client that authenticates as the admin, with a token, or not at all (None)."""

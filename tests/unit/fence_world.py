@@ -18,11 +18,11 @@ from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.fencing.ports import Fencing
 from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.power.device_groups import Action, Answer, DeviceGroups
+from controlplane.registry import SAGAS
 from controlplane.sagas.context import SagaDependencies
 from controlplane.sagas.engine import SagaEngine
 from controlplane.sagas.fence import FENCING
 from controlplane.sagas.fence_facts import SilentNodes
-from controlplane.sagas.workflows import SAGAS
 from controlplane.store.applier import take_writes
 from controlplane.store.port import MemberStatus
 from shared.errors import LeadershipLost, NodeUnreachable, NovacronError

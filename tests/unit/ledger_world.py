@@ -13,6 +13,7 @@ from controlplane.features.ledger.reconcilers import CloseDays, OpenLedger
 from controlplane.features.ledger.retention import KeepLedger
 from controlplane.features.ledger.times import LedgerTimes
 from controlplane.reconcilers.term_parts import TermParts
+from controlplane.registry import default_ports
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.store.history import History
 from shared.derived.states import VmAction
@@ -111,7 +112,18 @@ class LedgerWorld(CoreWorld):
 
     async def lead(self, replica):
         """Run one pass of a leader's loops."""
-        term = TermParts(self, self.state, None, self.clock, self.ids, inline, random, None, None)
+        term = TermParts(
+            self,
+            self.state,
+            None,
+            self.clock,
+            self.ids,
+            inline,
+            random,
+            None,
+            None,
+            default_ports(),
+        )
         opening = OpenLedger(term)
         await opening.reconcile()
         await CloseDays(term, replica.ledger, opening, LedgerTimes(), self.latest).reconcile()

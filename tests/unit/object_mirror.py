@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from starlette.applications import Starlette
 
 from controlplane.api.app import build_app
+from controlplane.registry import ROUTES
 from controlplane.state import ClusterState, Versioned
 from shared.model import Record
 from tests.unit.api_world import World
@@ -37,7 +38,7 @@ class FollowingReplica:
             self._take(kind, record_id, self._ahead.get(kind, record_id))
         self._ahead.observe(self._note)
         self.catch_up()
-        self.app = build_app(replace(world.context, state=self.state), world.metrics)
+        self.app = build_app(replace(world.context, state=self.state), world.metrics, ROUTES)
 
     def catch_up(self) -> None:
         """Apply all commits since the last call at once, as the watch does under load."""

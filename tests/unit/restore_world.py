@@ -23,9 +23,9 @@ from controlplane.features.backups.sagas.restore import RESTORING
 from controlplane.features.backups.sagas.verify import VERIFYING
 from controlplane.features.backups.simulated import SimulatedVaults
 from controlplane.ports.vaults import CALL_LIMIT_S
+from controlplane.registry import SAGAS
 from controlplane.sagas.context import SagaDependencies
 from controlplane.sagas.engine import SagaEngine
-from controlplane.sagas.workflows import SAGAS
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
 from shared.derived.problems import problem

@@ -38,6 +38,7 @@ from controlplane.features.standbys.commands.standbys import CreateStandby
 from controlplane.features.webhooks.commands.sinks import CreateSink
 from controlplane.features.webhooks.commands.webhooks import CreateWebhook
 from controlplane.features.webhooks.secrets import WebhookSecret, with_secret
+from controlplane.registry import ROUTES
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.services.context import ConsoleLine
 from controlplane.services.dry_run import dry_run
@@ -141,7 +142,7 @@ class Cluster:
         before = self.world.context
         consoles = replace(before.consoles, open=self._no_console)
         context = replace(before, execute=self._decide, consoles=consoles)
-        self.app = build_app(context, self.world.metrics)
+        self.app = build_app(context, self.world.metrics, ROUTES)
         # What only the other tenant's members may ever read.
         self.secrets = re.compile("|".join(["blue", *map(re.escape, self.ids["blue"].values())]))
 

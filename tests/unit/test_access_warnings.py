@@ -12,6 +12,7 @@ from controlplane.commands.identity.accounts import CreateAccount
 from controlplane.commands.identity.key_expiry import ANNOUNCED_MAX, AnnounceKeyEnds
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.upgrade import STORAGE_LEVEL
+from controlplane.features.sign_on.providers import Providers
 from controlplane.features.sign_on.reconcilers import CheckProviders
 from controlplane.reconcilers.identity.key_expiry import WatchKeyEnds
 from controlplane.store.applier import Applier
@@ -259,7 +260,7 @@ async def test_the_figure_of_the_alert_names_each_key_near_its_end(team: Team) -
 
 async def test_who_sees_the_cell_is_told_why_a_provider_does_not_work(team: Team) -> None:
     team.put(PROVIDER)
-    check = CheckProviders(team.state, team.context.providers)
+    check = CheckProviders(team.state, team.context.ports[Providers])
     assert await team.found("watcher", "provider") == []
     team.provider.away = "its certificate has expired"
     await check.reconcile()

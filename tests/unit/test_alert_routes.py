@@ -10,10 +10,12 @@ from typing import Any, cast
 from msgspec.structs import replace
 
 from controlplane.encryption import KEY_BYTES, KeyRing
+from controlplane.features.alerts.port import Receivers
 from controlplane.features.alerts.receivers import ConfiguredReceivers
 from controlplane.features.alerts.route_secret import key_of
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.reconcilers.identity.resealing import ResealSecrets
+from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from shared.records.alerts import ROUTES_MAX, AlertRoute
 from tests.source_tree import ROOT
@@ -29,7 +31,7 @@ def world_with(*hosts: str) -> World:
     world = World()
     settings = AlertSettings(hosts=hosts, allow_http=True)
     receivers = ConfiguredReceivers(settings, world.context.encryptor, world.clock)
-    world.context = replace(world.context, receivers=receivers)
+    world.context.ports[Receivers] = receivers
     return world
 
 
@@ -125,7 +127,8 @@ async def test_secrets_are_encrypted_again_under_a_new_key() -> None:
         created = (await client.post(ROUTES, json=body)).json()
     old, new = bytes(KEY_BYTES), b"n" * KEY_BYTES
     await ResealSecrets(
-        term_parts(applier=cast(Applier, world), state=world.state, encryptor=KeyRing([new, old]))
+        term_parts(applier=cast(Applier, world), state=world.state, encryptor=KeyRing([new, old])),
+        SECRETS,
     ).reconcile()
     route = world.state.find(AlertRoute, created["id"])
     assert route is not None

@@ -10,9 +10,10 @@ from controlplane.features.forecast.schemas import ForecastQuery
 from controlplane.features.forecast.services import forecasts
 from controlplane.features.recommendations.schemas import RecommendationQuery
 from controlplane.features.recommendations.services.recommendations import list_recommendations
+from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Permission, Principal, Scope
 from controlplane.telemetry.vm_days import day_rows
-from shared.messages.vm_day_rows import GatheredRows
+from shared.messages.vm_day_rows import GatheredRows, GatherRows
 from shared.model import Power
 from tests.unit.advised_world import quarters
 from tests.unit.api_world import World
@@ -29,10 +30,11 @@ async def world():
     return world
 
 
-def context_of(world, **parts):
+def context_of(world):
     """Return what a replica that does not lead answers from."""
-    given = {"state": world.state, "clock": world.clock, "ledger": world.b.ledger}
-    return replace(World().context, **given, **parts)
+    context = replace(World().context, state=world.state, clock=world.clock)
+    context.ports[LedgerReader] = world.b.ledger
+    return context
 
 
 async def end_day(world, number):
@@ -90,7 +92,8 @@ async def test_thirty_whole_days_prove_what_is_off_unattached_or_too_large(world
         return GatheredRows(rows={large: [day_rows(used, 4)]})
 
     async def listed():
-        context = context_of(world, vm_days=vm_days)
+        context = context_of(world)
+        context.ports[GatherRows] = vm_days
         page = await list_recommendations(context, ADMIN, RecommendationQuery())
         return {each.object_name for each in page.items}, len(page.notes)
 

@@ -13,6 +13,7 @@ from controlplane.cli.core.errors import Exit
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.alerts.evaluator import Judge
 from controlplane.features.forecast.reconcilers import DueOrders
+from controlplane.ports.ledger import LedgerReader
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from controlplane.telemetry.points import FIGURES, PEAKS, Points
 from shared.errors import Unavailable
@@ -42,7 +43,7 @@ class Cell(World):
             whole_day(TODAY - ago * ONE_DAY, room=self.room(memory_gib(ago)))
             for ago in range(days, -1, -1)
         )
-        self.context = replace(self.context, ledger=self.ledger)
+        self.context.ports[LedgerReader] = self.ledger
         self.orders = DueOrders(lambda: self.context)
 
     def room(self, memory_gib: int, size_gib: int = 500) -> Room:
@@ -82,7 +83,7 @@ class Cell(World):
             replicas=tuple,
             has_leader=lambda: True,
             store=lambda: None,
-            due_orders=lambda: self.orders.rows,
+            features=(self.orders.figures,),
         )
         health, judge = HealthFigures(self.state, sources), Judge()
         await self.orders.reconcile()

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from controlplane.api.openapi import build_document
 from controlplane.api.route import Route
-from controlplane.api.routes import ROUTES
 from controlplane.features.alerts.commands.alerts import FireAlerts
+from controlplane.registry import ROUTES
 from controlplane.services.schemas.requests import NoBody, NoQuery
 from shared.model import Vm
 from shared.parts.attachments import DiskState, VmSnapshot
@@ -29,7 +29,7 @@ from tests.unit.tenant_world import ALERT
 PUBLIC_KEY = (
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA ada@home"
 )
-DOCUMENT: dict[str, Any] = msgspec.json.decode(to_json(build_document("0.1.0")))
+DOCUMENT: dict[str, Any] = msgspec.json.decode(to_json(build_document("0.1.0", ROUTES)))
 
 
 def refs(value: Any) -> set[str]:

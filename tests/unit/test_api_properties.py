@@ -10,7 +10,7 @@ import msgspec
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from controlplane.api.routes import ROUTES
+from controlplane.registry import ROUTES
 from tests.unit.api_world import World, new_vm
 
 # Each is a cell of its own: 30 ms.

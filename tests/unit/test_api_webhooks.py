@@ -17,9 +17,10 @@ from controlplane.features.alerts.webhook import secret_text
 from controlplane.features.webhooks.checks import seconds_behind
 from controlplane.features.webhooks.commands.deliveries import NoteOutcomes, NotePositions
 from controlplane.features.webhooks.commands.webhooks import REPLAYS_MAX
-from controlplane.features.webhooks.port import Hosts, NotTaken
+from controlplane.features.webhooks.port import Hosts, NotTaken, WebhookWire
 from controlplane.features.webhooks.secrets import secret_of
 from controlplane.reconcilers.identity.resealing import ResealSecrets
+from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from controlplane.tokens import Token
 from shared.errors import Unavailable
@@ -91,7 +92,7 @@ class Cell(World):
         super().__init__(StillClock())
         self.limit_requests()
         self.wire = Wire()
-        self.context = replace(self.context, webhooks=self.wire)
+        self.context.ports[WebhookWire] = self.wire
         self.red_id, self.blue_id = (
             self.apply(
                 CreateTenant(tenant=Tenant(id="", name=it, created_at=BORN, updated_at=BORN), by=BY)
@@ -386,5 +387,5 @@ async def test_secret_is_encrypted_again_with_a_new_key() -> None:
     await cell.create()
     both = KeyRing([new, bytes(KEY_BYTES)])
     term = term_parts(state=cell.state, applier=cast(Applier, cell), encryptor=both)
-    await ResealSecrets(term).reconcile()
+    await ResealSecrets(term, SECRETS).reconcile()
     assert secret_of(KeyRing([new]), cell.stored()).url == URL

@@ -18,10 +18,10 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.api.route import BASE, Route
-from controlplane.api.routes import ROUTES
 from controlplane.commands.identity.accounts import DeleteAccount
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.vm.vms import CreateVm
+from controlplane.registry import ROUTES
 from controlplane.services.schemas.requests import PageQuery
 from shared.derived.problems import problem
 from shared.errors import FieldError

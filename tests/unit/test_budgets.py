@@ -8,9 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.features.alerts.reconcilers.alerts import MISSING_MAX_S
-from controlplane.features.costs.budget_watch import KEPT_S, BudgetWatch
+from controlplane.features.costs.budget_watch import KEPT_S, BudgetWatch, budget_figures
 from controlplane.features.costs.budgets import Spending, spending_by_tenant
 from controlplane.features.costs.prices import HOUR_S, Tariff
+from controlplane.ports.ledger import LedgerReader
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from shared.errors import Unavailable
@@ -101,7 +102,8 @@ class Budgets(Team):
         vms = (vm(1, self.red), vm(1, self.blue))
         self.ledger = FailingLedger(days(november(1), november(10), *vms))
         self.watch = BudgetWatch(self.state, self.ledger, self.clock)
-        self.context = replace(self.context, ledger=self.ledger, budgets=self.watch.uses)
+        self.context.ports[LedgerReader] = self.ledger
+        self.context.ports[Budgets] = Budgets(self.watch.uses)
 
     async def figures(self) -> dict[str, dict]:
         sources = HealthSources(
@@ -112,7 +114,7 @@ class Budgets(Team):
             replicas=tuple,
             has_leader=lambda: True,
             store=lambda: None,
-            budgets=self.watch.uses,
+            features=(lambda _: budget_figures(self.watch.uses()),),
         )
         health = HealthFigures(self.state, sources)
         await health.reconcile()

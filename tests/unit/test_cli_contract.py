@@ -11,6 +11,7 @@ import pytest
 from msgspec import Struct
 
 from controlplane.api.openapi import build_document
+from controlplane.registry import ROUTES
 from tests.reference import answers
 from tests.reference.user_surface import list_of
 
@@ -23,7 +24,7 @@ KINDS = list(answers.places())
 
 
 def answers_of_this_release() -> Fields:
-    schemas = build_document("")["components"]["schemas"]
+    schemas = build_document("", ROUTES)["components"]["schemas"]
     return {name: schemas[name]["properties"] for name in schemas if "properties" in schemas[name]}
 
 

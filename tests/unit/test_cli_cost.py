@@ -12,6 +12,7 @@ from decimal import Decimal
 import pytest
 from msgspec.structs import replace
 
+from controlplane.ports.ledger import LedgerReader
 from controlplane.services.report_limiter import REPORTS_MAX, REPORTS_OF_ONE_MAX, ReportTurns
 from shared.errors import Overloaded
 from shared.records.identity import Tenant
@@ -35,7 +36,7 @@ ROOM = (NodeRoom(id="node-1", name="n1", vcpus=16, memory_mib=65_536, pools={"fa
 def api(cell):
     directory, real = cell.root / "replicas" / "r1", RealApi()
     real.world.clock.at = datetime(2026, 12, 5, tzinfo=UTC)
-    real.world.context = replace(real.world.context, ledger=GivenLedger())
+    real.world.context.ports[LedgerReader] = GivenLedger()
     real._client = real.world.client(token=None)
     with served(real, directory / "controlplane.crt", directory / "controlplane.key"):
         yield real
@@ -60,7 +61,7 @@ def admin(api, cell, tmp_path):
     trial = replace(shop, id="vm-2", name="trial", labels={"app": "-1"}, vcpus=1)
     db = replace(shop, id="vm-3", tenant=data, name="db-1", vcpus=8, memory_mib=32_768)
     dumps = Holding(id="volume-1", tenant=data, name="dumps", disk_gib={"slow": 500})
-    api.world.context.ledger.days = [
+    api.world.context.ports[LedgerReader].days = [
         whole_day(day, shop, db, dumps, *[trial] * (day.day <= 10), room=ROOM)
         for day in days_from(date(2026, 11, 1), date(2026, 11, 30))
     ]
@@ -194,7 +195,7 @@ def test_export_replaces_a_file_only_with_force(admin, tmp_path):
 
 
 def test_time_before_the_ledger_is_named(admin):
-    del admin.api.world.context.ledger.days[:2]
+    del admin.api.world.context.ports[LedgerReader].days[:2]
     gap = "from 2026-11-01T00:00:00Z to 2026-11-03T00:00:00Z: the ledger begins later"
     assert gap in admin.does(SHOW)
     assert rows_of(admin.does(EXPORT))[0]["hours_not_counted"] == "48.0000"

@@ -11,6 +11,7 @@ from controlplane.sessions.peer_vm_days import ClusterVmDays
 from controlplane.telemetry import metrics_history
 from controlplane.telemetry.windows import Windows
 from shared.messages.samples import Sample
+from shared.messages.vm_day_rows import GatherRows
 from shared.model import Power
 from shared.parts.guest_requests import RequestKind
 from shared.text.units import MIB
@@ -41,7 +42,8 @@ class Replicas:
         registered = [replace(REPLICA, name=name, agent_address=name) for name in ("r1", "r2")]
         r1 = self.r1
         days = ClusterVmDays("r1", r1.metrics_history, r1.cpu_week, lambda: registered, r1.call)
-        world.context = replace(world.context, vm_days=days, figures=r1.reads)
+        world.context.ports[GatherRows] = days
+        world.context = replace(world.context, figures=r1.reads)
 
     def send(self, minutes, replica, cpus):
         """Let guests use so many CPUs each; all report 6.5 GiB of available memory."""

@@ -11,7 +11,7 @@ import pytest
 from controlplane.api import compression
 from controlplane.api.compression import accepts_gzip, is_list
 from controlplane.api.openapi import build_document
-from controlplane.api.routes import ROUTES
+from controlplane.registry import ROUTES
 from tests.running_vms import running_vm
 from tests.unit.api_world import BORN, World
 
@@ -95,7 +95,7 @@ def test_gzip_is_accepted_only_if_accept_encoding_allows_it(
 
 
 def test_no_compressed_answer_can_hold_a_secret() -> None:
-    schemas = build_document("0.1.0")["components"]["schemas"]
+    schemas = build_document("0.1.0", ROUTES)["components"]["schemas"]
 
     def names(value: Any, seen: set[str]) -> set[str]:
         if isinstance(value, list):

@@ -12,6 +12,7 @@ import pytest
 from controlplane.api.app import build_app
 from controlplane.api.console_pages import SECTIONS
 from controlplane.console.files import own_files, read_files
+from controlplane.registry import ROUTES
 from tests.source_tree import text
 from tests.unit.api_world import World
 
@@ -209,7 +210,7 @@ def test_gzip_is_made_once() -> None:
 
 def test_each_app_has_its_own_console() -> None:
     world = World()
-    first, second = (build_app(world.context, world.metrics) for _ in range(2))
+    first, second = (build_app(world.context, world.metrics, ROUTES) for _ in range(2))
     first.state.console.files = read_files(Path(__file__).parent / "no-such-folder")
 
     assert second.state.console.files is own_files()

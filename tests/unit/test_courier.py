@@ -17,6 +17,7 @@ from controlplane.features.webhooks.reconcilers.sender import Outside
 from controlplane.features.webhooks.reconcilers.window import DOUBTS_MAX
 from controlplane.features.webhooks.secrets import WebhookSecret, with_secret
 from controlplane.reconcilers.term_parts import TermParts
+from controlplane.registry import default_ports
 from controlplane.store.history import History
 from controlplane.store.history_reader import HistoryReader
 from shared.errors import StoreUnavailable
@@ -116,7 +117,18 @@ class World(CoreWorld):
     @asynccontextmanager
     async def leader(self):
         rng, encryptor = random.Random(1), PlainEncryptor()
-        term = TermParts(self, self.state, None, self.clock, self.ids, inline, rng, None, encryptor)
+        term = TermParts(
+            self,
+            self.state,
+            None,
+            self.clock,
+            self.ids,
+            inline,
+            rng,
+            None,
+            encryptor,
+            default_ports(),
+        )
         reader = HistoryReader(self.state, self.history, self)
         outside = Outside(reader=reader, webhooks=self, cell=CELL, console=str)
         task = asyncio.create_task(SendEvents(term, outside).run())

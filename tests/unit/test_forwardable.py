@@ -6,14 +6,14 @@ from __future__ import annotations
 
 import importlib
 import inspect
-import pkgutil
 from typing import get_args
 
-from controlplane import services
 from controlplane.commands.cluster.recovery import DeclareGone
 from controlplane.commands.forwardable import Forwardable
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.transaction import Command
+from tests.sim.previous import load
+from tests.source_tree import files_of_layer, in_core_terms, module_name
 
 OF_EVERY_REPLICA = (
     "controlplane.reconcilers.resources.image_imports",
@@ -29,9 +29,7 @@ OF_0_4 = {DeclareGone}
 
 
 def services_modules() -> list[str]:
-    return [
-        module.name for module in pkgutil.walk_packages(services.__path__, f"{services.__name__}.")
-    ]
+    return [module_name(file) for file in files_of_layer("controlplane/services")]
 
 
 def test_every_command_of_a_service_may_leave_its_process() -> None:
@@ -40,8 +38,16 @@ def test_every_command_of_a_service_may_leave_its_process() -> None:
         for name in (*OF_EVERY_REPLICA, *OF_COMMANDS, *services_modules())
         for kind in vars(importlib.import_module(name)).values()
         if inspect.isclass(kind)
-        and kind.__module__.startswith("controlplane.commands.")
+        and in_core_terms(kind.__module__).startswith("controlplane.commands.")
         and hasattr(kind, "decide")
     }
 
     assert (used - {Command, Conditional}) | OF_0_4 == set(get_args(Forwardable))
+
+
+def test_every_command_that_the_previous_release_forwards_is_known() -> None:
+    previous = load("controlplane.commands.forwardable").FORWARDABLE
+    tags = {kind.__struct_config__.tag for kind in get_args(Forwardable)}
+
+    assert len(previous) > 100
+    assert {kind.__struct_config__.tag for kind in previous} - tags == set()

@@ -11,7 +11,7 @@ from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL
 from controlplane.encryption import KeyRing
 from controlplane.features.sign_on.client_secret import client_secret
 from controlplane.features.sign_on.commands.providers import RULES_OF_TENANT_MAX
-from controlplane.reconcilers.identity.resealing import ALL
+from controlplane.registry import SECRETS
 from shared.records.sign_on import IdentityProvider
 from shared.runtime.codec import pack
 from tests.sign_on.own_provider import CLIENT_SECRET, COMPANY, ISSUER, OFFICE
@@ -42,7 +42,7 @@ async def test_a_provider_names_what_to_register_and_keeps_its_secret_sealed(wor
 
     stored = [each.record for each in world.state.all_of(IdentityProvider)]
     assert CLIENT_SECRET.encode() not in pack([*stored, *world.state.history.values()])
-    (secrets,) = (each for each in ALL if each.kind is IdentityProvider)
+    (secrets,) = (each for each in SECRETS if each.kind is IdentityProvider)
     resealed = secrets.reseal(KeyRing([32 * b"n", bytes(32)]), stored[0])
     assert client_secret(KeyRing([32 * b"n"]), resealed) == CLIENT_SECRET
 

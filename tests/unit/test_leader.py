@@ -17,11 +17,11 @@ from controlplane.commands.upgrade import SCHEMA_LEVEL_MIN
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.election import ElectedTerm
-from controlplane.features.alerts.watch import AlertWatch
-from controlplane.features.ledger.capacity_watch import Rooms
-from controlplane.features.ledger.files import LedgerMemory
-from controlplane.features.ledger.ledger import Ledger
-from controlplane.leader import Bootstrap, Leader, LeaderDependencies
+from controlplane.feature import ReplicaSetup
+from controlplane.features.installed import FEATURES
+from controlplane.leader import Leader, LeaderDependencies
+from controlplane.registry import default_ports
+from controlplane.replica_ports import Bootstrap, ReplicaPorts, ReplicaSettings
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.state import ClusterState
@@ -38,6 +38,7 @@ from shared.runtime.executor import inline
 from shared.runtime.ids import IdSource
 from tests.contract.store_worlds import World, model_world
 from tests.unit.core_world import BORN, USER, spec
+from tests.unit.lone_replica import own_reads
 from tests.unit.test_election import LoopClock
 
 pytestmark = pytest.mark.virtual_clock
@@ -68,7 +69,6 @@ class Replica:
         self.informer = Informer(self.store, self.state)
         self.history = History(None, inline)
         self.clock = LoopClock()
-        rooms = Rooms(self.state, SchedulerSettings(), self.clock, inline)
         self.leader = Leader(
             LeaderDependencies(
                 store=self.store,
@@ -86,15 +86,38 @@ class Replica:
                 copied=lambda: 0,
                 encryptor=None,
                 rng=random.Random(1),
-                alert_watch=AlertWatch(dict, tuple, self.clock, inline),
-                latest=None,
-                outside=None,
-                ledger=Ledger(
-                    self.state, LedgerMemory(), self.history, None, rooms, self.clock, inline
-                ),
+                replica=self._features(),
             )
         )
         self.following = asyncio.ensure_future(self.informer.run(lambda: None))
+
+    def _features(self) -> ReplicaSetup:
+        given = {
+            "store": self.store,
+            "history": self.history,
+            "clock": self.clock,
+            "rng": random.Random(1),
+            "bootstrap": FOUNDING,
+            "offload": inline,
+        }
+        setup = ReplicaSetup(
+            settings=ReplicaSettings(
+                name="r1", incarnation="", url="", agent_address="", version=""
+            ),
+            resources=ReplicaPorts(**(dict.fromkeys(ReplicaPorts.__struct_fields__) | given)),
+            state=self.state,
+            informer=self.informer,
+            ports=default_ports(),
+            peer_reads=own_reads(Windows(), self.clock),
+            cpu_week=None,
+            replicas=tuple,
+            context=None,
+            health=dict,
+            leader_revision=int,
+        )
+        for feature in FEATURES:
+            feature.on_replica(setup)
+        return setup
 
     async def win(self) -> asyncio.Future[None]:
         """Win the election and lead."""

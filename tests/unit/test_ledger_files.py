@@ -10,6 +10,7 @@ from controlplane.cluster_backup.format import BackupWriter, Header
 from controlplane.commands.transaction import Transaction
 from controlplane.features.ledger.checks import check_ledger
 from controlplane.features.ledger.files import LedgerFolder
+from controlplane.ports.ledger import LedgerReader
 from controlplane.reconcilers.cluster.history import ForgetHistory
 from shared.errors import Unavailable
 from shared.parts.cluster_settings import LedgerSettings
@@ -35,7 +36,9 @@ async def world():
 
 
 def findings(replica):
-    context = SimpleNamespace(state=replica.world.state, ledger=replica.ledger, replica="a")
+    context = SimpleNamespace(
+        state=replica.world.state, ports={LedgerReader: replica.ledger}, replica="a"
+    )
     return [issue.code for issue in check_ledger(context, replica.world.clock.now())]
 
 

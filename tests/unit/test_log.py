@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import os
+import re
 import sys
 import zipfile
 from pathlib import Path
@@ -78,6 +79,8 @@ def test_the_journal_finds_a_renamed_logger_by_both_names() -> None:
 def test_every_logger_of_the_previous_release_keeps_its_name() -> None:
     logs = "logging.getLogger(__name__)"
     loggers = {module_name(file) for file in files(*PACKAGES) if logs in text(file)}
+    # A module that has moved spells its released name.
+    loggers.update(*(re.findall(r'getLogger\("(.+)"\)', text(file)) for file in files(*PACKAGES)))
     known = loggers.union(*(EARLIER_LOGGERS.get(name, ()) for name in loggers))
     with zipfile.ZipFile(ARCHIVE) as archive:
         previous = {

@@ -14,6 +14,7 @@ from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.power.agents import identity
 from controlplane.power.passwords import password_of
 from controlplane.reconcilers.identity.resealing import ResealSecrets
+from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from shared.model import Cluster, Node
 from shared.parts.node_power import NodePower
@@ -192,14 +193,14 @@ async def test_passwords_move_to_a_new_key(world: World) -> None:
     await put(world, IPMI, STRIP)
     new = KeyRing([bytes([1]) * KEY_BYTES, bytes(KEY_BYTES)])
     await ResealSecrets(
-        term_parts(applier=cast(Applier, world), state=world.state, encryptor=new)
+        term_parts(applier=cast(Applier, world), state=world.state, encryptor=new), SECRETS
     ).reconcile()
     only_new = KeyRing([bytes([1]) * KEY_BYTES])
     assert password_of(only_new, node(world).id, power(world).devices[0]) == "hunter2"
 
     before = world.state.revision
     await ResealSecrets(
-        term_parts(applier=cast(Applier, world), state=world.state, encryptor=new)
+        term_parts(applier=cast(Applier, world), state=world.state, encryptor=new), SECRETS
     ).reconcile()
     assert world.state.revision == before
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from controlplane.record_kinds import RESOURCES
-from controlplane.services.resource_kinds import RESOURCE_KINDS
+from controlplane.registry import RESOURCE_KINDS
 
 
 def test_every_kind_that_is_stored_is_served() -> None:

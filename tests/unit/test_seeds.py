@@ -14,6 +14,7 @@ from agent.cloud_init import network_config, seed_image
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.encryption import KEY_BYTES, KeyRing, Sealed
 from controlplane.reconcilers.identity.resealing import ResealSecrets
+from controlplane.registry import SECRETS
 from controlplane.sessions.cloud_init import with_seed
 from controlplane.sessions.desired import desired_of
 from controlplane.store.applier import Applier
@@ -76,7 +77,7 @@ async def test_a_new_key_takes_over_what_an_older_one_has_sealed() -> None:
     newer = KeyRing([bytes([7]) * KEY_BYTES, bytes(KEY_BYTES)])
 
     await ResealSecrets(
-        term_parts(applier=cast(Applier, world), state=world.state, encryptor=newer)
+        term_parts(applier=cast(Applier, world), state=world.state, encryptor=newer), SECRETS
     ).reconcile()
     (stored,) = world.state.seeds.values()
     assert stored.record.key_id == newer.key_id != SEALS.key_id

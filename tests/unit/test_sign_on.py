@@ -9,7 +9,6 @@ from urllib.parse import parse_qsl, urlsplit
 
 import jwt
 import pytest
-from msgspec.structs import replace
 
 from controlplane.features.sign_on.breaker import FAILURES_MAX
 from controlplane.features.sign_on.issuer import DISCOVERY
@@ -40,7 +39,7 @@ async def test_a_person_signs_on_and_gets_an_account_with_the_role_of_their_grou
 
     # Another replica knows nothing of the beginning.
     providers = Providers(world.provider, world.clock, world.context.encryptor)
-    world.context = replace(world.context, providers=providers)
+    world.context.ports[Providers] = providers
     answer = await world.finish(begun, world.provider.sign_on(begun["url"], "ada"))
 
     assert "SameSite=Strict" in answer.headers["set-cookie"]
@@ -304,8 +303,8 @@ async def test_a_secret_that_has_expired_is_named_until_it_is_changed(world):
     for _ in range(FAILURES_MAX):
         assert "--client-secret-file" in refusal(await world.try_sign_on())[1]
         world.wait(seconds=6)
-    await CheckProviders(world.state, world.context.providers).reconcile()
-    assert "invalid_client" in world.context.providers.problem(provider)
+    await CheckProviders(world.state, world.context.ports[Providers]).reconcile()
+    assert "invalid_client" in world.context.ports[Providers].problem(provider)
     tested = await world.send("POST", f"{PROVIDER}/actions/test", token="")
     assert "invalid_client" in refusal(tested)[1]
 

@@ -15,10 +15,10 @@ from controlplane.features.webhooks.sink_messages import (
     stream_headers,
     subject_matches,
 )
-from controlplane.features.webhooks.sink_port import StreamEnd
+from controlplane.features.webhooks.sink_port import SinkWire, StreamEnd
 from controlplane.features.webhooks.sink_secret import sink_password, with_sink_password
 from controlplane.features.webhooks.sink_transport import NetworkSinks
-from controlplane.reconcilers.identity.resealing import ALL
+from controlplane.registry import SECRETS
 from shared.records.event_sinks import SINKS_MAX, EventSink, SinkType
 from shared.records.webhooks import Position, Trouble
 from shared.runtime.codec import pack, unpack
@@ -33,7 +33,7 @@ BUS = {"name": "bus", "url": "nats://nats.example.com", "user": "ada", "password
 @pytest.fixture
 def world():
     world = World()
-    world.context = replace(world.context, sinks=NetworkSinks(AlertSettings(hosts=HOSTS)))
+    world.context.ports[SinkWire] = NetworkSinks(AlertSettings(hosts=HOSTS))
     return world
 
 
@@ -70,7 +70,7 @@ async def test_a_password_is_sealed_resealed_and_never_shown(world):
     assert sink_password(encryptor, sink) == "s3cret"
     old, new = b"o" * KEY_BYTES, b"n" * KEY_BYTES
     sealed = with_sink_password(KeyRing([old]), sink, "s3cret")
-    (secrets,) = (each for each in ALL if each.kind is EventSink)
+    (secrets,) = (each for each in SECRETS if each.kind is EventSink)
     assert b"s3cret" not in pack(sealed)
     assert list(secrets.keys(sealed)) == [sealed.key_id]
     assert sink_password(KeyRing([new]), secrets.reseal(KeyRing([new, old]), sealed)) == "s3cret"

@@ -18,7 +18,7 @@ from typing import IO, Any, cast
 
 from vault.engine.faults import Fault
 from vault.engine.order_types import Route
-from vault.visitor import frames
+from vault.importer import frames
 
 UNREACHABLE, FAILED = "source_unreachable", "source_failed"
 # All that the login's shell ever sees. It suits sh, csh and fish.
@@ -157,8 +157,8 @@ def _program() -> bytes:
     """Return what ``COMMAND`` and then the loader read."""
     package = Path(frames.__file__).parent
     sources = {"vault/__init__.py": ""} | {
-        f"vault/visitor/{path.relative_to(package)}": path.read_text("utf-8")
+        f"vault/importer/{path.relative_to(package)}": path.read_text("utf-8")
         for path in package.rglob("*.py")
     }
-    loader = sources.pop("vault/visitor/loader.py").encode()
+    loader = sources.pop("vault/importer/loader.py").encode()
     return b"%d\n%b%b\n" % (len(loader), loader, json.dumps(sources).encode())

@@ -16,6 +16,7 @@ from controlplane.features.costs.budgets import (
 from controlplane.features.costs.prices import Tariff, list_in
 from controlplane.ports.ledger import LedgerReader
 from controlplane.state import ClusterState
+from controlplane.telemetry.health import Rows
 from shared.records.identity import Tenant
 from shared.records.price_lists import PriceList
 from shared.runtime.clock import Clock
@@ -84,3 +85,15 @@ class BudgetWatch:
     def _budgets(self) -> list[tuple[str, str, str]]:
         tenants = (each.record for each in self._state.all_of(Tenant))
         return [(each.id, each.name, each.budget) for each in tenants if each.budget is not None]
+
+
+def budget_figures(uses: list[BudgetUse] | None) -> dict[str, Rows]:
+    """Return the figures of budgets; none at all while their use is not known."""
+    if uses is None:
+        return {}
+    return {
+        "novacron_budget_used_percent": {(use.tenant_name,): use.used_percent for use in uses},
+        "novacron_budget_expected_percent": {
+            (use.tenant_name,): use.expected_percent for use in uses
+        },
+    }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import date
 from fractions import Fraction
 from itertools import groupby
@@ -115,3 +115,9 @@ def _noting(days: Iterable[Day], spans: list[_Span]) -> Iterator[Day]:
         unknown_s = sum(gap.end_s - gap.start_s for gap in day.gaps)
         spans.append(_Span(day.day, day.end_s - day.start_s - unknown_s, day.end_s))
         yield day
+
+
+class Budgets(Struct, frozen=True):
+    """``uses`` returns each budget with its use; None until the ledger has been read."""
+
+    uses: Callable[[], list[BudgetUse] | None] = list

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from controlplane.features.costs.budgets import Budgets
 from controlplane.services.checks.issue import NAME, Issue
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.schemas.finding_views import FindingCode
@@ -18,7 +19,7 @@ _REMEDY = (
 def check_budgets(context: Context, principal: Principal) -> Iterator[Issue]:
     if Permission.COSTS_READ not in principal.permissions:
         return
-    for use in context.budgets() or ():
+    for use in context.ports[Budgets].uses() or ():
         if not principal.sees_cell and use.tenant != principal.scope.tenant:
             continue
         if use.used_percent >= BUDGET_WARNING_PERCENT:

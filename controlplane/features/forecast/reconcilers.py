@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from datetime import datetime
 
 from controlplane.features.forecast.services.forecasts import ALERT_DAYS_MIN, forecasts_of
+from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Context
 from shared.errors import NovacronError
 from shared.records.alerts import Alert
@@ -33,6 +35,9 @@ class DueOrders:
         self._is_failing = False
         self.rows: Rows | None = None
 
+    def figures(self, now: datetime) -> dict[str, Rows]:
+        return {} if self.rows is None else {"novacron_order_due": self.rows}
+
     async def reconcile(self) -> None:
         """Look at the day's forecast; without one, no alert begins and none ends."""
         context = self._context()
@@ -48,13 +53,13 @@ class DueOrders:
 
 
 async def _due(context: Context) -> Rows | None:
-    now, begun_at = context.clock.now(), context.ledger.begun_at()
+    now, begun_at = context.clock.now(), context.ports[LedgerReader].begun_at()
     if begun_at is None:
         return None
     rows: Rows = {}
     if (now - begun_at).days < ALERT_DAYS_MIN:
         return rows
-    forecasts = await forecasts_of(context, await context.ledger.room_now())
+    forecasts = await forecasts_of(context, await context.ports[LedgerReader].room_now())
     alerted = _alerted(context)
     for each in forecasts:
         # A name may be that of a shared pool and of local ones.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
+from controlplane.ports.ledger import LedgerReader
 from controlplane.services.checks.issue import Issue
 from controlplane.services.context import Context
 from controlplane.services.schemas.finding_views import FindingCode
@@ -16,7 +17,7 @@ OPEN_TOO_LONG = timedelta(days=9)
 
 
 def check_ledger(context: Context, now: datetime) -> Iterator[Issue]:
-    head, faults = context.state.find(LedgerHead, LEDGER), context.ledger.faults()
+    head, faults = context.state.find(LedgerHead, LEDGER), context.ports[LedgerReader].faults()
     if faults.unwritable:
         yield Issue(
             code=FindingCode.LEDGER_UNWRITTEN,

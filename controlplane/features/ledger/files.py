@@ -8,9 +8,12 @@ from datetime import date
 from pathlib import Path
 from typing import Protocol
 
+from msgspec import Struct
+
 from controlplane.features.ledger.day_file import DayFile, decoded
 from shared.errors import Unavailable
 from shared.runtime import durable_files
+from shared.runtime.executor import Offload
 
 log = logging.getLogger("controlplane.ledger.files")
 
@@ -165,3 +168,10 @@ class OwnFiles:
         except OSError as error:
             log.warning("the ledger's file of %s cannot be read: %s", day, error)
             return None
+
+
+class LedgerStorage(Struct, frozen=True):
+    """A replica's ledger files; ``offload`` runs their reads and writes, one at a time."""
+
+    files: LedgerFiles
+    offload: Offload

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from controlplane.commands.identity.accounts import administrators
+from controlplane.features.sign_on.providers import Providers
 from controlplane.services.checks.issue import NAME, Issue
 from controlplane.services.context import Context
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
@@ -18,7 +19,7 @@ def check_sign_on(context: Context, now: datetime) -> Iterator[Issue]:
     state = context.state
     providers = [stored.record for stored in state.all_of(IdentityProvider)]
     for provider in providers:
-        if problem := context.providers.problem(provider):
+        if problem := context.ports[Providers].problem(provider):
             yield Issue(
                 code=FindingCode.PROVIDER_UNUSABLE,
                 kind="identity-provider",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from msgspec import Struct
@@ -11,10 +11,6 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.resealing import Reseal
 from controlplane.encryption import Encryptor, Sealed
-from controlplane.features.alerts.route_secret import key_of, with_key
-from controlplane.features.sign_on.client_secret import client_secret, sealed_secret
-from controlplane.features.webhooks import secrets as webhook_secrets
-from controlplane.features.webhooks.sink_secret import sink_password, with_sink_password
 from controlplane.power.passwords import password_of, with_password
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.identity.second_factor import secret_of, with_secret
@@ -22,12 +18,8 @@ from controlplane.services.identity.signing import owner_of_signing_key
 from controlplane.state import ClusterState
 from shared.errors import NovacronError
 from shared.model import Node, Record
-from shared.records.alerts import AlertRoute
 from shared.records.cloud_init import SealedSeed, owner_of
-from shared.records.event_sinks import EventSink
 from shared.records.identity import SigningKey, User
-from shared.records.sign_on import IdentityProvider
-from shared.records.webhooks import Webhook
 
 log = logging.getLogger(__name__)
 
@@ -52,14 +44,15 @@ class ResealSecrets:
     # A rotation needs a restart of each replica anyway; another minute does not matter.
     period_s = 60.0
 
-    def __init__(self, term: TermParts) -> None:
+    def __init__(self, term: TermParts, secrets: Sequence[Secrets]) -> None:
         self._term = term
+        self._secrets = secrets
 
     async def reconcile(self) -> None:
         encryptor = self._term.encryptor
         if encryptor is None:
             return
-        older = list(_under_older_keys(self._term.state, encryptor.key_id))
+        older = list(_under_older_keys(self._term.state, self._secrets, encryptor.key_id))
         for secrets, record in older[:RECORDS_AT_ONCE_MAX]:
             try:
                 resealed = secrets.reseal(encryptor, record)
@@ -69,8 +62,10 @@ class ResealSecrets:
             await self._term.applier.submit(Reseal(before=record, after=resealed))
 
 
-def _under_older_keys(state: ClusterState, key_id: str) -> Iterator[tuple[Secrets, Record]]:
-    for secrets in ALL:
+def _under_older_keys(
+    state: ClusterState, kinds: Sequence[Secrets], key_id: str
+) -> Iterator[tuple[Secrets, Record]]:
+    for secrets in kinds:
         for stored in state.all_of(secrets.kind):
             if any(each != key_id for each in secrets.keys(stored.record)):
                 yield secrets, stored.record
@@ -108,31 +103,9 @@ def _reseal_user(encryptor: Encryptor, user: User) -> User:
     return replace(user, totp=with_secret(encryptor, user.id, user.totp, secret))
 
 
-def _reseal_route(encryptor: Encryptor, route: AlertRoute) -> AlertRoute:
-    return with_key(encryptor, route, key_of(encryptor, route))
-
-
-def _reseal_webhook(encryptor: Encryptor, webhook: Webhook) -> Webhook:
-    secret = webhook_secrets.secret_of(encryptor, webhook)
-    return webhook_secrets.with_secret(encryptor, webhook, secret)
-
-
-def _reseal_sink(encryptor: Encryptor, sink: EventSink) -> EventSink:
-    return with_sink_password(encryptor, sink, sink_password(encryptor, sink))
-
-
-def _reseal_provider(encryptor: Encryptor, provider: IdentityProvider) -> IdentityProvider:
-    sealed = sealed_secret(encryptor, provider.issuer, client_secret(encryptor, provider))
-    return replace(provider, key_id=sealed.key_id, secret=sealed.data)
-
-
-ALL = (
+CORE_SECRETS = (
     Secrets(SealedSeed, lambda seed: (seed.key_id,), _reseal_seed),
     Secrets(Node, _keys_of_node, _reseal_node),
     Secrets(SigningKey, lambda key: (key.key_id,), _reseal_signing_key),
     Secrets(User, lambda user: () if user.totp is None else (user.totp.key_id,), _reseal_user),
-    Secrets(AlertRoute, lambda route: (route.key_id,) if route.secret else (), _reseal_route),
-    Secrets(Webhook, lambda webhook: (webhook.key_id,), _reseal_webhook),
-    Secrets(EventSink, lambda sink: (sink.key_id,) if sink.secret else (), _reseal_sink),
-    Secrets(IdentityProvider, lambda it: (it.key_id,) if it.secret else (), _reseal_provider),
 )

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
+from collections.abc import Callable
 from datetime import datetime, timedelta
 from itertools import islice
 
@@ -16,11 +17,9 @@ from msgspec import Struct
 
 from controlplane.commands.node.node_off import LetVmGo
 from controlplane.commands.restored import is_recovering
-from controlplane.commands.transaction import Author
+from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.commands.vm.migrations import RecordCleanup
-from controlplane.features.standbys.commands.starts import RequestStandbyStart
-from controlplane.features.standbys.sagas.start import STARTING_FROM_STANDBY
 from controlplane.reconcilers.batching import submit_together
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.node_refusals import refusal_of
@@ -47,6 +46,12 @@ REFUSAL_HOLDS = timedelta(seconds=30)
 REFUSALS_IN_TURN = 3
 # A released VM that has not started by then no longer counts as starting.
 START_LIMIT = timedelta(seconds=60)
+
+
+class StandbyStarts(Struct, frozen=True):
+    """The port to standbys: ``request`` returns the command that starts a VM from its copy."""
+
+    request: Callable[[Vm], Command[object]]
 
 
 class _Refusal(Struct, frozen=True):
@@ -169,13 +174,7 @@ class RestartLostVms:
         self._released[vm.id] = self._term.clock.now()
 
     async def _start_from_standby(self, vm: Vm) -> None:
-        request = RequestStandbyStart(
-            vm_id=vm.id,
-            steps=STARTING_FROM_STANDBY.names,
-            no_return=STARTING_FROM_STANDBY.no_return,
-            by=Author("leader"),
-            asked=False,
-        )
+        request = self._term.ports[StandbyStarts].request(vm)
         try:
             await self._term.applier.submit(request)
         except (NotFound, StateConflict) as refusal:

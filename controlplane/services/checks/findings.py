@@ -7,17 +7,6 @@ from datetime import datetime
 from weakref import WeakKeyDictionary
 
 from controlplane.commands.identity.key_expiry import KeyEnd, near_ends
-from controlplane.features.alerts.checks import check_alert_routes
-from controlplane.features.backups.checks import check_backups, check_overdue_backups
-from controlplane.features.backups.services.backup_summary import get_backup_summary
-from controlplane.features.costs.checks import check_budgets
-from controlplane.features.imports.checks import check_imports
-from controlplane.features.ledger.checks import check_ledger
-from controlplane.features.ovn.checks import check_ovn
-from controlplane.features.rebalance.checks import check_balance, check_last_run
-from controlplane.features.sign_on.checks import check_sign_on
-from controlplane.features.standbys.checks import check_reserved_nodes, check_standbys
-from controlplane.features.webhooks.checks import check_subscriptions
 from controlplane.rules.masks import PlacementRules
 from controlplane.services.checks.control_plane import (
     check_control_plane,
@@ -38,6 +27,7 @@ from controlplane.services.checks.vms import check_vm, is_as_wanted
 from controlplane.services.cluster.cluster import show_cluster
 from controlplane.services.cluster.settings import SettingsView, get_settings
 from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.extensions import Extensions
 from controlplane.services.history.failed_operations import failed_operations
 from controlplane.services.placement.headroom import headroom_now
 from controlplane.services.schemas.finding_views import FindingCode, FindingList, FindingVerdict
@@ -48,8 +38,6 @@ from controlplane.state import ClusterState
 from shared.derived.vm_properties import is_deleted
 from shared.errors import Unavailable
 from shared.parts.placement_policies import SpareNodes
-from shared.records.alerts import AlertRoute
-from shared.records.backups import BackupPlan
 
 # Short, so that a fixed problem disappears on the next refresh.
 KEPT_S = 3.0
@@ -77,8 +65,9 @@ async def list_findings(context: Context, principal: Principal) -> FindingList:
     ends = await recent.get(context.clock, None, find_ends)
     own = findings_of(check_key_ends(context, principal, ends, context.clock.now()))
     own += findings_of(check_keys_at_proxies(context, principal))
-    own += findings_of(check_budgets(context, principal))
-    own += findings_of(check_subscriptions(context.state, principal, context.clock.now()))
+    for checks in context.ports[Extensions].checks:
+        if checks.caller is not None:
+            own += findings_of(checks.caller(context, principal))
     return FindingList(at=shared.at, items=worst_first((*shared.items, *own)))
 
 
@@ -93,9 +82,9 @@ async def _of_scope(context: Context, principal: Principal) -> FindingList:
         issues = await _cell(context, principal) if sees_cell else []
         if sees_operations:
             issues += await _operations(context, principal)
-        issues += await check_standbys(context, scope, sees_nodes=sees_cell)
-        if any(context.state.all_of(BackupPlan)):
-            issues += check_overdue_backups(await get_backup_summary(context, principal))
+        for checks in context.ports[Extensions].checks:
+            if checks.tenant is not None:
+                issues += await checks.tenant(context, principal, sees_cell)
         now, vms = context.clock.now(), vms_and_nodes(context.state, scope)
         # In a storm, each of thousands of VMs has a problem.
         found = await context.offload(
@@ -136,7 +125,9 @@ async def _operations(context: Context, principal: Principal) -> list[Issue]:
     last = list(failed.unrepeated(owners_seen(principal), context.clock.now()))
     issues = [check_operation(context.state, operation) for operation in last]
     if principal.permissions >= CELL:
-        issues += check_last_run(context.state.cluster(), last)
+        for checks in context.ports[Extensions].checks:
+            if checks.failures is not None:
+                issues += checks.failures(context, last)
     return [issue for issue in issues if issue is not None]
 
 
@@ -154,22 +145,21 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *await context.offload(lambda: list(check_placement_rules(rules, vms))),
         *check_control_plane(cluster),
         *check_replica_certificates(context.replicas(), now),
-        *check_alert_routes(stored.record for stored in state.all_of(AlertRoute)),
-        *check_sign_on(context, now),
-        *check_ledger(context, now),
         *check_untrusted_proxies(context),
-        *check_backups(state, now),
-        *check_balance(state.cluster()),
-        *check_imports(state),
-        *check_reserved_nodes(state),
+        *_of_features(context, now),
         *check_nodes(state, versions),
-        *check_ovn(state, context.replicas(), now),
         *check_cpu_models(settings),
         *_restarts(settings),
         *await _losses(context, principal),
         *check_admissions(admissions, {node.name: node.id for node in nodes}, now),
         *check_clocks(nodes, latest, now),
     ]
+
+
+def _of_features(context: Context, now: datetime) -> Iterator[Issue]:
+    for checks in context.ports[Extensions].checks:
+        if checks.cluster is not None:
+            yield from checks.cluster(context, now)
 
 
 async def _losses(context: Context, principal: Principal) -> list[Issue]:

@@ -9,6 +9,7 @@ from datetime import datetime
 
 from controlplane.cluster_backup.take import take
 from controlplane.commands.cluster.cluster import RecordBackup
+from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.scope import needs
 from shared.errors import NovacronError, Unavailable
@@ -26,7 +27,7 @@ async def back_up(context: Context, principal: Principal) -> AsyncGenerator[byte
     if cluster is None:
         raise Unavailable("this replica has not read the cluster's record yet")
     now = context.clock.now()
-    files = context.ledger.recent_files
+    files = context.ports[LedgerReader].recent_files
     pieces = take(context.store, context.history, cluster, context.version, now, files)
     return _recorded(context, principal, pieces, now)
 

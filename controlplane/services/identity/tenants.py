@@ -17,9 +17,9 @@ from controlplane.commands.identity.tenants import (
     check_quota_level,
 )
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
-from controlplane.features.costs.services.price_lists import tariff_in
 from controlplane.services.authentication import account_of
 from controlplane.services.context import Context, Principal, write_permission
+from controlplane.services.pricing import Pricing
 from controlplane.services.resources.named_resources import (
     ResourceKind,
     find_item,
@@ -112,7 +112,7 @@ async def change_tenant(
     if isinstance(patch.budget, str) and not Fraction(patch.budget):
         message = "must be more than 0; for no warnings, remove the budget"
         raise ValidationFailed((FieldError("/budget", "too_small", message),))
-    decimals = tariff_in(context.state, context.clock.now().date()).decimals
+    decimals = context.ports[Pricing].decimals(context.state, context.clock.now().date())
     if isinstance(patch.budget, str) and (doubt := ambiguity(patch.budget, decimals)):
         raise ValidationFailed((FieldError("/budget", "bad_format", doubt),))
     command = ChangeTenant(

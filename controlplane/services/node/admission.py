@@ -18,9 +18,8 @@ from controlplane.commands.node.admission import (
     WithdrawJoinToken,
     refusal_of,
 )
-from controlplane.features.backups.services.vaults import VAULTS
 from controlplane.issuer import CertificateIssuer
-from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.pages import cut, records, walk
 from controlplane.services.schemas.node_views import (
     AdmissionList,
@@ -44,6 +43,7 @@ from shared.errors import (
 )
 from shared.model import Record
 from shared.records.admission import Admission, Issued, JoinToken, Renewal
+from shared.records.backups import Vault
 from shared.text.join_token import JoinTokenText, parse_join_token
 from shared.text.machine_addresses import address_fault
 
@@ -56,7 +56,7 @@ async def make_join_token(
 ) -> NewJoinTokenView:
     """Create a join token and return its only copy. Raises Forbidden, Unavailable, Conflict."""
     if order.vault is not None:
-        authorize(principal, VAULTS.writes)
+        authorize(principal, write_permission(Vault))
         _check_for_vault(order)
     issuer = issuer_of(context)
     secret = tokens.new_secret()

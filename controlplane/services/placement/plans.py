@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch, at_next_start, is_resized, patched
 from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
-from controlplane.features.costs.services.price_lists import month_price
 from controlplane.scheduler.moves import copied_disks, loss_blocker
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_room
 from controlplane.services.placement.placement import hypothetical_vm, planned
+from controlplane.services.pricing import Pricing
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.schemas.views import (
@@ -64,7 +64,7 @@ async def plan_create(context: Context, principal: Principal, new: NewVm) -> Pla
     made_as = PlannedSpec(
         labels=vm.labels, flavor=vm.flavor, spec=vm.spec, on_node_loss=_after_loss(vm, node)
     )
-    price = month_price(context.state, vm, context.clock.now().date())
+    price = context.ports[Pricing].month_price(context.state, vm, context.clock.now().date())
     planned_one = replace(
         planned_vm(context, vm, "create", placement), made_as=made_as, price=price
     )

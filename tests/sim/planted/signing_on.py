@@ -14,6 +14,7 @@ from controlplane import state
 from controlplane.commands.identity.logins import RenewSession
 from controlplane.features.sign_on import id_tokens
 from controlplane.features.sign_on.commands import people, providers
+from controlplane.features.sign_on.providers import Providers
 from controlplane.features.sign_on.services import directories
 from controlplane.record_kinds import IDENTITY
 from controlplane.services.identity import logins
@@ -67,7 +68,7 @@ def passwords_wait_for_providers() -> AbstractContextManager[Any]:
 
     async def asking(context: Any, *arguments: Any) -> Any:
         for each in list(context.state.all_of(IdentityProvider)):
-            with context.providers.asking(each.record) as contact:
+            with context.ports[Providers].asking(each.record) as contact:
                 await contact.look()
         return await open_own_session(context, *arguments)
 

@@ -14,7 +14,7 @@ from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require
 from controlplane.features.alerts.commands.alert_deliveries import NoteRouteTest
 from controlplane.features.alerts.commands.alert_routes import CreateAlertRoute, DeleteAlertRoute
 from controlplane.features.alerts.messages import Message, MessageType, message_id
-from controlplane.features.alerts.port import DeliveredInPart, DeliveryFailed
+from controlplane.features.alerts.port import DeliveredInPart, DeliveryFailed, Receivers
 from controlplane.features.alerts.route_secret import with_key
 from controlplane.features.alerts.services.alert_match import Match, match_faults
 from controlplane.features.alerts.settings import MailAddress
@@ -121,7 +121,7 @@ async def create_alert_route(
         message = "a route has either mail addresses or a webhook"
         faults.append(FieldError("/webhook", "not_allowed", message))
     key = _key(new, faults)
-    faults += context.receivers.faults(route)
+    faults += context.ports[Receivers].faults(route)
     if faults:
         raise ValidationFailed(tuple(faults))
     is_signed = bool(route.webhook) and route.form is Form.STANDARD
@@ -154,7 +154,7 @@ async def send_test_message(
     )
     try:
         async with asyncio.timeout(TEST_LIMIT_S):
-            problem = await context.receivers.deliver(route, message)
+            problem = await context.ports[Receivers].deliver(route, message)
     except DeliveredInPart as refused:
         problem = str(refused)
     except TimeoutError:

@@ -12,7 +12,9 @@ from controlplane.features.costs.month import month_costs
 from controlplane.features.costs.prices import Tariff, list_in
 from controlplane.features.costs.schemas import CostExportQuery, CostQuery, CostsView
 from controlplane.features.costs.services.report_views import Report, costs_csv, costs_view
+from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.report_limiter import ReportTurns
 from controlplane.services.scope import needs
 from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.model import DEFAULT_TENANT
@@ -74,8 +76,8 @@ async def _rendered(
             )
         )
 
-    async with context.report_turns.turn_of(principal.account or principal.credential):
-        return await context.ledger.read(first, last_day_of(first), work)
+    async with context.ports[ReportTurns].turn_of(principal.account or principal.credential):
+        return await context.ports[LedgerReader].read(first, last_day_of(first), work)
 
 
 def _faults(first: date, today: date, split: str | None, tariff: Tariff) -> Iterator[FieldError]:

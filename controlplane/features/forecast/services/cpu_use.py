@@ -15,6 +15,7 @@ from controlplane.features.forecast.cpu_use import (
     NodeUse,
     cpu_use_of,
 )
+from controlplane.features.forecast.services.cache import KeptForecasts
 from controlplane.services.context import Context
 from controlplane.telemetry.points import FIGURES, MINUTE_S, Points
 from shared.records.ledger import Room, seconds_of
@@ -41,7 +42,9 @@ async def cpu_use(
         and (inventory := stored.record.inventory) is not None
     }
     question = (first, tuple(cpus.items()))
-    read = await context.forecasts.cpu_use.get(question, lambda: _read(context, cpus, first))
+    read = await context.ports[KeptForecasts].cpu_use.get(
+        question, lambda: _read(context, cpus, first)
+    )
 
     def add_up() -> tuple[CpuUseOfNodes, ...]:
         members: dict[str, list[str]] = {group: [] for group in sorted(groups)}

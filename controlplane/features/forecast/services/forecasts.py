@@ -21,9 +21,11 @@ from controlplane.features.forecast.amounts import (
 )
 from controlplane.features.forecast.outlook import Outlook, Step, outlook_of
 from controlplane.features.forecast.schemas import ForecastQuery, ForecastsView, ForecastView
+from controlplane.features.forecast.services.cache import KeptForecasts
 from controlplane.features.forecast.services.cpu_use import cpu_use
 from controlplane.features.forecast.services.text import notes_on, outlook_text
 from controlplane.features.forecast.simulation import YEAR
+from controlplane.ports.ledger import LedgerReader
 from controlplane.scheduler.request import memory_needed_mib
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.scope import needs
@@ -73,7 +75,11 @@ async def get_forecasts(
     Raises Forbidden, UpgradeUnfinished, ValidationFailed with every fault, Unavailable.
     """
     require_level(context.state, STORAGE_LEVEL, "a forecast")
-    room, by, today = await context.ledger.room_now(), query.by or "", context.clock.now().date()
+    room, by, today = (
+        await context.ports[LedgerReader].room_now(),
+        query.by or "",
+        context.clock.now().date(),
+    )
     flavor = context.state.named(Flavor, query.flavor or "")
     if faults := (*_label_faults(room, by), *_addition_faults(query, flavor, today)):
         raise ValidationFailed(faults)
@@ -166,11 +172,13 @@ def _position(subject: Subject) -> tuple[bool, str, str, Subject]:
 async def _outlooks(
     context: Context, by: str, limits: Mapping[Subject, int], addition: Addition, last: date
 ) -> dict[Subject, Outlook]:
-    kept, hour = context.forecasts, seconds_of(context.clock.now()) // READ_AGAIN_S
+    kept, hour = context.ports[KeptForecasts], seconds_of(context.clock.now()) // READ_AGAIN_S
 
     async def read() -> dict[Subject, Past]:
         first = last - (DAYS_READ - 1) * ONE_DAY
-        return await context.ledger.read_rooms(first, lambda days: pasts_of(days, by, last, limits))
+        return await context.ports[LedgerReader].read_rooms(
+            first, lambda days: pasts_of(days, by, last, limits)
+        )
 
     async def draw() -> dict[Subject, Outlook]:
         pasts = await kept.pasts.get((hour, by, frozenset(limits)), read)

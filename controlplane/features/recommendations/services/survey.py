@@ -19,11 +19,12 @@ from controlplane.commands.shared_objects import usable
 from controlplane.features.recommendations.rules import Recommendation, for_vm, for_volume
 from controlplane.features.recommendations.sizes import has_enough_figures
 from controlplane.features.recommendations.usage_history import Past, first_day, past_of
+from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Context
 from controlplane.services.ttl_cache import Recent
 from controlplane.state import ClusterState
 from controlplane.telemetry.vm_days import usage_of
-from shared.messages.vm_day_rows import GatheredRows
+from shared.messages.vm_day_rows import GatheredRows, GatherRows
 from shared.model import Vm
 from shared.records.flavors import Flavor
 from shared.records.ledger import DAY_S, seconds_of
@@ -82,8 +83,10 @@ async def _make(context: Context) -> Survey:
         flavors[tenant] = _flavors_of(state, tenant)
         await asyncio.sleep(0)
     today = now.date()
-    past = await context.ledger.read(first_day(today), today, partial(past_of, now=now))
-    rows = await context.vm_days([vm.id for vm in vms])
+    past = await context.ports[LedgerReader].read(
+        first_day(today), today, partial(past_of, now=now)
+    )
+    rows = await context.ports[GatherRows]([vm.id for vm in vms])
     found = await context.offload(lambda: [x for each in volumes for x in for_volume(each, past)])
     without_figures = Counter[str]()
     for start in range(0, len(vms), VMS_AT_ONCE):

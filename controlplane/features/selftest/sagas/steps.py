@@ -1,7 +1,8 @@
 """Makes the checks of a self-test, with the commands that users' requests also execute.
 
 A check starts its operation and waits for it. Then the guest writes one more block and reports the
-checksums of its memory and disk (``shared/firmware/selftest_guest.py``); only the right ones pass the check.
+checksums of its memory and disk (``shared/firmware/selftest_guest.py``); only the right ones pass
+the check.
 """
 
 from __future__ import annotations

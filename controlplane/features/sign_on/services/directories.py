@@ -22,7 +22,7 @@ from controlplane.features.sign_on.directory_names import (
     whole_name,
 )
 from controlplane.features.sign_on.port import AccountUnusable, FailedAfterBind, RefusedAfterBind
-from controlplane.features.sign_on.providers import Contact
+from controlplane.features.sign_on.providers import Contact, Providers
 from controlplane.features.sign_on.schemas import DirectoryUser, IdentityProviderView
 from controlplane.features.sign_on.services.providers import IDENTITY_PROVIDERS, find_provider
 from controlplane.services.context import Context, Principal, write_permission
@@ -68,7 +68,7 @@ async def person_in_directory(
         # What the leader would refuse starts no process.
         known = context.state.find(Guesses, guess.id)
         guess.counted(known, sign_on_settings(context.state), context.clock.now())
-        with context.providers.asking(provider) as contact:
+        with context.ports[Providers].asking(provider) as contact:
             person = await _bound(context, contact, directory, guess, name, password)
     return _with_known_subject(context, provider, person)
 

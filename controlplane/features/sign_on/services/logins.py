@@ -1,8 +1,8 @@
-"""Chooses the way in that a request for a session asks for."""
+"""Logs people and programs in through an identity provider."""
 
 from __future__ import annotations
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from controlplane.commands.identity.accounts import user_with
 from controlplane.commands.upgrade import require_sign_on
@@ -12,47 +12,31 @@ from controlplane.features.sign_on.services.handles import begun_in
 from controlplane.features.sign_on.services.people import let_in, person_at
 from controlplane.features.sign_on.services.programs import exchange_token
 from controlplane.features.sign_on.services.providers import find_provider
-from controlplane.services.authentication import check_current
 from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context, Principal
-from controlplane.services.identity import logins
-from controlplane.services.identity.sessions import Login, check_own_page, second_factor_proof
+from controlplane.services.identity.login_methods import PASSWORD_FIELDS, check_fields
+from controlplane.services.identity.sessions import Login, second_factor_proof
 from controlplane.services.identity.signing import signer
 from controlplane.services.schemas.login_views import NewSession, SignOnAnswer
-from controlplane.services.scope import open_to_everyone
 from shared.errors import FieldError, SignOnRefused, ValidationFailed
 from shared.records.identity import User
 from shared.records.sign_on import IdentityProvider
 
-_PASSWORD = ("user", "password", "code", "browser")
 
-
-@open_to_everyone
-async def open_session(
-    context: Context, principal: Principal, new: NewSession, *, is_own_page: bool
-) -> Login:
-    """Log a person, a browser or a program in.
-
-    ``is_own_page``: a page of this API sent the request. Raises Unauthenticated, Forbidden,
-    ValidationFailed, TooManyAttempts, SignOnPending, ProviderFailed, UpgradeUnfinished,
-    Unavailable.
-    """
-    check_own_page(browser=new.browser, is_own_page=is_own_page)
-    check_current(context)
+async def open_provider_session(
+    context: Context, principal: Principal, new: NewSession
+) -> Login | None:
+    """Log in through a provider; return None if the request asks for another login method."""
     if new.id_token is not None or new.service_account is not None:
-        _check_fields(new, needed=("service_account", "id_token"), allowed=("tenant",))
+        check_fields(new, needed=("service_account", "id_token"), allowed=("tenant",))
         account, token = new.service_account or "", new.id_token or ""
         return await exchange_token(context, principal, account, new.tenant, token)
     if new.sign_on is not None:
         return await _finish(context, principal, new, new.sign_on)
     if new.provider is not None:
-        _check_fields(new, needed=("provider", "user", "password"), allowed=_PASSWORD)
+        check_fields(new, needed=("provider", "user", "password"), allowed=PASSWORD_FIELDS)
         return await _at_directory(context, principal, new, find_provider(context, new.provider))
-    if new.terminal_code is not None:
-        _check_fields(new, needed=("terminal_code",))
-        return await logins.open_with_terminal_code(context, principal, new.terminal_code)
-    _check_fields(new, allowed=(*_PASSWORD, "token", "link"))
-    return await logins.open_own_session(context, principal, new)
+    return None
 
 
 async def _finish(
@@ -64,9 +48,9 @@ async def _finish(
         raise SignOnRefused("a sign-on ends where it began: in a browser, or in a terminal")
     provider = find_provider(context, begun.provider)
     if provider.directory is not None:
-        _check_fields(new, needed=("sign_on", "user", "password"), allowed=_PASSWORD)
+        check_fields(new, needed=("sign_on", "user", "password"), allowed=PASSWORD_FIELDS)
         return await _at_directory(context, principal, new, provider, begun.joining)
-    _check_fields(new, needed=("sign_on",), allowed=("browser",))
+    check_fields(new, needed=("sign_on",), allowed=("browser",))
     # Before the provider is asked, since it answers once.
     signs = None if new.browser else signer(context)
     person = await person_at(context, principal.address, provider, begun, answer)
@@ -99,20 +83,3 @@ async def _at_directory(
     return await let_in(
         context, principal, provider, person, signs=signs, joining=joining, proof=proof
     )
-
-
-def _check_fields(
-    new: NewSession, *, needed: tuple[str, ...] = (), allowed: tuple[str, ...] = ()
-) -> None:
-    """Raise ValidationFailed unless a request has the fields of one way in, and no others."""
-    given = [name for name, value in asdict(new).items() if value not in (None, False)]
-    faults = [
-        FieldError(f"/{each}", "missing", "is required") for each in needed if each not in given
-    ]
-    faults += (
-        FieldError(f"/{each}", "not_allowed", "belongs to another way to log in")
-        for each in given
-        if each not in (*needed, *allowed)
-    )
-    if faults:
-        raise ValidationFailed(tuple(faults))

@@ -15,6 +15,7 @@ from controlplane.features.sign_on import id_tokens
 from controlplane.features.sign_on.commands.people import EndSignOns, Joining, SignOn
 from controlplane.features.sign_on.id_tokens import BadToken, printable
 from controlplane.features.sign_on.oidc import PASTE, Secrets
+from controlplane.features.sign_on.providers import Providers
 from controlplane.features.sign_on.schemas import (
     LogOutToken,
     NewLogin,
@@ -99,7 +100,7 @@ async def show_provider_log_out(context: Context, principal: Principal) -> Provi
     provider = signed_on and context.state.find(IdentityProvider, signed_on.provider)
     if not provider or provider.kind is not ProviderKind.OIDC:
         return ProviderLogOutView(url=None)
-    with context.providers.asking(provider) as contact:
+    with context.ports[Providers].asking(provider) as contact:
         url = await contact.oidc.log_out_url(public_url(context) + LOGIN_PAGE)
     return ProviderLogOutView(url=url)
 
@@ -116,7 +117,7 @@ async def log_out_by_provider(
     if provider.kind is not ProviderKind.OIDC:
         raise MalformedRequest(f"nobody signs on at {provider.name} with OpenID Connect")
     try:
-        with context.providers.asking(provider) as contact:
+        with context.ports[Providers].asking(provider) as contact:
             claims = await contact.issuer.claims(form.logout_token, provider.client_id)
         id_tokens.check_log_out(claims, context.clock.now())
     except BadToken as bad:
@@ -150,12 +151,12 @@ async def person_at(
             context.passwords.polls.take(secrets.state)
         except TooManyAttempts:
             raise SlowDown("ask no more often than interval_s says") from None
-        with _way_out(begun.joining), context.providers.asking(provider) as contact:
+        with _way_out(begun.joining), context.ports[Providers].asking(provider) as contact:
             return await contact.oidc.poll(secrets, begun.device_code)
     is_own = hmac.compare_digest((answer.state or "").encode(), secrets.state.encode())
     if not is_own or not answer.code:
         raise SignOnRefused("the provider's answer is not that of this sign-on: begin again")
-    with context.passwords.attempt(address), context.providers.asking(provider) as contact:
+    with context.passwords.attempt(address), context.ports[Providers].asking(provider) as contact:
         return await contact.oidc.redeem(secrets, begun.redirect_uri, answer.code, answer.iss or "")
 
 
@@ -208,13 +209,13 @@ async def _begin(
     view = SignOnView(handle="", kind=provider.kind, expires_at=now)
     if provider.kind is ProviderKind.OIDC and new.browser:
         back = public_url(context) + LOGIN_PAGE
-        with context.providers.asking(provider) as contact:
+        with context.ports[Providers].asking(provider) as contact:
             url = await contact.oidc.authorization_url(secrets, back, new.hint or "")
         begun = replace(begun, redirect_uri=back)
         view = replace(view, url=url, redirect_uri=back, state=secrets.state)
     elif provider.kind is ProviderKind.OIDC:
         context.passwords.count_attempt(principal.address)
-        with _way_out(joining), context.providers.asking(provider) as contact:
+        with _way_out(joining), context.ports[Providers].asking(provider) as contact:
             code = await contact.oidc.begin_device(secrets)
         lasts = timedelta(seconds=max(0, min(code.expires_in, LIFETIME.total_seconds())))
         begun = replace(begun, device_code=code.device_code, expires_at=now + lasts)

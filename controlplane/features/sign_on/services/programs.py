@@ -10,6 +10,7 @@ from controlplane.commands.upgrade import require_sign_on
 from controlplane.features.sign_on import id_tokens
 from controlplane.features.sign_on.commands.programs import AddTrust, EndTrusts, OpenProgramSession
 from controlplane.features.sign_on.id_tokens import BadToken, Claims, printable
+from controlplane.features.sign_on.providers import Providers
 from controlplane.features.sign_on.schemas import TrustEnd, TrustOrder
 from controlplane.features.sign_on.services.providers import audience_of, find_provider
 from controlplane.services.authentication import tenant_name
@@ -93,7 +94,7 @@ async def _proven(context: Context, token: str) -> dict[str, Claims]:
     providers = [each.record for each in context.state.all_of(IdentityProvider)]
     for provider in (each for each in providers if issuer and each.issuer == issuer):
         try:
-            with context.providers.asking(provider) as contact:
+            with context.ports[Providers].asking(provider) as contact:
                 claims = await contact.issuer.claims(token, audience_of(context))
             id_tokens.check_current(claims, context.clock.now())
             proven[provider.id] = claims

@@ -13,7 +13,7 @@ from controlplane.features.sign_on.commands.providers import (
     SetGroupRole,
 )
 from controlplane.features.sign_on.oidc import PASTE, PUBLIC_FLOWS
-from controlplane.features.sign_on.providers import Contact
+from controlplane.features.sign_on.providers import Contact, Providers
 from controlplane.features.sign_on.schemas import (
     GroupRoleEnd,
     GroupRoleOrder,
@@ -105,7 +105,7 @@ async def change_provider(
 @needs(write_permission(IdentityProvider))
 async def try_provider(context: Context, principal: Principal, reference: str) -> ProviderTestView:
     """Ask a provider from this replica, now. Raises Forbidden, NotFound, ProviderFailed."""
-    with context.providers.asking(find_provider(context, reference), anew=True) as contact:
+    with context.ports[Providers].asking(find_provider(context, reference), anew=True) as contact:
         return ProviderTestView(replica=context.replica, notes=await _tried(context, contact))
 
 

@@ -1,41 +1,32 @@
-"""Ends the caller's second factor, which takes their own password or that of their directory."""
+"""Checks the directory password of a user who turns their second factor off."""
 
 from __future__ import annotations
 
 from controlplane.commands.identity.held_roles import needs_provider
-from controlplane.commands.identity.second_factor import EndSecondFactor
 from controlplane.features.sign_on.directory_names import plain_name
 from controlplane.features.sign_on.services.directories import person_in_directory
 from controlplane.services.conditional_write import ConditionalWrite
-from controlplane.services.context import Context, Permission, Principal
-from controlplane.services.identity.accounts import USERS, UserView
-from controlplane.services.identity.own_account import own_user, proven_user
-from controlplane.services.resources.named_resources import item_after
+from controlplane.services.context import Context, Principal
 from controlplane.services.schemas.login_views import PasswordCheck
-from controlplane.services.scope import needs
 from shared.errors import Forbidden, SignOnRefused, WrongPassword
 from shared.records.identity import User
 from shared.records.sign_on import IdentityProvider
 
 
-@needs(Permission.ME_WRITE)
-async def end_own_second_factor(
-    context: Context, principal: Principal, check: PasswordCheck
-) -> UserView:
-    """Let the caller log in with the password alone.
+async def check_directory_password(
+    context: Context, principal: Principal, user: User, check: PasswordCheck
+) -> Context | None:
+    """Return the context for the write that follows; None if the user has no directory.
 
     Raises Forbidden, TooManyAttempts, ProviderFailed.
     """
-    user = own_user(context, principal)
     found = _directory_of(context, user) if needs_provider(user) else None
     if found is None:
-        await proven_user(context, principal, check.password)
-    else:
-        assert isinstance(context.execute, ConditionalWrite), "it is the request of a client"
-        context, _ = context.execute.split()
-        await _check_at_directory(context, principal.address, user, *found, check.password)
-    command = EndSecondFactor(user_id=user.id, by=principal.author)
-    return item_after(context, USERS, await context.execute(command))
+        return None
+    assert isinstance(context.execute, ConditionalWrite), "it is the request of a client"
+    context, _ = context.execute.split()
+    await _check_at_directory(context, principal.address, user, *found, check.password)
+    return context
 
 
 def _directory_of(context: Context, user: User) -> tuple[IdentityProvider, str] | None:

@@ -1,43 +1,21 @@
-"""Plans the proof that a node is off: which VMs would start from copies, and what they lose."""
+"""Plans the starts from copies after a node is proven off, with the data that each VM loses."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.node.fencing import FENCE
-from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.features.standbys.commands.starts import disk_notes
 from controlplane.features.standbys.services.copies import standby_for
 from controlplane.features.standbys.services.start_checks import check_nodes, why_refused
-from controlplane.services.context import Context, Permission, Principal
-from controlplane.services.dry_run import dry_run
-from controlplane.services.node.fencing import fence_request
-from controlplane.services.placement.plans import plan_view, planned_vm
-from controlplane.services.revisions import cluster_revision
-from controlplane.services.schemas.views import PlannedVm, PlanView
-from controlplane.services.scope import find_node, needs
+from controlplane.services.context import Context
+from controlplane.services.placement.plans import planned_vm
+from controlplane.services.schemas.views import PlannedVm
 from shared.derived.standby_rules import KeptCopy, copies_elsewhere, missing_time, why_not_by_itself
 from shared.model import Node, Power, Vm
 from shared.text.standby_text import missing_words
 
 START = "start from standby"
 WAIT = "wait"
-
-
-@needs(Permission.NODES_WRITE)
-async def plan_confirm_off(context: Context, principal: Principal, reference: str) -> PlanView:
-    """Return the node's VMs that have copies elsewhere. Raises what ``confirm_off`` raises."""
-    node, revision = find_node(context, reference).record, cluster_revision(context.state)
-    await dry_run(context, ConfirmOff(node_id=node.id, by=principal.author))
-    return plan_view("node.confirm_off", await _with_copies(context, node), revision)
-
-
-@needs(Permission.NODES_WRITE)
-async def plan_fence(context: Context, principal: Principal, reference: str) -> PlanView:
-    """Return the node's VMs that have copies elsewhere. Raises what ``fence_node`` raises."""
-    node, revision = find_node(context, reference).record, cluster_revision(context.state)
-    await dry_run(context, fence_request(node, principal.author))
-    return plan_view(FENCE, await _with_copies(context, node), revision)
 
 
 def planned_start(context: Context, vm: Vm, own: Node, kept: KeptCopy) -> PlannedVm:
@@ -55,7 +33,8 @@ def planned_start(context: Context, vm: Vm, own: Node, kept: KeptCopy) -> Planne
     )
 
 
-async def _with_copies(context: Context, node: Node) -> tuple[PlannedVm, ...]:
+async def plan_vms_with_copies(context: Context, node: Node) -> tuple[PlannedVm, ...]:
+    """Return what would happen to each VM of a node that has a copy on another one."""
     checks, state = await check_nodes(context, (node,)), context.state
     found = []
     for stored in state.vms_on(node.id):

@@ -1,0 +1,68 @@
+"""Registers vaults, backup targets and plans, backups and restores."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Iterable
+from datetime import datetime
+
+from controlplane.cluster_backup.take import take
+from controlplane.feature import Feature, TermSetup
+from controlplane.features.backups.checks import check_backups, check_overdue_backups
+from controlplane.features.backups.reconcilers.backup_index import DropLostIndexes
+from controlplane.features.backups.reconcilers.backup_plans import BackUpByPlans, VerifyByPlans
+from controlplane.features.backups.reconcilers.backup_retention import DeleteSurplusBackups
+from controlplane.features.backups.reconcilers.own_backups import KeepOwnBackups, OwnBackup
+from controlplane.features.backups.reconcilers.replaced_disks import ForgetReplaced
+from controlplane.features.backups.reconcilers.vaults import WatchVaults
+from controlplane.features.backups.routes import backups, targets
+from controlplane.features.backups.sagas.backup import BACKING_UP
+from controlplane.features.backups.sagas.restore import RESTORING, RESTORING_VOLUME
+from controlplane.features.backups.sagas.verify import VERIFYING
+from controlplane.features.backups.services.backup_plans import BACKUP_PLANS
+from controlplane.features.backups.services.backup_summary import get_backup_summary
+from controlplane.features.backups.services.backup_targets import BACKUP_TARGETS
+from controlplane.features.backups.services.vaults import VAULTS
+from controlplane.ports.ledger import LedgerReader
+from controlplane.services.checks.issue import Issue
+from controlplane.services.context import Context, Principal
+from controlplane.services.extensions import Checks
+from shared.model import Cluster
+from shared.records.backups import BackupPlan
+
+
+async def _check_overdue(context: Context, principal: Principal, _: bool) -> Iterable[Issue]:
+    if not any(context.state.all_of(BackupPlan)):
+        return ()
+    return check_overdue_backups(await get_backup_summary(context, principal))
+
+
+def _on_term(setup: TermSetup) -> None:
+    term, settings, resources = setup.term, setup.replica.settings, setup.replica.resources
+
+    def back_up_control_plane(cluster: Cluster, now: datetime) -> AsyncGenerator[bytes]:
+        ledger_files = term.ports[LedgerReader].recent_files
+        return take(
+            resources.store, resources.history, cluster, settings.version, now, ledger_files
+        )
+
+    setup.run_periodically(
+        DropLostIndexes(term),
+        WatchVaults(term),
+        BackUpByPlans(term),
+        VerifyByPlans(term),
+        DeleteSurplusBackups(term),
+        ForgetReplaced(term),
+        KeepOwnBackups(term, OwnBackup(back_up_control_plane, settings.keys_file)),
+    )
+
+
+FEATURE = Feature(
+    name="backups",
+    kinds=(VAULTS, BACKUP_TARGETS, BACKUP_PLANS),
+    routes=(*targets.ROUTES, *backups.ROUTES),
+    sagas=(BACKING_UP, RESTORING, RESTORING_VOLUME, VERIFYING),
+    checks=Checks(
+        cluster=lambda context, now: check_backups(context.state, now), tenant=_check_overdue
+    ),
+    on_term=_on_term,
+)

@@ -1,0 +1,34 @@
+"""Lists the features of the control plane. Their loops start in this order."""
+
+from __future__ import annotations
+
+from controlplane.feature import Feature
+from controlplane.features.alerts.feature import FEATURE as ALERTS
+from controlplane.features.backups.feature import FEATURE as BACKUPS
+from controlplane.features.costs.feature import FEATURE as COSTS
+from controlplane.features.forecast.feature import FEATURE as FORECAST
+from controlplane.features.imports.feature import FEATURE as IMPORTS
+from controlplane.features.ledger.feature import FEATURE as LEDGER
+from controlplane.features.ovn.feature import FEATURE as OVN
+from controlplane.features.rebalance.feature import FEATURE as REBALANCE
+from controlplane.features.recommendations.feature import FEATURE as RECOMMENDATIONS
+from controlplane.features.selftest.feature import FEATURE as SELFTEST
+from controlplane.features.sign_on.feature import FEATURE as SIGN_ON
+from controlplane.features.standbys.feature import FEATURE as STANDBYS
+from controlplane.features.webhooks.feature import FEATURE as WEBHOOKS
+
+FEATURES: tuple[Feature, ...] = (
+    LEDGER,
+    OVN,
+    ALERTS,
+    WEBHOOKS,
+    BACKUPS,
+    STANDBYS,
+    IMPORTS,
+    COSTS,
+    FORECAST,
+    REBALANCE,
+    RECOMMENDATIONS,
+    SIGN_ON,
+    SELFTEST,
+)

@@ -1,0 +1,49 @@
+"""Defines what features add to the core's use cases, which get it as ``ports[Extensions]``."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from datetime import datetime
+from typing import Any
+
+from msgspec import Struct
+
+from controlplane.services.checks.issue import Issue
+from controlplane.services.context import Context, Principal
+from controlplane.services.resources.named_resources import ResourceKind
+from controlplane.services.schemas.requests import ObjectKind
+from shared.model import Operation
+
+
+class Checks(Struct, frozen=True, kw_only=True):
+    """A feature's findings for ``novacron cluster doctor`` and the console.
+
+    ``cluster`` runs for callers who may see the whole cluster. ``tenant`` runs for the caller's
+    scope, and is told whether the caller may see nodes. Both results are cached and shared between
+    callers; ``caller`` runs for each request. ``failures`` gets the recently failed operations.
+    """
+
+    cluster: Callable[[Context, datetime], Iterable[Issue]] | None = None
+    tenant: Callable[[Context, Principal, bool], Awaitable[Iterable[Issue]]] | None = None
+    caller: Callable[[Context, Principal], Iterable[Issue]] | None = None
+    failures: Callable[[Context, list[Operation]], Iterable[Issue]] | None = None
+
+
+class RepeatedResult(Struct, frozen=True):
+    """Rebuilds the response to a repeated request whose stored result has one of ``prefixes``."""
+
+    prefixes: tuple[str, ...]
+    response: Callable[[Context, str], Awaitable[Struct]]
+
+
+# Returns a record as the event stream shows it to every reader.
+RowView = Callable[[Context, Any], Struct]
+
+
+class Extensions(Struct, frozen=True, kw_only=True):
+    """``kinds`` has all resource kinds, those of the core included."""
+
+    kinds: Mapping[ObjectKind, ResourceKind[Any, Any, Any]]
+    checks: tuple[Checks, ...]
+    results: tuple[RepeatedResult, ...]
+    rows: Mapping[ObjectKind, RowView]

@@ -1,0 +1,42 @@
+"""Plans the proof that a node is off: which VMs would start from copies, and what they lose."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from msgspec import Struct
+
+from controlplane.commands.node.fencing import FENCE
+from controlplane.commands.node.node_off import ConfirmOff
+from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.dry_run import dry_run
+from controlplane.services.node.fencing import fence_request
+from controlplane.services.placement.plans import plan_view
+from controlplane.services.revisions import cluster_revision
+from controlplane.services.schemas.views import PlannedVm, PlanView
+from controlplane.services.scope import find_node, needs
+from shared.model import Node
+
+
+class StandbyPlans(Struct, frozen=True):
+    """The port to standbys: ``vms`` plans the VMs of a node that have copies elsewhere."""
+
+    vms: Callable[[Context, Node], Awaitable[tuple[PlannedVm, ...]]]
+
+
+@needs(Permission.NODES_WRITE)
+async def plan_confirm_off(context: Context, principal: Principal, reference: str) -> PlanView:
+    """Return the node's VMs that have copies elsewhere. Raises what ``confirm_off`` raises."""
+    node, revision = find_node(context, reference).record, cluster_revision(context.state)
+    await dry_run(context, ConfirmOff(node_id=node.id, by=principal.author))
+    return plan_view(
+        "node.confirm_off", await context.ports[StandbyPlans].vms(context, node), revision
+    )
+
+
+@needs(Permission.NODES_WRITE)
+async def plan_fence(context: Context, principal: Principal, reference: str) -> PlanView:
+    """Return the node's VMs that have copies elsewhere. Raises what ``fence_node`` raises."""
+    node, revision = find_node(context, reference).record, cluster_revision(context.state)
+    await dry_run(context, fence_request(node, principal.author))
+    return plan_view(FENCE, await context.ports[StandbyPlans].vms(context, node), revision)
