@@ -41,8 +41,8 @@ from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure
 from tests.contract.etcd_process import EtcdCluster
 from tests.running_vms import typical_spec
-from tests.unit.lone_replica import NO_PEERS
-from tests.unit.term_parts import term_parts
+from tests.worlds.core.lone_replica import NO_PEERS
+from tests.worlds.core.term_parts import term_parts
 
 KEYS_PER_CREATE = 4
 KEYS_PER_S_MIN = 4_000

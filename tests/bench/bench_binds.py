@@ -29,8 +29,8 @@ from tests.bench.bench_applier import Writer, writing
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure
 from tests.contract.etcd_process import EtcdCluster
-from tests.unit.cluster_text import make_node
-from tests.unit.term_parts import term_parts
+from tests.worlds.core.cluster_text import make_node
+from tests.worlds.core.term_parts import term_parts
 
 NODES = 1_000
 KEYS_PER_BIND = 2

@@ -44,9 +44,9 @@ from shared.records.spec_patch import BootPatch, SpecParts
 from shared.records.templates import Template
 from tests.console.sample_imports import add_imports
 from tests.running_vms import running_vm
-from tests.unit.api_world import CELL, SYSTEM, World
-from tests.unit.archived import TARGET, VAULT, archive
-from tests.unit.kept_copies import add_standby, keep_copies
+from tests.worlds.core.api_world import CELL, SYSTEM, World
+from tests.worlds.core.archived import TARGET, VAULT, archive
+from tests.worlds.features.standby_copies import add_standby, keep_copies
 
 ADA = Author("ada")
 ROLES = ("web", "db", "queue", "build", "mail")

@@ -17,8 +17,8 @@ from shared.records.backups import Backup, BackupMode, BackupSeries, series_id
 from shared.records.imports import Import, ImportSource
 from shared.text.units import GIB
 from standalone.simulated_source import SOURCE_URL, add_source
-from tests.unit.api_world import World
-from tests.unit.archived import TARGET, VAULT
+from tests.worlds.core.api_world import World
+from tests.worlds.core.archived import TARGET, VAULT
 
 
 def add_imports(world: World) -> None:

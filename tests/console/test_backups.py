@@ -15,7 +15,7 @@ from shared.records.backups import BackupPlan, BackupSeries, Verification
 from shared.records.identity import Role
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
-from tests.unit.archived import TARGET, VAULT
+from tests.worlds.core.archived import TARGET, VAULT
 
 # A picture of one pixel.
 DOT = (

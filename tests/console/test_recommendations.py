@@ -15,7 +15,7 @@ from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.sample_ledger import SHOP
 from tests.console.served_world import ServedWorld
-from tests.unit.kept_copies import vm_named
+from tests.worlds.features.standby_copies import vm_named
 
 
 def card(page: Page, name: str) -> Locator:

@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 from shared.journals.standby_starts import StandbyJournal
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
-from tests.unit.kept_copies import salvage, silence, vm_named
+from tests.worlds.features.standby_copies import salvage, silence, vm_named
 
 
 def test_standby_is_made_changed_and_deleted(

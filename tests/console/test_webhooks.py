@@ -27,7 +27,7 @@ from tests.console.sample_cell import ADA, fill
 from tests.console.sample_webhooks import AWAY, add_webhook, add_webhooks, note_trouble
 from tests.console.served_world import ServedWorld, furnished
 from tests.console.test_pages import NARROW, WIDTHS
-from tests.unit.api_world import World
+from tests.worlds.core.api_world import World
 
 
 class OneAway(NoWebhooks):

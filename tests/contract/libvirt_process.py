@@ -86,7 +86,8 @@ log_filters = "3:util"
 log_outputs = "2:stderr"
 """
 
-# `tests/unit/test_libvirt_settings.py` says why these differ from the settings that users have.
+# `tests/unit/harness/test_libvirt_settings.py` says why these differ from the settings that users
+# have.
 QEMU_CONF = """\
 cgroup_controllers = []
 namespaces = []

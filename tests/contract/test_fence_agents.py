@@ -22,7 +22,7 @@ from tests.contract import limited_sockets, power_devices
 from tests.contract.certificates import certificates
 from tests.contract.power_devices import PASSWORD, SYSTEM, USER, ipmi_controller, redfish_controller
 from tests.contract.power_strip import power_strip
-from tests.unit.power_samples import RING, node_with
+from tests.worlds.samples.power import RING, node_with
 
 pytestmark = pytest.mark.skipif(
     bool(power_devices.missing()),

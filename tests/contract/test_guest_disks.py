@@ -38,7 +38,7 @@ from tests.contract.test_hypervisor import (
     run_guest,
     until,
 )
-from tests.unit.core_world import desired
+from tests.worlds.core.core_world import desired
 
 ROOT = volume_name(NAME, "root")
 ROOT_1 = ROOT.replace(".qcow2", "+1.qcow2")

@@ -17,7 +17,7 @@ from shared.runtime.ids import domain_uuid
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.contract.test_hypervisor import definition, remove_all
-from tests.unit.pci_files import add_device
+from tests.worlds.agent.pci_files import add_device
 
 pytestmark = pytest.mark.libvirt
 

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.unit.relay_world import (
+from tests.worlds.agent.relay_world import (
     DESTINATION,
     NAME,
     SOURCE,

@@ -26,8 +26,8 @@ from shared.parts.virtualization import KVM, KvmCause, KvmFinding
 from shared.runtime.executor import inline
 from standalone.cell import PortNumbers, Record, make_cell
 from standalone.layout import Layout
-from tests.unit.ledger_world import LedgerWorld, Replica
-from tests.unit.test_metrics_history import Recorded
+from tests.unit.core.telemetry.test_metrics_history import Recorded
+from tests.worlds.features.ledger_world import LedgerWorld, Replica
 
 QUARTER = QuarterTotal(
     quarter=1_995_600, used_s=1350.0, covered_vcpu_s=3600.0, running_vcpus=4, replicas=("r1",)

@@ -1,4 +1,5 @@
-"""Tests the roles' parts for OVN that need no full node; `tests/lab/test_site_ovn.py` has those."""
+"""Tests the roles' parts for OVN that need no full node; `tests/system/test_site_ovn.py` has those.
+"""
 
 from __future__ import annotations
 

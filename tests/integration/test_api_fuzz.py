@@ -39,7 +39,7 @@ from tests.integration.replica_api import new_vm
 from tests.integration.replica_process import ReplicaProcess
 from tests.integration.stranger import Stranger
 from tests.integration.world import World
-from tests.unit.api_world import HIGHEST_LIMITS
+from tests.worlds.core.api_world import HIGHEST_LIMITS
 
 pytestmark = pytest.mark.etcd
 
@@ -80,7 +80,7 @@ def _schema(names: dict[str, Any]) -> Any:
 
 
 # Asked to step down again and again the replica leads now and then only, and says so with 503. What
-# odd requests of that route come to is for tests/unit/test_step_down.py.
+# odd requests of that route come to is for tests/unit/core/services/test_step_down.py.
 ANY = _schema({}).exclude(path_regex="/actions/step-down$")
 ABOUT_EXISTING = _schema(EXISTING).include(path_regex="{(vm|node|image)}")
 

@@ -10,7 +10,7 @@ import pytest
 
 from controlplane.cli.main import run
 from tests.integration.replica_process import ReplicaProcess
-from tests.unit.cli_fake_api import FakeTerminal
+from tests.worlds.cli.fake_api import FakeTerminal
 
 pytestmark = pytest.mark.etcd
 

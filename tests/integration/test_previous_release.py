@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.previous_release import VERSION, environment, unpack
-from tests.unit.samples import write_samples
+from tests.worlds.samples.records import write_samples
 
 
 @pytest.fixture(scope="module")

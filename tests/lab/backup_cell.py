@@ -19,11 +19,11 @@ from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.records.backups import BackupMode
 from tests.lab.cluster import Lab, LabPlan
+from tests.lab.fault_injection import qemu_pid
 from tests.lab.layout import LabError
 from tests.lab.link import wait_until
 from tests.lab.nodes import POOLS, LightNode
 from tests.lab.obeying_guest import DISK, ObeyingGuest, obeying_vm
-from tests.lab.strikes import qemu_pid
 
 TARGET = "main"
 RUNNING_LIMIT_S = 90.0

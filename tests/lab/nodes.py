@@ -64,7 +64,8 @@ unix_sock_rw_perms = "0770"
 auth_unix_ro = "none"
 auth_unix_rw = "none"
 """
-# `tests/unit/test_libvirt_settings.py` says why these differ from the settings that users have.
+# `tests/unit/harness/test_libvirt_settings.py` says why these differ from the settings that users
+# have.
 QEMU_CONF = """\
 cgroup_controllers = []
 namespaces = []

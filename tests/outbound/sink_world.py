@@ -30,8 +30,8 @@ from shared.records.webhooks import Position, Positions
 from shared.runtime.executor import inline
 from tests.outbound.sink_servers import PASSWORD, USER, Nats, Server
 from tests.sim.encryptor import PlainEncryptor
-from tests.unit import core_world
-from tests.unit.core_world import BORN, CELL, CoreWorld
+from tests.worlds.core import core_world
+from tests.worlds.core.core_world import BORN, CELL, CoreWorld
 
 STREAM = "bus"
 WAIT_LIMIT_S = 60.0

@@ -10,7 +10,7 @@ from shared.model import Record, Vm
 from shared.parts.attachments import PoolFile
 from tests.sim.cluster import SimCluster
 from tests.sim.node import SimNode
-from tests.unit.archived import TARGET, VAULT, archive
+from tests.worlds.core.archived import TARGET, VAULT, archive
 
 Blocks = dict[int, int]
 COMMIT_LIMIT_S = 5.0

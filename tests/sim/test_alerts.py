@@ -17,7 +17,7 @@ from shared.records.alerts import alert_id
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.process import adopt_by_context
 from tests.sim.virtual_loop import run_virtual
-from tests.unit.alert_receivers import HandReceivers
+from tests.worlds.features.alert_receivers import HandReceivers
 
 SETTINGS = ClusterSettings(replicas=3, members=3, nodes=2)
 OPS = NewAlertRoute(name="ops", mail=("ada@example.com",))

@@ -27,7 +27,7 @@ from tests.sim.replica import SimReplica
 from tests.sim.simulation import ELECTION, SESSIONS, STORE
 from tests.sim.upgrade import Upgrade
 from tests.sim.virtual_loop import run_virtual, true_time_s
-from tests.sim.webhook_wire import Mood, Receiver
+from tests.sim.webhook_transport import Mood, Receiver
 from tests.sim.webhook_witness import AT_ONCE_MAX, Subscriber
 from tests.sim.webhooks import CELL, DAY_S, Webhooks
 

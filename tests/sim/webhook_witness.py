@@ -11,7 +11,7 @@ from shared.records.webhooks import Backlog, DeadLetters, Missed, Positions, Web
 from tests.sim.clocks import RATES
 from tests.sim.invariants import Violation
 from tests.sim.replay import Committed, SimEvent
-from tests.sim.webhook_wire import Message, Receiver
+from tests.sim.webhook_transport import Message, Receiver
 
 AT_ONCE_MAX = 8
 TRIES = 10

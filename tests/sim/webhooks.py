@@ -32,7 +32,7 @@ from tests.sim.cluster import ADMIN, SimCluster
 from tests.sim.invariants import Violation
 from tests.sim.replay import Replay
 from tests.sim.teams import KEY_LIMIT_S
-from tests.sim.webhook_wire import DOMAIN, Message, Mood, Receiver, SimWire
+from tests.sim.webhook_transport import DOMAIN, Message, Mood, Receiver, SimWire
 from tests.sim.webhook_witness import ALL_ARRIVE, WebhookWitness
 
 CELL = ""

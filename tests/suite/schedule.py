@@ -65,7 +65,7 @@ class Schedule:
 
 
 def needs_lab(target: str) -> bool:
-    return target.startswith("tests/lab/")
+    return target.startswith("tests/system/")
 
 
 def _folder(target: str) -> PurePosixPath:

@@ -15,16 +15,16 @@ DEFAULT_FOLDERS = ("tests/unit/", "tests/histories/", "tests/reference/", "tests
 # One real path through each real component.
 REAL_PATHS = {
     "etcd with a leader failover": (
-        "tests/lab/test_failover.py::test_a_failover_loses_nothing_and_stops_nobody[leader_killed]"
+        "tests/system/test_failover.py::test_a_failover_loses_nothing_and_stops_nobody[leader_killed]"
     ),
-    "libvirt with live migrations and a drain": "tests/lab/test_demo.py",
+    "libvirt with live migrations and a drain": "tests/system/test_demo.py",
     "fencing and an HA restart": (
-        "tests/lab/test_node_loss.py::test_a_silent_node_is_switched_off_and_its_vms_run_elsewhere"
+        "tests/system/test_node_loss.py::test_a_silent_node_is_switched_off_and_its_vms_run_elsewhere"
     ),
-    "backup and restore": "tests/lab/test_backups.py",
-    "OVN": "tests/lab/test_overlays.py",
-    "Chromium": "tests/lab/test_web_console.py",
-    "a webhook receiver": "tests/outbound/test_webhook_wire.py",
+    "backup and restore": "tests/system/test_backups.py",
+    "OVN": "tests/system/test_overlays.py",
+    "Chromium": "tests/system/test_web_console.py",
+    "a webhook receiver": "tests/outbound/test_webhook_transport.py",
 }
 # Ten random clusters, the stories of what moves a guest, and bugs that lose one or run it twice.
 _PLANTED_BUGS = (

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from shared.messages.vault import MakeTarget, TargetMade
-from tests.unit.relay_world import Certificates
 from tests.vault.saving import TARGET
 from tests.vault.vault_process import VaultProcess, running_vault
+from tests.worlds.agent.relay_world import Certificates
 
 
 @pytest.fixture(scope="module")

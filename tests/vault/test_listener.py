@@ -11,8 +11,8 @@ from shared.messages.vault import CALL_MAGIC, ReadStatus, VaultStatus
 from shared.relay import link as relay_link
 from shared.relay.credentials import TOKEN_BYTES, TlsFiles
 from shared.transport.tls import Identity, ProcessRole
-from tests.unit.relay_world import CELL, Certificates
 from tests.vault.vault_process import NAME, VaultProcess
+from tests.worlds.agent.relay_world import CELL, Certificates
 
 
 def said(vault: VaultProcess, files: TlsFiles, data: bytes) -> bytes:

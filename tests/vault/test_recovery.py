@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from shared.messages.vault import Accepted, KeepFile, MakeTarget, TargetMade
 from tests.source_tree import ROOT
 from tests.stored_releases import releases_since, unpack_stored
-from tests.unit.relay_world import Certificates
 from tests.vault.disks import are_equal, fetched, make_disk, qemu, used_bytes, write
 from tests.vault.saving import DISK_MIB, RECORD, TARGET, order, save
 from tests.vault.vault_process import VaultProcess, running_vault
+from tests.worlds.agent.relay_world import Certificates
 from vault.engine import unfinished
 from vault.source_files import KnownVm, SourceFiles
 from vault.target_files import TargetFiles

@@ -31,10 +31,10 @@ from shared.messages.vault import (
     VaultStatus,
     WorkState,
 )
-from tests.unit.relay_world import Certificates
 from tests.vault.disks import MIB, make_disk, opened, write
 from tests.vault.saving import DISK_MIB, TARGET, VM, order, restored, save
 from tests.vault.vault_process import VaultProcess, running_vault
+from tests.worlds.agent.relay_world import Certificates
 
 
 def test_adopting_vault_deletes_no_young_backups_of_a_target(

@@ -33,7 +33,7 @@ from shared.relay.pump import Pump
 from shared.runtime.codec import pack, unpack
 from shared.transport.tls import Identity, ProcessRole
 from tests.source_tree import ROOT
-from tests.unit.relay_world import CELL, Certificates
+from tests.worlds.agent.relay_world import CELL, Certificates
 
 NAME = "v1"
 NODE = "n1"

@@ -17,14 +17,12 @@ I10 quota                 quota_is_kept, usage_is_a_recount
 I11 audit                 changes_are_audited, history_is_dense, audit_records_are_linked
 I12 tenants apart         tenants_are_apart, ended_rights_are_refused
 I13 fenced writers        written_by_the_leader
-I14 a node's rights       of certificates, not simulated: tests/unit/test_agent_sessions.py
-I15 guests go on          end_was_wanted, pause_was_wanted
-I16 no silent drop        at rest: replicas_agree
-I17 deleted is gone       erased_was_deleted, deleted_is_gone
-I18 secrets               no record holds one yet
-I19 monotone views        views_are_monotone
-I20 bounds                nothing_grows_without_bound
-I21 brake                 start_has_no_rival, off_is_proven, off_node_has_no_agent,
+I14 a node's rights       of certificates, not simulated:
+tests/unit/core/sessions/test_agent_sessions.py I15 guests go on          end_was_wanted,
+pause_was_wanted I16 no silent drop        at rest: replicas_agree I17 deleted is gone
+erased_was_deleted, deleted_is_gone I18 secrets               no record holds one yet I19 monotone
+views        views_are_monotone I20 bounds                nothing_grows_without_bound I21 brake
+start_has_no_rival, off_is_proven, off_node_has_no_agent,
                           running_vm_keeps_its_node, false_proof_is_reported,
                           brake_is_respected
 I22 migration             owner_has_the_guest, owner_has_the_files, claim_outlives_the_guest,

@@ -1,0 +1,163 @@
+"""Tests the agent's side of the orders by which files are copied."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from agent.files.offers import EXPIRY_PERIOD_S, OFFER_LIMIT_S
+from shared.messages.file_orders import (
+    EndFileFetch,
+    FetchFiles,
+    FileCopy,
+    FileOrder,
+    FileWork,
+    OfferFiles,
+    WithdrawFiles,
+    same_copies,
+)
+from shared.messages.protocol import Query, QueryKind
+from shared.messages.vault import Stage
+from shared.parts.attachments import PoolFile
+from shared.runtime.codec import pack, unpack
+from tests.worlds.agent.agent_world import VM, Node
+from tests.worlds.agent.migration_pair import VOLUME, Pair, pair
+from tests.worlds.core.core_world import desired
+
+pytestmark = pytest.mark.virtual_clock
+
+WORK = "op-1"
+(FILE,) = same_copies("default", (VOLUME,))
+END = EndFileFetch(work=WORK, vm=VM, delete=(FILE.copy,))
+
+
+class Orders:
+    """The part of a node's present agent that answers the orders."""
+
+    def __init__(self, node: Node) -> None:
+        self.offers, self.part = node.vms.offers, node.vms.file_orders
+
+    async def give(self, order: FileOrder) -> FileWork:
+        query = Query(id="q", kind=QueryKind.FILES, vm_id=VM, domain_name="", payload=pack(order))
+        return unpack(await self.part.answer(query), FileWork)
+
+    async def finish(self, order: FileOrder) -> FileWork:
+        while True:
+            work = await self.give(order)
+            if work.stage in (Stage.DONE, Stage.FAILED):
+                return work
+            await asyncio.sleep(1)
+
+
+async def offered(it: Pair, source: Orders | None = None) -> FetchFiles:
+    work = await (source or Orders(it.one)).give(OfferFiles(work=WORK, vm=VM, peer="two"))
+    return FetchFiles(work=WORK, vm=VM, peer="one", offer=work.offer, files=(FILE,))
+
+
+async def test_fetched_file_has_its_blocks_and_survives_a_power_loss() -> None:
+    async with pair() as it:
+        it.one.state.storage.write(FILE.original, 3, 7)
+        two, storage = Orders(it.two), it.two.state.storage
+        assert (await two.finish(await offered(it))).stage is Stage.DONE
+        assert (await two.give(replace(END, delete=()))).stage is Stage.DONE
+        storage.lose_power()
+        assert storage.is_whole(FILE.copy)
+        assert storage.read(FILE.copy)[3] == 7
+
+
+async def test_fetch_within_a_node_keeps_its_speed_limit() -> None:
+    async with pair() as it:
+        file = FileCopy(original=FILE.original, copy=PoolFile(pool="default", name="other"))
+        began_s = asyncio.get_running_loop().time()
+        order = FetchFiles(work=WORK, vm=VM, files=(file,), mib_per_s=16)
+        assert (await Orders(it.one).finish(order)).stage is Stage.DONE
+        assert asyncio.get_running_loop().time() - began_s >= 64
+        assert it.one.state.storage.is_whole(file.copy)
+
+
+async def test_no_capture_begins_while_files_of_its_vm_are_offered() -> None:
+    async with pair() as it:
+        one, precedence = Orders(it.one), it.one.vms.disks.changes.precedence
+        await offered(it, one)
+        assert precedence.rival(VM) == "files of its disks are copied"
+        await one.give(WithdrawFiles(work=WORK, vm=VM))
+        assert not precedence.rival(VM)
+
+
+async def test_ended_fetch_leaves_no_file_and_refuses_a_late_order() -> None:
+    async with pair() as it:
+        two, order = Orders(it.two), await offered(it)
+        assert (await two.give(order)).stage is Stage.WORKING
+        assert VOLUME in it.two.state.pools["default"]
+        assert (await two.finish(END)).stage is Stage.DONE
+        assert (await two.give(order)).stage is Stage.FAILED
+        assert it.two.state.pools["default"] == {}
+
+
+@pytest.mark.parametrize("goes_on", [True, False])
+async def test_restarted_agent_knows_the_partial_files_as_its_own(goes_on: bool) -> None:
+    async with pair() as it:
+        two, order = Orders(it.two), await offered(it)
+        await two.give(order)
+        await two.part.close()
+        await it.two.start_agent()
+        assert (await Orders(it.two).finish(order if goes_on else END)).stage is Stage.DONE
+        assert it.two.state.storage.is_whole(FILE.copy) is goes_on
+        assert (VOLUME in it.two.state.pools["default"]) is goes_on
+
+
+async def test_file_that_was_there_before_is_neither_replaced_nor_deleted() -> None:
+    async with pair() as it:
+        it.two.state.pools["default"][VOLUME] = 5
+        two = Orders(it.two)
+        work = await two.finish(await offered(it))
+        assert work.problem is not None
+        assert "already has a volume" in work.problem.detail
+        assert (await two.finish(END)).stage is Stage.DONE
+        assert it.two.state.pools["default"] == {VOLUME: 5}
+
+
+async def test_copy_that_a_guest_may_have_used_is_not_deleted() -> None:
+    async with pair() as it:
+        await Orders(it.two).finish(await offered(it))
+        it.two.agent.take(desired(spec=it.spec, has_run=True, permitted=False))
+        assert (await Orders(it.two).finish(END)).stage is Stage.FAILED
+        assert VOLUME in it.two.state.pools["default"]
+
+
+async def test_fetch_fails_once_its_offer_is_withdrawn() -> None:
+    async with pair() as it:
+        order = await offered(it)
+        await Orders(it.one).give(WithdrawFiles(work=WORK, vm=VM))
+        assert (await Orders(it.two).finish(order)).stage is Stage.FAILED
+
+
+async def test_offer_that_is_not_repeated_is_withdrawn() -> None:
+    async with pair() as it:
+        one = Orders(it.one)
+        expiring = asyncio.create_task(one.offers.run())
+        order = await offered(it, one)
+        await asyncio.sleep(OFFER_LIMIT_S + 2 * EXPIRY_PERIOD_S)
+        expiring.cancel()
+        assert (await Orders(it.two).finish(order)).stage is Stage.FAILED
+
+
+async def test_one_flush_serves_all_who_wait_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with pair() as it:
+        begun_s, loop = [], asyncio.get_running_loop()
+
+        async def flush() -> None:
+            begun_s.append(loop.time())
+            await asyncio.sleep(1)
+
+        async def ask(after_s: float) -> None:
+            await asyncio.sleep(after_s)
+            await it.two.vms.fetcher.flush(within_s=3)
+
+        monkeypatch.setattr(it.two.driver.disks, "flush", flush)
+        now_s = loop.time()
+        # The last one asks while the first flush is under way, which may miss its data.
+        await asyncio.gather(*(ask(after_s) for after_s in (0, 1, 2, 3.5)))
+        assert [each - now_s for each in begun_s] == pytest.approx([3, 6.5])

@@ -1,0 +1,241 @@
+"""Tests the agent's merges when libvirt refuses them, and while a VM is stopped."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from agent.hypervisor.disk_plan import Merge
+from agent.storage.stopped_merges import RETRY_S, START_WAIT_S
+from shared.derived.vm_properties import volume_name
+from shared.errors import DiskLocked, HypervisorError
+from shared.messages.protocol import Intent
+from shared.model import DiskSpec, ObservedPower
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
+from tests.worlds.agent.agent_world import VM, Node, node
+from tests.worlds.core.core_world import BORN, spec
+
+pytestmark = pytest.mark.virtual_clock
+
+A = volume_name(VM, "root")
+B, C, D, E = (A.replace(".qcow2", f"+{number}.qcow2") for number in range(1, 5))
+RUNS: dict[str, Any] = {"spec": spec(disks=(DiskSpec(name="root", size_gib=1),)), "has_run": True}
+STOPPED = RUNS | {"intent": Intent.STOP, "permitted": False, "may_merge": True}
+DENIED = HypervisorError("'block-commit': Could not open '/pool/a.qcow2': Permission denied")
+LEASED = DiskLocked("locked by another node: Lockspace resource '/pool/a.qcow2' is locked")
+
+
+def file(name: str) -> PoolFile:
+    return PoolFile(pool="default", name=name)
+
+
+def recorded(*files: str, snapshot: tuple[str, ...] = (), **more: Any) -> DiskState:
+    saved = (DiskFiles(disk="root", files=snapshot),)
+    snapshots = (VmSnapshot(id="s-1", name="s", created_at=BORN, files=saved),) if snapshot else ()
+    now = (DiskFiles(disk="root", files=files),)
+    return DiskState(**{"change": 3, "files": now, "snapshots": snapshots} | more)
+
+
+async def run_on(it: Node, *overlays: str) -> dict[int, int]:
+    """Start a guest that writes to each of its files, and return what it sees in the end."""
+    await it.wants(**RUNS | {"has_run": False})
+    for number, name in enumerate((A, *overlays), start=1):
+        if name != A:
+            await it.driver.disks.switch_to_overlays(VM, 1, {"vda": file(name)}, quiesced=False)
+        for block in (0, number, number + 10):
+            it.state.storage.write(file(name), block, number)
+    return it.state.storage.read(file(name))
+
+
+def merge_slowly(it: Node, duration_s: float) -> None:
+    it.state.fabric.times = replace(it.state.fabric.times, capture_s=duration_s)
+
+
+async def test_denied_merge_is_tried_once_in_a_run_and_its_fault_stays() -> None:
+    async with node() as it:
+        await run_on(it, B, C, D)
+        it.hooks.refuse["merge_files"] = DENIED
+        await it.wants(revision=11, disks=recorded(A, B, C, D), **RUNS)
+        it.hooks.refuse["merge_files"] = LEASED
+        await asyncio.sleep(300)
+        report = it.reports[-1]
+        assert it.hooks.acts.count("merge_files") == 1
+        assert report.power is ObservedPower.RUNNING
+        assert report.fault is not None
+        for text in ("taking 2.0 GiB", "Permission denied", "AppArmor", "Stop the VM"):
+            assert text in report.fault.detail
+        it.hooks.refuse.clear()
+        it.state.guest_crashes(VM)
+        report = await it.wants(revision=12, generation=2, disks=recorded(A, B, C, D), **RUNS)
+        assert (report.fault, report.merged_files) == (None, (file(B),))
+
+
+async def test_retained_lease_blocks_only_merges_into_its_file(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with node() as it:
+        await run_on(it, B, C, D)
+        merge, asked = it.driver.disks.merge, list[str]()
+
+        async def refuse_lowest(name: str, generation: int, wanted: Merge) -> None:
+            asked.append(wanted.lower)
+            if wanted.lower == A:
+                raise LEASED
+            await merge(name, generation, wanted)
+
+        monkeypatch.setattr(it.driver.disks, "merge", refuse_lowest)
+        report = await it.wants(revision=11, disks=recorded(A, B, C, D), **RUNS)
+        assert report.merged_files == (file(C),)
+        report = await it.wants(revision=12, disks=recorded(A, B, D), **RUNS)
+        assert asked == [A, B]
+        assert report.fault is not None
+        assert "disk leases" in report.fault.detail
+        assert "another node" not in report.fault.detail
+
+
+async def test_other_failures_of_a_live_merge_are_tried_again() -> None:
+    async with node() as it:
+        await run_on(it, B, C)
+        it.hooks.refuse["merge_files"] = HypervisorError("No space left on device")
+        report = await it.wants(revision=11, disks=recorded(A, B, C), **RUNS)
+        assert report.fault is not None
+        assert "taking 1.0 GiB: No space left" in report.fault.detail
+        it.hooks.refuse.clear()
+        await it.later()
+        assert (await it.later()).merged_files == (file(B),)
+
+
+async def test_stopped_vm_merges_its_next_file_only_after_the_record_is_updated() -> None:
+    """By then the lowest file is the last one of the snapshot, which must not change."""
+    async with node() as it:
+        data = await run_on(it, B, C, D)
+        saved = it.state.storage.read(file(B))
+        disks = recorded(A, B, C, D, snapshot=(A, B))
+        await it.wants(revision=11, disks=disks, **STOPPED)
+        await asyncio.sleep(100)
+        assert it.reports[-1].merged_files == (file(B),)
+        report = await it.wants(revision=12, disks=recorded(A, C, D, snapshot=(A,)), **STOPPED)
+        assert (report.merged_files, report.fault, report.kept_gib) == ((), None, {"default": 2})
+        assert await it.driver.volumes("default") == tuple(sorted((A, C, D)))
+        assert (it.state.storage.read(file(A)), it.state.storage.read(file(D))) == (saved, data)
+
+
+@pytest.mark.parametrize("change", [{"may_merge": False}, {"intent": Intent.RUN}])
+async def test_no_merge_starts_unless_the_vm_is_to_be_stopped_and_the_leader_allows_it(
+    change: dict[str, Any],
+) -> None:
+    async with node() as it:
+        await run_on(it, B, C)
+        it.state.guest_crashes(VM)
+        await it.wants(revision=11, disks=recorded(A, B, C), **STOPPED | change)
+        assert "begin_stopped_merge" not in it.hooks.acts
+
+
+@pytest.mark.parametrize("how", ["withdrawn", "backup", "new agent"])
+async def test_interrupted_merge_leaves_the_disk_as_it_was_and_starts_again(how: str) -> None:
+    async with node() as it:
+        data, disks = await run_on(it, B, C), recorded(A, B, C)
+        merge_slowly(it, 20)
+        await it.wants(revision=11, disks=disks, **STOPPED)
+        precedence, is_backed_up = it.vms.disks.changes.precedence, [how == "backup"]
+        precedence.add_rival("the VM is backed up", lambda _: is_backed_up[0])
+        if how == "withdrawn":
+            await it.wants(revision=12, disks=disks, **STOPPED | {"may_merge": False})
+        elif how == "backup":
+            await precedence.interrupt(VM, "the VM is backed up")
+        else:
+            await it.start_agent()
+        await asyncio.sleep(100)
+        assert it.state.storage.chain(file(C)) == (A, B, C)
+        assert it.state.storage.read(file(C)) == data
+        is_backed_up[0] = False
+        await it.wants(revision=13, disks=disks, **STOPPED)
+        await asyncio.sleep(30)
+        assert it.reports[-1].merged_files == (file(B),)
+        assert it.state.storage.read(file(C)) == data
+
+
+async def test_start_waits_for_merges_that_have_begun_and_reports_them() -> None:
+    async with node() as it:
+        data, start = await run_on(it, B, C, D), RUNS | {"generation": 2, "may_merge": True}
+        merge_slowly(it, 12)
+        await it.wants(revision=11, disks=recorded(A, B, C, D), **STOPPED)
+        for revision, files in ((12, (A, B, C, D)), (13, (A, C, D))):
+            await it.wants(revision=revision, disks=recorded(*files), **start)
+            await asyncio.sleep(10)
+            assert it.power() is not ObservedPower.RUNNING
+            assert it.reports[-1].merged_files == (file(files[1]),)
+        await it.wants(revision=14, disks=recorded(A, D), **start | {"may_merge": False})
+        assert it.power() is ObservedPower.RUNNING
+        assert it.state.storage.read(it.state.domains[VM].disks["vda"]) == data
+
+
+async def test_start_ends_a_merge_that_takes_too_long() -> None:
+    async with node() as it:
+        data, disks = await run_on(it, B, C), recorded(A, B, C)
+        merge_slowly(it, 3 * START_WAIT_S)
+        await it.wants(revision=11, disks=disks, **STOPPED)
+        it.hooks.refuse["merge_files"] = DENIED
+        await it.wants(revision=12, generation=2, may_merge=True, disks=disks, **RUNS)
+        await asyncio.sleep(START_WAIT_S)
+        assert it.power() is ObservedPower.RUNNING
+        await asyncio.sleep(3 * START_WAIT_S)
+        assert "complete_stopped_merge" not in it.hooks.acts
+        assert it.state.storage.read(file(C)) == data
+
+
+async def test_failed_merge_is_tried_again_later_and_holds_up_no_start() -> None:
+    async with node() as it:
+        await run_on(it, B, C)
+        it.hooks.refuse["begin_stopped_merge"] = HypervisorError("Input/output error")
+        report = await it.wants(revision=11, disks=recorded(A, B, C), **STOPPED)
+        assert (report.power, report.fault) == (ObservedPower.STOPPED, None)
+        await asyncio.sleep(1.5 * RETRY_S)
+        assert it.hooks.acts.count("begin_stopped_merge") == 2
+        await it.wants(revision=12, generation=2, may_merge=True, disks=recorded(A, B, C), **RUNS)
+        assert it.power() is ObservedPower.RUNNING
+
+
+async def test_merge_ends_before_it_fills_its_pool(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with node() as it:
+        await run_on(it, B, C)
+        merge_slowly(it, 2)
+        monkeypatch.setattr(it.state, "free_bytes", lambda pool: 0)
+        await it.wants(revision=11, disks=recorded(A, B, C), **STOPPED)
+        assert "begin_stopped_merge" in it.hooks.acts
+        assert it.state.storage.chain(file(C)) == (A, B, C)
+
+
+async def test_file_is_not_merged_into_one_that_another_overlay_needs() -> None:
+    async with node() as it:
+        await run_on(it, B, C)
+        it.state.storage.pool("default")["clone.qcow2"] = 1
+        it.state.storage.over["default", "clone.qcow2"] = A
+        await it.wants(revision=11, disks=recorded(A, B, C), **STOPPED)
+        assert "begin_stopped_merge" not in it.hooks.acts
+
+
+async def test_revert_finds_a_snapshot_whose_last_file_was_merged_a_moment_ago() -> None:
+    async with node() as it:
+        await run_on(it, B, C)
+        saved = it.state.storage.read(file(B))
+        await it.wants(revision=11, disks=recorded(A, B, C, snapshot=(A, B)), **STOPPED)
+        reverted = recorded(A, B, E, snapshot=(A, B), change=4, discarded=(file(C),))
+        report = await it.wants(revision=12, disks=reverted, disks_change=True, **STOPPED)
+        assert (report.disk_change, report.disk_fault, report.merged_files) == (4, None, (file(B),))
+        assert it.state.storage.read(file(E)) == saved
+
+
+async def test_merge_of_a_blank_overlay_is_not_taken_for_that_of_another_tool() -> None:
+    """The domain's definition names the lowest file, since the guest has not run on the others."""
+    async with node() as it:
+        await run_on(it)
+        for revision, files in ((11, (A, B)), (12, (A, B, C))):
+            disks = recorded(*files, change=len(files) - 1)
+            change = STOPPED | {"disks_change": True, "may_merge": False}
+            await it.wants(revision=revision, disks=disks, **change)
+        report = await it.wants(revision=13, disks=disks, **STOPPED)
+        assert (report.merged_files, report.disk_files) == ((file(B),), ())

@@ -1,0 +1,58 @@
+"""Tests novacron node drain: what it leaves on the node, and nobody may forget."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.worlds.cli.fake_api import Cli, FakeApi, Reply, an_operation
+from tests.worlds.cli.fixtures import api, cell, cli
+
+__all__ = ["api", "cell", "cli"]
+
+DRAINED = an_operation("succeeded", "", kind="node.drain", target="node-2")
+INCOMPLETE = {"title": "The drain is incomplete", "code": "drain_incomplete"}
+PLAN = {"kind": "node.drain", "vms": [], "blocked": 0}
+LEFT = "it runs domains that NovaCron does not manage, and that a drain leaves there: billing."
+
+
+def a_node(*running: str) -> dict[str, Any]:
+    """Return n2 with two domains that are no VMs; only ``running`` ones take part of it."""
+    loads = [{"name": name, "vcpus": 1, "memory_mib": 512} for name in (*running, "a-watched-vm")]
+    node = {"id": "node-2", "name": "n2", "foreign_domains": ["billing", "old-test"]}
+    return node | {"inventory": {"foreign_loads": loads}}
+
+
+@pytest.mark.parametrize("words", [(), ("--dry-run",), ("--no-wait",), ("-o", "json")])
+def test_a_drain_names_guests_that_it_leaves(
+    cli: Cli, api: FakeApi, words: tuple[str, ...]
+) -> None:
+    api.on("POST", "nodes/n2/actions/drain", PLAN if words == ("--dry-run",) else Reply(DRAINED))
+    api.on("GET", "nodes/n2", a_node("billing"))
+    assert cli.run("node", "drain", "n2", *words) == 0
+    assert f"do not switch n2 off yet: {LEFT}" in cli.stderr
+
+
+def test_failed_drain_names_foreign_domains_that_it_leaves(cli: Cli, api: FakeApi) -> None:
+    failed = an_operation("failed", "", kind="node.drain", target="node-2", error=INCOMPLETE)
+    api.on("POST", "nodes/n2/actions/drain", Reply(failed))
+    api.on("GET", "nodes/n2", a_node("billing"))
+    assert cli.run("node", "drain", "n2") != 0
+    assert LEFT in cli.stderr
+    assert "The drain is incomplete" in cli.stderr
+
+
+def test_drain_of_a_node_without_foreign_domains_prints_no_warning(cli: Cli, api: FakeApi) -> None:
+    api.on("POST", "nodes/n2/actions/drain", Reply(DRAINED))
+    api.on("GET", "nodes/n2", a_node())
+    assert cli.run("node", "drain", "n2") == 0
+    assert cli.stdout == "n2 drained; it stays cordoned\n"
+    assert "switch" not in cli.stderr
+
+
+def test_drain_says_when_a_nodes_other_domains_are_unknown(cli: Cli, api: FakeApi) -> None:
+    api.on("POST", "nodes/n2/actions/drain", Reply(DRAINED))
+    api.on("GET", "nodes/n2", Reply({"title": "Forbidden", "code": "forbidden"}, 403))
+    assert cli.run("node", "drain", "n2") == 0
+    assert "it is unknown whether n2 runs other domains" in cli.stderr

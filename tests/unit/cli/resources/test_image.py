@@ -1,0 +1,123 @@
+"""novacron image: lists, imports, and uploads that go on where they broke off."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.worlds.cli.fake_api import Cli, FakeApi, Reply, an_operation, listing, problem
+from tests.worlds.cli.fixtures import api, cell, cli
+
+__all__ = ["api", "cell", "cli"]
+
+BEGUN = an_operation("running", "receive", kind="image.upload", target="image-1")
+DONE = an_operation("succeeded", "", kind="image.upload", target="image-1")
+
+
+def an_image(state: str = "ready", **fields: Any) -> dict[str, Any]:
+    return {
+        "id": "image-1",
+        "name": "debian",
+        "state": state,
+        "format": "qcow2",
+        "size_bytes": 3 * 2**20,
+        "virtual_bytes": 2 * 2**30,
+        "replicas": ["r1", "r2"],
+        "received_bytes": 0,
+        "vms": 4,
+        "created_at": "2026-11-20T11:50:00Z",
+        **fields,
+    }
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    path = tmp_path / "disk.img"
+    path.write_bytes(b"0123456789")
+    return path
+
+
+def test_ls_is_a_table_for_people(cli: Cli, api: FakeApi) -> None:
+    waiting = an_image("waiting", name="new", size_bytes=0, virtual_bytes=0, vms=0)
+    api.on("GET", "images", listing(an_image(), waiting))
+    assert cli.run("image", "ls") == 0
+    assert cli.stdout.splitlines() == [
+        "NAME     STATE     FORMAT   SIZE    DISK    VMS   AGE",
+        "debian   ready     qcow2    3 MiB   2 GiB   4     10m",
+        "new      waiting   -        -       -       0     10m",
+    ]
+
+
+def test_an_import_is_waited_for(cli: Cli, api: FakeApi) -> None:
+    api.on("POST", "images", Reply(BEGUN, 202))
+    api.on("GET", "operations/op-1", DONE)
+    arguments = ("import", "debian", "https://example.org/d.qcow2", "--sha256", "AB" * 32)
+    assert cli.run("image", *arguments) == 0
+    assert cli.stdout == "debian imported\n"
+    source = {"url": "https://example.org/d.qcow2", "sha256": "ab" * 32}
+    assert api.sent("POST")[0].json() == {"name": "debian", "source": source}
+
+
+def test_an_upload_goes_on_where_it_broke_off(cli: Cli, api: FakeApi, file: Path) -> None:
+    api.on("POST", "images", Reply(BEGUN, 202))
+    api.on("GET", "images/debian", an_image("waiting"), an_image("waiting", received_bytes=4))
+    api.on("PUT", "images/debian/content", Reply(None, cut=True), Reply(DONE, 202))
+    assert cli.run("image", "upload", "debian", str(file)) == 0
+    assert cli.stdout == "debian uploaded\n"
+    sent = [(request.query["offset"], request.body) for request in api.sent("PUT")]
+    assert sent == [(["0"], b"0123456789"), (["4"], b"456789")]
+
+
+def test_upload_is_not_repeated_when_only_its_answer_was_lost(
+    cli: Cli, api: FakeApi, file: Path
+) -> None:
+    """The answer to an upload was lost, and all of it had come."""
+    api.on("POST", "images", Reply(BEGUN, 202))
+    api.on("GET", "images/debian", an_image("waiting"), an_image("importing"))
+    api.on("PUT", "images/debian/content", Reply(None, cut=True))
+    api.on("GET", "operations", listing(BEGUN))
+    api.on("GET", "operations/op-1", DONE)
+    assert cli.run("image", "upload", "debian", str(file)) == 0
+    assert len(api.sent("PUT")) == 1
+
+
+def test_refused_upload_deletes_its_image(cli: Cli, api: FakeApi, file: Path) -> None:
+    api.on("POST", "images", Reply(BEGUN, 202))
+    api.on("GET", "images/debian", an_image("waiting"))
+    api.on("PUT", "images/debian/content", problem(422, "image_unfit", "it is VMDK"))
+    api.on("DELETE", "images/debian", an_image("waiting"))
+    assert cli.run("image", "upload", "debian", str(file)) == 1
+    assert "it is VMDK" in cli.stderr
+    assert len(api.sent("DELETE")) == 1
+
+
+def test_an_image_that_waits_is_filled_and_others_are_left(
+    cli: Cli, api: FakeApi, file: Path
+) -> None:
+    api.on("POST", "images", problem(409, "name_taken", "the name is taken"))
+    api.on("GET", "images/debian", an_image("waiting"))
+    api.on("PUT", "images/debian/content", problem(422, "checksum_mismatch"))
+    assert cli.run("image", "upload", "debian", str(file)) == 1
+    api.on("GET", "images/debian", an_image("ready"))
+    assert cli.run("image", "upload", "debian", str(file)) == 4
+    assert api.sent("DELETE") == []
+    assert len(api.sent("PUT")) == 1
+
+
+def test_rm_asks_and_protect_says_so(cli: Cli, api: FakeApi) -> None:
+    api.on("DELETE", "images/debian", an_image())
+    api.on("PATCH", "images/debian", an_image())
+    assert cli.run("image", "rm", "debian") == 2
+    assert cli.run("image", "rm", "--yes", "debian") == 0
+    assert cli.run("image", "protect", "debian") == 0
+    assert api.sent("PATCH")[0].json() == {"protected": True}
+    assert cli.stdout == "debian protected\n"
+
+
+def test_show_tells_what_is_wrong(cli: Cli, api: FakeApi) -> None:
+    fault = {"title": "Image unfit", "code": "image_unfit", "detail": "it is VMDK"}
+    api.on("GET", "images/debian", an_image("failed", fault=fault))
+    assert cli.run("image", "show", "debian") == 0
+    assert "it is VMDK" in cli.stdout

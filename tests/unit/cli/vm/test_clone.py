@@ -1,0 +1,26 @@
+"""Tests novacron vm clone."""
+
+from __future__ import annotations
+
+from tests.worlds.cli.fake_api import Cli, FakeApi, an_operation
+from tests.worlds.cli.fixtures import api, cell, cli
+
+__all__ = ["api", "cell", "cli"]
+
+
+def test_clone_sends_its_options_and_prints_what_stays_the_same(cli: Cli, api: FakeApi) -> None:
+    done = an_operation("succeeded", kind="vm.clone", target="vm-2") | {"notes": ["keys stay"]}
+    api.on("POST", "vms/web-1/actions/clone", done)
+    options = ("--snapshot", "one", "--to", "n2", "--pool", "fast", "--stopped")
+
+    assert cli.run("vm", "clone", "web-1", "web-2", *options) == 0
+
+    assert api.sent("POST")[0].json() == {
+        "name": "web-2",
+        "snapshot": "one",
+        "destination": "n2",
+        "pool": "fast",
+        "start": False,
+    }
+    assert cli.stdout == "web-2 cloned from web-1\n"
+    assert "web-2: keys stay" in cli.stderr

@@ -1,0 +1,164 @@
+"""Tests each rule on switching a silent node off: what it forbids, and what a person lifts."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.fencing.rules import (
+    MACHINE_RULES,
+    PROBE_RULES,
+    RECORD_RULES,
+    MachineFacts,
+    MemberPlace,
+    ProbeFacts,
+    RecordFacts,
+    ReplicaPlace,
+    first_hold,
+    same_machine,
+)
+from shared.journals.fencing import Reached
+from shared.parts.node_power import NodeLossSettings
+from tests.worlds.core.core_world import BORN
+
+LOST = RecordFacts(
+    node="n3",
+    now=BORN,
+    settings=NodeLossSettings(),
+    silent_s=30.0,
+    silent=1,
+    nodes=5,
+    leads_s=3600.0,
+)
+MEMBERS = tuple(MemberPlace(f"192.0.2.{number}", answers=True) for number in (1, 2, 3))
+ALONE = MachineFacts(
+    node="n3",
+    address="192.0.2.9",
+    boot_id="boot-3",
+    leader_boot_id="boot-of-leader",
+    replicas=(ReplicaPlace("r1", ("192.0.2.1", "r1.example"), "boot-of-leader"),),
+    members=MEMBERS,
+)
+UNREACHED = ProbeFacts(node="n3", nodes=5, results={"n1": Reached.NOTHING, "n2": Reached.NOTHING})
+ONE_DOWN = (replace(MEMBERS[0], answers=False), *MEMBERS[1:])
+TWO_DOWN = (replace(MEMBERS[0], answers=False), replace(MEMBERS[1], answers=False), MEMBERS[2])
+
+# Changes of the facts above, under which every rule allows it; the rule that forbids it ("" if
+# none), and a part of its text.
+ON_RECORDS: list[tuple[dict[str, Any], str, str]] = [
+    ({}, "", ""),
+    ({"silent_s": 29.9}, "silent_briefly", "less than 30 s"),
+    ({"silent_s": 5.0, "settings": NodeLossSettings(off_after_s=5)}, "", ""),
+    ({"hands_off": True}, "hands_off", "novacron node uncordon n3"),
+    ({"left_at": BORN - timedelta(seconds=899)}, "left_in_order", "2026-11-01 12:00:01 UTC"),
+    ({"left_at": BORN - timedelta(seconds=900)}, "", ""),
+    ({"leads_s": 14.9}, "after_election", "leader changed"),
+    ({"leads_s": 15.0}, "", ""),
+    # One alone is never held back, nor are fewer than half and than the set number.
+    ({"silent": 1, "nodes": 2}, "", ""),
+    ({"silent": 1, "nodes": 1}, "", ""),
+    ({"silent": 2}, "", ""),
+    ({"silent": 2, "nodes": 4}, "many_silent", "2 of 4 nodes are silent at once"),
+    ({"silent": 2, "nodes": 3}, "many_silent", "2 of 3"),
+    ({"silent": 3}, "many_silent", "3 of 5"),
+    ({"silent": 3, "nodes": 100}, "many_silent", "3 of 100"),
+    ({"silent": 3, "leads_s": 20.0}, "nodes_connecting", "3 of 5 nodes have not connected"),
+    ({"silent": 1, "leads_s": 20.0}, "", ""),
+    ({"silent": 3, "nodes": 100, "settings": NodeLossSettings(silent_max=4)}, "", ""),
+]
+ON_THE_MACHINE: list[tuple[dict[str, Any], str, str]] = [
+    ({}, "", ""),
+    ({"boot_id": "boot-of-leader"}, "leader_there", "leader runs on its machine"),
+    ({"boot_id": "", "leader_boot_id": ""}, "", ""),
+    ({"address": "192.0.2.1", "members": ()}, "replica_there", "the replica r1 runs"),
+    ({"address": "R1.example.", "members": ()}, "replica_there", "the replica r1 runs"),
+    (
+        {"boot_id": "b", "replicas": (ReplicaPlace("r2", ("192.0.2.7",), "b"),)},
+        "replica_there",
+        "the replica r2 runs",
+    ),
+    ({"replicas": (ReplicaPlace("old", ("192.0.2.7",)),), "boot_id": ""}, "", ""),
+    ({"address": "192.0.2.2"}, "member_there", "a member of etcd answers"),
+    ({"address": "192.0.2.1", "replicas": (), "members": ONE_DOWN}, "", ""),
+    ({"address": "192.0.2.1", "replicas": (), "members": TWO_DOWN}, "quorum", "only 1 of 3"),
+    # Its loss changes nothing for etcd.
+    ({"members": TWO_DOWN}, "", ""),
+    ({"store_s": 1.0}, "slow_store", "etcd answers slowly"),
+    ({"store_s": 0.9}, "", ""),
+]
+BY_OTHERS: list[tuple[dict[str, Any], str, str]] = [
+    ({}, "", ""),
+    (
+        {"results": {"n1": Reached.NOTHING, "n2": Reached.REFUSES}},
+        "machine_alive",
+        "refuses connections from n2",
+    ),
+    ({"results": {"n1": Reached.ACCEPTS}}, "machine_alive", "accepts connections from n1"),
+    ({"results": {"n1": Reached.NOTHING}}, "no_witness", "2 other nodes have to find it"),
+    ({"results": {}}, "no_witness", "none could try"),
+    ({"results": {"n1": Reached.NOTHING}, "nodes": 2}, "", ""),
+    ({"results": {}, "nodes": 2}, "no_witness", "one other node has to find it"),
+    ({"results": {}, "nodes": 1}, "no_witness", "one other node has to find it"),
+]
+
+
+@pytest.mark.parametrize(("changes", "code", "text"), ON_RECORDS)
+def test_fencing_is_held_back_by_rules_on_records(
+    changes: dict[str, Any], code: str, text: str
+) -> None:
+    hold = first_hold(RECORD_RULES, replace(LOST, **changes), asked=False)
+    assert ("" if hold is None else hold.code) == code
+    assert hold is None or text in hold.why
+
+
+@pytest.mark.parametrize(("changes", "code", "text"), ON_THE_MACHINE)
+def test_fencing_is_held_back_by_rules_on_the_machine(
+    changes: dict[str, Any], code: str, text: str
+) -> None:
+    hold = first_hold(MACHINE_RULES, replace(ALONE, **changes), asked=False)
+    assert ("" if hold is None else hold.code) == code
+    assert hold is None or text in hold.why
+
+
+@pytest.mark.parametrize(("changes", "code", "text"), BY_OTHERS)
+def test_fencing_is_held_back_by_rules_on_what_other_nodes_reach(
+    changes: dict[str, Any], code: str, text: str
+) -> None:
+    hold = first_hold(PROBE_RULES, replace(UNREACHED, **changes), asked=False)
+    assert ("" if hold is None else hold.code) == code
+    assert hold is None or text in hold.why
+
+
+def test_a_person_lifts_only_rules_against_false_alarms() -> None:
+    rules = (*RECORD_RULES, *MACHINE_RULES, *PROBE_RULES)
+    assert [rule.code for rule in rules if not rule.lifted] == [
+        "hands_off",
+        "leader_there",
+        "replica_there",
+        "member_there",
+        "quorum",
+    ]
+    many = replace(LOST, silent=5)
+    assert first_hold(RECORD_RULES, many, asked=True) is None
+    forbidden = first_hold(RECORD_RULES, replace(many, hands_off=True), asked=True)
+    assert forbidden is not None
+    assert forbidden.code == "hands_off"
+
+
+def test_only_reasons_that_stay_need_a_person() -> None:
+    waits = first_hold(RECORD_RULES, replace(LOST, silent_s=1.0), asked=False)
+    stays = first_hold(RECORD_RULES, replace(LOST, silent=5), asked=False)
+    assert waits is not None
+    assert stays is not None
+    assert (waits.for_person, stays.for_person) == (False, True)
+
+
+def test_addresses_are_compared_in_one_notation() -> None:
+    assert same_machine("2001:DB8::1", "2001:db8:0::1")
+    assert same_machine("node.example", "Node.Example.")
+    assert same_machine("192.0.2.1:8445", "192.0.2.1")
+    assert not same_machine("192.0.2.1", "192.0.2.10")
+    assert not same_machine("", "")

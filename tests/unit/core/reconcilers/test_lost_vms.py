@@ -1,0 +1,82 @@
+"""Tests how the VMs of a dead node come to other nodes, of which some refuse them."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any, cast
+
+from msgspec.structs import replace
+
+from controlplane.commands.transaction import Command
+from controlplane.commands.vm.attempts import EndAttempt
+from controlplane.reconcilers.node.lost_vms import RestartLostVms
+from controlplane.reconcilers.placement.capacity import Capacity
+from controlplane.scheduler.request import SchedulerSettings
+from shared.errors import FieldError
+from shared.messages.protocol import DestinationCheck, Query
+from shared.model import Cluster
+from shared.parts.node_power import NodeLossSettings
+from shared.runtime.codec import pack
+from shared.runtime.executor import inline
+from tests.worlds.core.core_world import BORN, CELL, INVENTORY, LEADER
+from tests.worlds.core.loss_world import DATA, POOLS, LossWorld
+from tests.worlds.core.term_parts import term_parts
+
+SLOW_S = 8.0
+
+
+class World(LossWorld):
+    """Seven nodes, each of which refuses one VM after a while. One VM starts at a time."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.refused = ""
+        for number in range(4, 8):
+            node_id = self.join(f"n{number}", "boot-9")
+            inventory = replace(INVENTORY, pools=POOLS)
+            self.state.put(replace(self.node(node_id), inventory=inventory), 5)
+        settings = NodeLossSettings(restarts_at_once=1)
+        cluster = Cluster(id="cluster-1", cell=CELL, epoch=1, created_at=BORN, node_loss=settings)
+        self.state.put(cluster, 6)
+
+    def trusts(self, node_id: str) -> bool:
+        return True
+
+    def on_trust_change(self, observer: object) -> None:
+        """No node connects or leaves."""
+
+    async def submit(self, command: Command[Any]) -> Any:
+        return self.apply(command)
+
+    async def ask(self, node_id: str, query: Query) -> bytes:
+        if query.vm_id != self.refused:
+            return pack(DestinationCheck(blockers=()))
+        self.clock.at += timedelta(seconds=SLOW_S)
+        silent = FieldError("", "pool_silent", "the pool does not answer")
+        return pack(DestinationCheck(blockers=(silent,)))
+
+
+async def test_a_vm_that_every_node_refuses_holds_up_no_other() -> None:
+    world = World()
+    world.refused = world.running("old", disks=(DATA,))
+    other = world.running("young", disks=(DATA,))
+    world.lose()
+    for vm_id in world.state.lost_attempts():
+        world.apply(EndAttempt(vm_id=vm_id, by=LEADER))
+    this = cast(Any, world)
+    capacity = Capacity(world.state, this, SchedulerSettings())
+    restarts = RestartLostVms(
+        term_parts(
+            applier=this,
+            state=world.state,
+            sessions=this,
+            ids=world.ids,
+            clock=this.clock,
+            offload=inline,
+        ),
+        capacity,
+    )
+    for _ in range(60):
+        await restarts.reconcile()
+        world.clock.at += timedelta(seconds=1)
+    assert world.vm(other).status.node != world.node_id

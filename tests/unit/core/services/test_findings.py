@@ -1,0 +1,593 @@
+"""Findings: what is wrong, for whom, since when, and what to do; a storm is one of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import timedelta
+from typing import Any, cast
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.commands.operations import end_operation
+from controlplane.commands.transaction import Transaction
+from controlplane.services.checks import findings
+from controlplane.services.cluster.settings import SettingsView
+from controlplane.store.port import MemberStatus, Room, Store
+from controlplane.telemetry.windows import Rates
+from shared.derived.states import OperationEvent
+from shared.errors import Unavailable
+from shared.model import (
+    Attempt,
+    AttemptState,
+    Condition,
+    Node,
+    NodeState,
+    ObservedPower,
+    Operation,
+    Power,
+    Problem,
+    Vm,
+)
+from shared.parts.inventory import MigrationFacts, VersionFacts
+from shared.parts.node_faults import NodeFault, NodeFaultKind
+from shared.parts.node_power import NodeOff, NodePower, OffProof, PowerDevice, PowerFault
+from shared.parts.restores import NodeRecovery, Restored, Unproven
+from shared.parts.schedules import Schedule
+from shared.parts.spec_parts import HaSpec
+from shared.records.admission import Admission
+from shared.records.backups import BackupPlan, BackupTarget, Vault
+from shared.version import VERSION
+from tests.running_vms import running_vm
+from tests.worlds.core.api_world import BORN, REPLICA, World, new_vm
+from tests.worlds.samples.power import heard
+
+MEMBER = MemberStatus(endpoint="m1:2379", reachable=True, version="3.4.23", is_leader=True)
+POWER = NodePower(devices=(PowerDevice(agent="fence_ipmilan", address="bmc"),), proven_at=BORN)
+WRONG_POWER = heard(*POWER.devices, is_on=False)
+TARGET = BackupTarget(id="backup-target-1", name="t1", created_at=BORN, vault="v", url="/b")
+PLAN = BackupPlan(id="backup-plan-1", name="gold", created_at=BORN, targets=("backup-target-1",))
+LOCKED = Problem(type="t", title="Locked", status=409, code="disk_locked", detail="disk is in use")
+Change = Callable[["Cell"], object]
+
+
+class Members:
+    """Etcd's members, as a test wants them."""
+
+    def __init__(self, *members: MemberStatus) -> None:
+        self._members = members
+
+    async def members(self) -> tuple[MemberStatus, ...]:
+        return self._members
+
+
+class Cell(World):
+    """Two nodes on which all is well, and a VM that runs."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.replicas = (replace(REPLICA, version=VERSION),)
+        self.set_members(MEMBER)
+        facts = MigrationFacts(address="10.0.0.1", relay="10.0.0.1:8445", tls=True)
+        for name in ("n1", "n2"):
+            self.join(name, virtualization="kvm", migration=facts)
+            self.change_node(name, power=POWER)
+        self.vm_id = self.add_vm("web")
+
+    def set_members(self, *members: MemberStatus) -> None:
+        self.context = replace(self.context, store=cast(Store, Members(*members)))
+
+    def node(self, name: str) -> Node:
+        node = self.state.named(Node, name)
+        assert node is not None
+        return node
+
+    def change_node(self, name: str, **changes: Any) -> None:
+        self.state.put(replace(self.node(name), **changes), self.state.revision + 1)
+
+    def change_inventory(self, **changes: Any) -> None:
+        inventory = self.node("n1").inventory
+        assert inventory is not None
+        self.change_node("n1", inventory=replace(inventory, **changes))
+
+    def add_vm(self, name: str, tenant: str = "default", **status: Any) -> str:
+        node = self.node("n1")
+        vm = running_vm(self.ids.new("vm"), 1, node.id, node.boot_id, BORN)
+        vm = replace(vm, name=name, tenant=tenant, status=replace(vm.status, **status))
+        self.state.put(vm, self.state.revision + 1)
+        return vm.id
+
+    def vm(self) -> Vm:
+        return self.state.vms[self.vm_id].record
+
+    def change_vm(self, **status: Any) -> None:
+        vm = self.vm()
+        self.state.put(replace(vm, status=replace(vm.status, **status)), self.state.revision + 1)
+
+    def change_spec(self, **spec: Any) -> None:
+        vm = self.vm()
+        self.state.put(replace(vm, spec=replace(vm.spec, **spec)), self.state.revision + 1)
+
+    def fail(self, operation_id: str, detail: str) -> None:
+        """End an operation with an error."""
+        transaction = Transaction(self.state, self.ids, self.clock.now())
+        operation = self.state.operations[operation_id].record
+        fault = replace(LOCKED, detail=detail)
+        end_operation(transaction, operation, OperationEvent.FAILED, fault)
+        sealed = transaction.sealed(self.state.last_seq)
+        self.state.remove(Operation, operation_id)
+        for entry in sealed.history:
+            self.state.put_history(entry)
+
+    async def found(self, *, tenant: str = "", token: str = "") -> list[dict[str, Any]]:
+        """Return the findings of now, not those that were kept."""
+        self.clock.at += timedelta(seconds=findings.KEPT_S)
+        async with self.client(token=token) as client:
+            if tenant:
+                client.headers["X-Novacron-Tenant"] = tenant
+            answer = (await client.get("/api/v1/findings")).raise_for_status().json()
+        assert [each["verdict"] for each in answer["items"]] == sorted(
+            (each["verdict"] for each in answer["items"]), key=["failed", "warning", "well"].index
+        )
+        items: list[dict[str, Any]] = answer["items"]
+        return items
+
+    async def bad(self) -> list[dict[str, Any]]:
+        return [each for each in await self.found() if each["verdict"] != "well"]
+
+
+@pytest.fixture
+def cell() -> Cell:
+    return Cell()
+
+
+async def test_healthy_cluster_has_only_good_findings(cell: Cell) -> None:
+    found = await cell.found()
+
+    assert {each["verdict"] for each in found} == {"well"}
+    assert [each["code"] for each in found] == [
+        "leader",
+        "releases",
+        "etcd",
+        "nodes",
+        "cpu_model",
+        "vms",
+    ]
+    assert all(not each["remedy"] for each in found)
+
+
+def alarm(name: str) -> Change:
+    return lambda cell: cell.set_members(replace(MEMBER, alarms=(name,)))
+
+
+def upgrade(cell: Cell) -> None:
+    cluster = cell.state.cluster()
+    assert cluster is not None
+    cell.state.put(replace(cluster, schema_level=3), 1)
+
+
+def restore(cell: Cell) -> None:
+    cluster = cell.state.cluster()
+    assert cluster is not None
+    restored = Restored(backup_at=BORN, at=BORN, recovering=True)
+    cell.state.put(replace(cluster, epoch=2, restored=restored), 1)
+    cell.change_node("n2", recovery=NodeRecovery(told=2))
+
+
+def silent_without_power(cell: Cell) -> None:
+    cell.change_spec(disks=())  # So that it could start on another node.
+    cell.change_node("n1", state=NodeState.SILENT, power=None)
+
+
+def certificate(days: float) -> Change:
+    def change(cell: Cell) -> None:
+        ends_at = cell.clock.at + timedelta(days=days)
+        cell.replicas = (replace(cell.replicas[0], certificate_ends_at=ends_at),)
+
+    return change
+
+
+def admission(days: float = 5, **changes: Any) -> Change:
+    def change(cell: Cell) -> None:
+        ends_at = cell.clock.at + timedelta(days=days)
+        fields = {"address": "a", "approved": True, "created_at": BORN, "expires_at": ends_at}
+        cell.state.put(Admission(id="n1", **{**fields, **changes}), 1)
+
+    return change
+
+
+def vault(days: float = 400, problem: str = "") -> Change:
+    def change(cell: Cell) -> None:
+        ends_at = cell.clock.at + timedelta(days=days)
+        record = Vault(
+            id="vault-1",
+            name="v1",
+            created_at=BORN,
+            address="10.0.0.9:8446",
+            expires_at=ends_at,
+            problem=problem,
+        )
+        cell.state.put(record, 1)
+
+    return change
+
+
+def space(room: Room, detail: str) -> Change:
+    def change(cell: Cell) -> None:
+        cell.space.room, cell.space.detail = room, detail
+
+    return change
+
+
+def faulty(kind: NodeFaultKind, why: str) -> Change:
+    fault = NodeFault(kind=kind, why=why, since=BORN)
+    return lambda cell: cell.change_node("n1", faults=(fault,))
+
+
+@pytest.mark.parametrize(
+    ("change", "verdict", "code", "subject", "says"),
+    [
+        (
+            lambda cell: setattr(cell, "leadership", replace(cell.leadership, term="")),
+            *("failed", "no_leader", "leader", "no replica leads"),
+        ),
+        (
+            lambda cell: setattr(
+                cell, "replicas", (*cell.replicas, replace(REPLICA, name="r2", version="0.4.0"))
+            ),
+            *("warning", "releases_differ", "releases", f"0.4.0 and {VERSION}"),
+        ),
+        (upgrade, "warning", "upgrade_not_finalized", "releases", "finalize-upgrade"),
+        (restore, "failed", "restore_waits", "restore", "until n1 reported"),
+        (
+            lambda cell: cell.set_members(replace(MEMBER, reachable=False)),
+            *("failed", "etcd_member_unreachable", "etcd at m1:2379", "restart"),
+        ),
+        (Cell.set_members, "failed", "etcd_unreachable", "etcd", "no member answers"),
+        (alarm("NOSPACE"), "failed", "etcd_full", "etcd at m1:2379", "repair-store"),
+        (alarm("CORRUPT"), "failed", "etcd_corrupt", "etcd at m1:2379", "hashkv"),
+        (
+            space(Room.SCARCE, "95% of the store's quota is in use"),
+            *("warning", "etcd_short_of_room", "etcd", "95%"),
+        ),
+        (certificate(20), "warning", "replica_certificate_expires", "replica r1", "rotate"),
+        (certificate(-1), "failed", "replica_certificate_expired", "replica r1", "rotate"),
+        (
+            admission(approved=False),
+            *("warning", "node_waits_for_approval", "node n1", "novacron node approve n1"),
+        ),
+        (admission(-1), "failed", "node_certificate_expired", "node n1", "join-token"),
+        (admission(1), "warning", "node_certificate_expires", "node n1", "should have renewed"),
+        (
+            lambda cell: cell.change_node("n2", state=NodeState.SILENT),
+            *("failed", "node_silent", "node n2", "novacron-agent doctor"),
+        ),
+        (
+            silent_without_power,
+            *("failed", "node_silent", "node n1", "1 VM there may run on; it is not switched off"),
+        ),
+        (
+            lambda cell: cell.change_node(
+                "n2",
+                state=NodeState.SILENT,
+                boot_id="off b",
+                off=NodeOff(at=BORN, by="ada", proof=OffProof.PERSON),
+            ),
+            *("warning", "node_off", "node n2", "novacron node rm --lost n2"),
+        ),
+        (
+            faulty(NodeFaultKind.LIBVIRT_SILENT, "libvirt does not answer"),
+            *("failed", "node_libvirt_silent", "node n1"),
+            "libvirt does not answer; 1 VM there may run on systemctl restart libvirtd on n1",
+        ),
+        (
+            faulty(NodeFaultKind.STARTS_NO_GUESTS, "no /dev/kvm"),
+            *("failed", "node_starts_no_guests", "node n1", "gets no new VMs: no /dev/kvm"),
+        ),
+        (
+            lambda cell: cell.change_node("n2", power=None),
+            *("warning", "node_without_power", "node n2", "novacron node power set n2"),
+        ),
+        (
+            lambda cell: cell.change_node(
+                "n2",
+                power=replace(POWER, faults=(PowerFault(replica="r1", why="refused", since=BORN),)),
+            ),
+            *("warning", "power_unreachable", "node n2", "by replica r1: refused"),
+        ),
+        (
+            lambda cell: cell.change_node("n2", power=replace(WRONG_POWER, proven_at=BORN)),
+            *("warning", "power_of_another", "node n2", "fence_ipmilan at bmc"),
+        ),
+        (
+            lambda cell: cell.change_node("n2", power=replace(POWER, proven_at=None)),
+            *("warning", "power_unproven", "node n2", "novacron node power test --off n2"),
+        ),
+        (
+            lambda cell: cell.change_inventory(virtualization="qemu"),
+            *("warning", "node_emulates", "node n1", "many times slower"),
+        ),
+        (
+            lambda cell: cell.change_inventory(pool_faults={"fast": "pool 'fast' is not mounted"}),
+            *("failed", "pool_unusable", "node n1", "pool 'fast' is not mounted"),
+        ),
+        (
+            lambda cell: cell.change_inventory(
+                versions=VersionFacts(agent="0.4.0", libvirt="9", qemu="7.2", kernel="6.1")
+            ),
+            *("warning", "agent_release", "node n1", "runs agent 0.4.0"),
+        ),
+        (
+            lambda cell: cell.change_inventory(migration=None),
+            *("failed", "node_without_migrations", "node n1", "no certificates"),
+        ),
+        (vault(problem="it does not answer"), "failed", "vault_unusable", "vault v1", "not answer"),
+        (vault(30), "warning", "vault_certificate_expires", "vault v1", "join-token v1"),
+        (vault(-1), "failed", "vault_certificate_expires", "vault v1", "has expired at"),
+        (
+            lambda cell: cell.state.put(replace(TARGET, problem="it is full"), 1),
+            *("failed", "backup_target_unusable", "backup target t1", "it is full"),
+        ),
+        (
+            lambda cell: cell.state.put(PLAN, 1),
+            *("warning", "backup_one_target", "backup plan gold", "add a second target"),
+        ),
+        (
+            lambda cell: cell.state.put(
+                replace(PLAN, targets=("t1", "t2"), schedule=Schedule(timezone="Mars/Base")), 1
+            ),
+            *("failed", "backup_time_zone", "backup plan gold", "not know its time zone Mars/Base"),
+        ),
+    ],
+)
+async def test_fault_of_the_cluster_is_a_finding_with_its_remedy(
+    cell: Cell, change: Change, verdict: str, code: str, subject: str, says: str
+) -> None:
+    change(cell)
+
+    (finding,) = await cell.bad()
+
+    assert (finding["verdict"], finding["code"], finding["subject"]) == (verdict, code, subject)
+    assert says in f"{finding['detail']} {finding['remedy']}"
+    assert finding["remedy"]
+    if finding["subject_kind"] == "node":
+        assert finding["subject_id"] == cell.node(subject.removeprefix("node ")).id
+
+
+async def test_clocks_that_differ_are_told(cell: Cell, monkeypatch: pytest.MonkeyPatch) -> None:
+    ids = {name: cell.node(name).id for name in ("n1", "n2")}
+    figures = dict.fromkeys(set(Rates.__struct_fields__) - {"at"}, 0.0)
+    off_s = {"n1": 45, "n2": -2 * 86400}
+
+    async def latest(objects: object) -> dict[str, Rates]:
+        now = cell.clock.at.timestamp()
+        return {ids[name]: Rates(at=now + each, **figures) for name, each in off_s.items()}
+
+    monkeypatch.setattr(cell.context.figures, "latest", latest)
+    failed, warning = [each for each in await cell.bad() if each["code"] == "clock_off"]
+    assert (failed["subject"], failed["verdict"]) == ("node n2", "failed")
+    assert "172800 s behind" in failed["detail"]
+    assert (warning["subject"], warning["verdict"]) == ("node n1", "warning")
+    assert "45 s ahead" in warning["detail"]
+    off_s.update(n1=0, n2=0)
+    assert await cell.bad() == []
+
+
+@pytest.mark.parametrize(
+    ("settings", "code", "says"),
+    [
+        (
+            {"cpu_baseline_without": "x86-64-v3", "cpu_lowered_by": ("n7",)},
+            *("cpu_model_lowered", "n7 lowers the baseline from x86-64-v3 to x86-64-v2"),
+        ),
+        ({"cpu_model": ""}, "cpu_model_old", "at their next start"),
+        ({"cpu_lacking": ("n7",)}, "cpu_model_lacking", "n7 cannot provide x86-64-v2"),
+    ],
+)
+def test_cpu_models_that_are_held_back_are_told(
+    settings: dict[str, Any], code: str, says: str
+) -> None:
+    fields: dict[str, Any] = dict.fromkeys(SettingsView.__struct_fields__, ())
+    fields |= {"cpu_model": "x86-64-v2", "cpu_baseline": "x86-64-v2", "restart_count": 0}
+    (issue,) = findings.check_cpu_models(SettingsView(**{**fields, **settings}))
+
+    assert issue.code == code
+    assert says in f"{issue.detail} {issue.remedy}"
+
+
+ENDED = Attempt(
+    generation=1, node="node-1", boot_id="b", state=AttemptState.ENDED, permitted_at=BORN
+)
+CRASHED = {
+    "attempt": ENDED,
+    "crashes": 3,
+    "not_before": BORN + timedelta(seconds=4),
+    "power_seen": ObservedPower.CRASHED,
+    "fault": replace(LOCKED, detail="triple fault"),
+}
+
+
+def noted(kind: str, reason: str, message: str) -> dict[str, Any]:
+    since = BORN + timedelta(minutes=1)
+    return {
+        "conditions": (
+            Condition(type=kind, status=False, reason=reason, message=message, since=since),
+        )
+    }
+
+
+@pytest.mark.parametrize(
+    ("status", "verdict", "code", "says", "since"),
+    [
+        (CRASHED, "failed", "vm_crashed", "has crashed 3 times in a row: triple fault", 0),
+        (
+            {"attempt": None, "node": None, **noted("Placed", "unschedulable", "no memory")},
+            *("failed", "vm_unplaced", "novacron vm explain web", 1),
+        ),
+        (
+            {"attempt": ENDED, **noted("Placed", "held_up", "the subnet is in use")},
+            *("failed", "vm_held_up", "the subnet is in use", 1),
+        ),
+        (
+            {"attempt": ENDED, "fault": LOCKED, "locked_since": BORN},
+            *("failed", "vm_not_started", "disk is in use", 0),
+        ),
+        (
+            noted("Located", "node_off", "it was moving"),
+            *("failed", "vm_data_unreachable", "it was moving", 1),
+        ),
+        (
+            {"unproven": Unproven(nodes=("node-1",), why="")},
+            *("failed", "vm_unproven", "on which node it runs", None),
+        ),
+        (
+            noted("Recovered", "not_found", "no node has it"),
+            *("warning", "vm_changed_by_restore", "no node has it", 1),
+        ),
+        (
+            noted("AsRecorded", "disk", "a backup has its disk"),
+            *("warning", "vm_changed_outside", "a backup has its disk", 1),
+        ),
+        ({"fault": LOCKED}, "warning", "vm_fault", "disk is in use", None),
+        (
+            {"attempt": replace(ENDED, state=AttemptState.PERMITTED)},
+            *("failed", "vm_start_hangs", "has not reported the guest", 0),
+        ),
+    ],
+)
+async def test_a_vm_that_is_not_as_wanted_is_told_with_what_to_do(
+    cell: Cell,
+    status: dict[str, Any],
+    verdict: str,
+    code: str,
+    says: str,
+    since: int | None,
+) -> None:
+    cell.clock.at += timedelta(minutes=10)
+    cell.change_vm(**status)
+
+    (finding,) = [each for each in await cell.bad() if each["subject_kind"] == "vm"]
+
+    assert (finding["verdict"], finding["code"]) == (verdict, code)
+    assert (finding["subject"], finding["subject_id"]) == ("VM web", cell.vm_id)
+    assert says in f"{finding['detail']} {finding['remedy']}"
+    expected = None if since is None else BORN + timedelta(minutes=since)
+    assert finding["since"] == (
+        None if expected is None else expected.isoformat().replace("+00:00", "Z")
+    )
+
+
+async def test_vms_that_are_as_wanted_are_no_finding(cell: Cell) -> None:
+    cell.clock.at += timedelta(minutes=10)
+    cell.change_vm(crashes=3, not_before=BORN)  # It has run for ten minutes since.
+    assert await cell.bad() == []
+    cell.change_spec(power=Power.STOPPED)
+    cell.change_vm(**CRASHED)  # Its user has stopped it since.
+    assert await cell.bad() == []
+    cell.change_spec(ha=HaSpec(restart=False))
+    (finding,) = await cell.bad()
+    assert "is not to be restarted" in finding["detail"]
+    assert "novacron vm start web" in finding["remedy"]
+
+
+async def test_a_storm_is_one_finding_with_a_count_and_some_names(cell: Cell) -> None:
+    for number in range(100):
+        waits = noted("Placed", "unschedulable", "none of 2 nodes can run the VM")
+        cell.add_vm(f"storm-{number}", attempt=None, node=None, **waits)
+
+    (finding,) = await cell.bad()
+
+    assert (finding["subject"], finding["count"], finding["subject_id"]) == ("100 VMs", 100, "")
+    assert "storm-0, storm-1, storm-10" in finding["detail"]
+    assert "and 95 more" in finding["detail"]
+
+
+async def test_many_different_reasons_do_not_hide_the_rest(cell: Cell) -> None:
+    for number in range(40):
+        fault = replace(LOCKED, detail=f"file {number} is missing")
+        cell.add_vm(f"vm-{number}", attempt=ENDED, fault=fault)
+
+    found = await cell.bad()
+
+    assert [each["count"] for each in found] == [1, 1, 1, 1, 36]
+    assert "36 different reasons, such as: file" in found[-1]["detail"]
+
+
+async def test_a_tenants_user_gets_the_findings_of_their_vms_only(
+    cell: Cell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cell.add_vm("theirs", "tenant-2", **CRASHED)
+    cell.change_node("n1", state=NodeState.SILENT, power=None)
+    monkeypatch.setattr(findings, "CELL", frozenset(["more than anybody may"]))
+
+    own = await cell.found()
+
+    assert [(each["code"], each["subject"]) for each in own] == [("vm_node_silent", "VM web")]
+    assert "n1 has been silent" in own[0]["detail"]
+
+
+async def test_a_failed_operation_is_told_until_its_object_is_as_wanted(cell: Cell) -> None:
+    async with cell.client() as client:
+        made = (await client.post("/api/v1/vms/web/actions/migrate", json={})).json()
+        assert made["kind"] == "vm.migrate"
+        cell.fail(made["id"], "the guest writes too fast")
+        cell.change_vm(migration=None)
+        (finding,) = await cell.bad()
+        assert (finding["code"], finding["subject"]) == ("operation_failed", "VM web")
+        assert "vm.migrate has not succeeded: the guest writes too fast" in finding["detail"]
+
+        await cell.trim_history()
+        cell.change_vm(node=cell.node("n2").id)
+        assert await cell.bad() == []
+        cell.change_vm(node=cell.node("n1").id)
+        assert len(await cell.bad()) == 1
+        cell.clock.at += timedelta(days=1)
+        assert await cell.bad() == []
+
+
+async def test_failures_are_read_from_history_after_a_start(cell: Cell) -> None:
+    async with cell.client() as client:
+        made = (await client.post("/api/v1/vms/web/actions/migrate", json={})).json()
+    cell.fail(made["id"], "the guest writes too fast")
+    cell.change_vm(migration=None)
+    await cell.trim_history()
+
+    assert [each["code"] for each in await cell.bad()] == ["operation_failed"]
+
+
+async def test_a_history_that_cannot_be_read_hides_nothing_else(
+    cell: Cell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def broken(wanted: object) -> list[Operation]:
+        raise Unavailable("the disk is full")
+
+    cell.change_vm(**CRASHED)
+    monkeypatch.setattr(cell.history, "operations", broken)
+    assert {each["code"] for each in await cell.bad()} == {"vm_crashed", "history_unavailable"}
+
+
+async def test_many_clients_cost_as_much_as_one(
+    cell: Cell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made = 0
+    show = findings.show_cluster
+
+    async def counted(*arguments: Any) -> Any:
+        nonlocal made
+        made += 1
+        return await show(*arguments)
+
+    monkeypatch.setattr(findings, "show_cluster", counted)
+    async with cell.client() as client:
+        for _ in range(5):
+            await client.get("/api/v1/findings")
+        assert made == 1
+        cell.clock.at += timedelta(seconds=findings.KEPT_S)
+        await client.get("/api/v1/findings")
+    assert made == 2
+
+
+async def test_a_new_vm_is_no_finding_yet(cell: Cell) -> None:
+    async with cell.client() as client:
+        await client.post("/api/v1/vms", json=new_vm("new"))
+    assert await cell.bad() == []

@@ -1,0 +1,1 @@
+"""Unit tests of the test tools: the runner, the lab, the benchmarks."""

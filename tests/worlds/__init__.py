@@ -1,0 +1,1 @@
+"""Fixtures, builders and sample data that several test modules use."""

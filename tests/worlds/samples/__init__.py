@@ -1,0 +1,1 @@
+"""A sample of every stored record and every message."""
