@@ -35,6 +35,8 @@ from hypothesis.internal.conjecture import providers
 
 from tests.sim.virtual_loop import run_virtual
 
+pytest.register_assert_rewrite("tests.worlds")
+
 VIRTUAL_CLOCK = "virtual_clock"
 
 

@@ -18,7 +18,7 @@ from shared.records.price_lists import PriceList, month_of
 from tests.console.conftest import Open
 from tests.console.sample_ledger import SHOP, age
 from tests.console.served_world import ServedWorld
-from tests.console.test_create import open_form
+from tests.worlds.console.create import open_form
 
 
 def end_of_last_month(served: ServedWorld) -> date:

@@ -26,6 +26,7 @@ from tests.console.accessibility import barriers
 from tests.console.browser import settle
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld, furnished
+from tests.worlds.console.create import open_form
 from tests.worlds.core.api_world import SYSTEM, World
 from tests.worlds.core.core_world import ready_image
 
@@ -41,11 +42,6 @@ def stocked(cell: ServedWorld) -> ServedWorld:
 
     cell.call(add, cell.world)
     return cell
-
-
-def open_form(page: Page, source: str) -> None:
-    page.get_by_role("button", name="Create VM").click()
-    page.get_by_label("From", exact=True).select_option(source)
 
 
 def orders(page: Page) -> list[dict[str, Any]]:

@@ -9,7 +9,7 @@ from playwright.sync_api import Page, Route, expect
 
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
-from tests.console.test_survives import vm_named
+from tests.worlds.console.survives import vm_named
 
 PROBLEM = {"code": "too_many_requests", "detail": "too many requests", "retryable": True}
 # Longer than the page's own pauses before a second try.

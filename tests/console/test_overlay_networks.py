@@ -33,7 +33,7 @@ from tests.console.sample_overlays import (
 )
 from tests.console.served_world import ServedWorld, furnished
 from tests.console.simulated_site import simulated_site
-from tests.console.test_vm_words import entries
+from tests.worlds.console.vm_words import entries
 from tests.worlds.core.api_world import World
 from tests.worlds.core.core_world import ready_image
 

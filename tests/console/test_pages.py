@@ -18,6 +18,7 @@ from tests.console.browser import settle
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 from tests.source_tree import text
+from tests.worlds.console.pages import NARROW, WIDTHS
 
 PAGES = (
     "/",
@@ -38,8 +39,6 @@ PAGES = (
     "/cluster",
     "/access",
 )
-NARROW = {"width": 320, "height": 640}
-WIDTHS = "() => [document.documentElement.scrollWidth, innerWidth]"
 
 every_page = pytest.mark.parametrize("path", PAGES)
 

@@ -14,6 +14,7 @@ from shared.errors import NoLeader
 from tests.console.browser import settle
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
+from tests.worlds.console.survives import vm_named
 from tests.worlds.core.api_world import SYSTEM
 
 # Time from the moment that the cell answers again.
@@ -24,12 +25,6 @@ ROWS = ".grid-body"
 def rename(cell: ServedWorld, old: str, new: str) -> None:
     vm_id = vm_named(cell, old)
     cell.apply(ChangeVm(vm_id=vm_id, patch=VmPatch(name=new), by=SYSTEM))
-
-
-def vm_named(cell: ServedWorld, name: str) -> str:
-    found = cell.call(cell.world.state.vm_id_by_name, "default", name)
-    assert found is not None
-    return found
 
 
 def listed(page: Page) -> str:

@@ -9,14 +9,7 @@ import pytest
 from controlplane.scheduler.reasons import ReasonCode
 from shared.messages.consoles import ConsoleClose
 from tests.source_tree import text
-
-APP = "controlplane/console/static/app"
-
-
-def entries(path: str, table: str) -> set[str]:
-    """Return the keys of a table in one of the console's modules."""
-    body = text(f"{APP}/{path}").partition(f"const {table} = {{\n")[2].partition("\n};")[0]
-    return set(re.findall(r'^  [\["]?([\w.]+)[\]"]?: ', body, re.M))
+from tests.worlds.console.vm_words import entries
 
 
 def test_each_reason_of_a_node_has_words() -> None:

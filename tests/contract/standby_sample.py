@@ -26,9 +26,9 @@ from shared.runtime.executor import inline
 from tests.contract.hypervisor_worlds import LibvirtWorld, libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.contract.open_disks import LibvirtAccess
-from tests.contract.test_guest_backups import Node, start
-from tests.contract.test_hypervisor import NAME, remove_all
-from tests.contract.test_standby_disks import capture, source
+from tests.worlds.contract.guest_backups import Node, start
+from tests.worlds.contract.hypervisor import NAME, remove_all
+from tests.worlds.contract.standby_disks import capture, source
 
 SERIES = "series-1"
 DISKS = (StandbyDisk(name="root", pool="default", size_gib=1),)

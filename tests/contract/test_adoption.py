@@ -29,7 +29,14 @@ from tests.contract.hypervisor_worlds import (
     libvirt_driver,
     libvirt_settings,
 )
-from tests.contract.test_hypervisor import definition, libvirtd, power_of, until, until_power, world
+from tests.worlds.contract.hypervisor import (
+    definition,
+    libvirtd,
+    power_of,
+    until,
+    until_power,
+    world,
+)
 
 __all__ = ["libvirtd", "world"]
 

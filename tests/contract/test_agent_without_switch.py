@@ -21,7 +21,7 @@ from shared.runtime.clock import SystemClock
 from tests.contract.agent_on_libvirt import SPEC, VM, WAIT_LIMIT_S, LibvirtNode
 from tests.contract.libvirt_process import BRIDGE, libvirt_process
 from tests.contract.open_vswitch import SWITCH, OpenVswitchProcesses
-from tests.contract.test_overlay_nics import guest
+from tests.worlds.contract.overlay_nics import guest
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.long]
 

@@ -17,11 +17,10 @@ from tests.contract.hypervisor_worlds import (
     libvirt_driver,
     libvirt_settings,
 )
-from tests.contract.test_hypervisor import (
+from tests.worlds.contract.hypervisor import (
     NAME,
     _boots,
     definition,
-    libvirtd,  # noqa: F401 - a fixture
     remove_all,
     run_guest,
     until,

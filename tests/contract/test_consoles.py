@@ -31,7 +31,8 @@ from tests.contract.hypervisor_worlds import (
     libvirt_settings,
 )
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.contract.test_hypervisor import (
+from tests.contract.vnc_client import VncClient
+from tests.worlds.contract.hypervisor import (
     NAME,
     WAIT_LIMIT_S,
     console,
@@ -42,7 +43,6 @@ from tests.contract.test_hypervisor import (
     until,
     until_counts,
 )
-from tests.contract.vnc_client import VncClient
 
 # The guest counts five times a second.
 COUNTS_MAX = 5 * WAIT_LIMIT_S

@@ -24,8 +24,15 @@ from tests.contract.disk_files import qemu_img
 from tests.contract.hypervisor_worlds import LibvirtWorld, libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import PAIR_ADDRESSES, LibvirtProcess, libvirt_pair
 from tests.contract.migration_worlds import LibvirtMigrationWorld, outgoing
-from tests.contract.test_guest_disks import DATA, ROOT, ROOT_1, ROOT_2, snapshot
-from tests.contract.test_hypervisor import NAME, definition, power_of, remove_all, run_guest, until
+from tests.worlds.contract.guest_disks import DATA, ROOT, ROOT_1, ROOT_2, snapshot
+from tests.worlds.contract.hypervisor import (
+    NAME,
+    definition,
+    power_of,
+    remove_all,
+    run_guest,
+    until,
+)
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.both_debians]
 

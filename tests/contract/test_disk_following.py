@@ -26,7 +26,7 @@ from tests.contract.agent_on_libvirt import ROOT, SPEC, VM, LibvirtNode, agent_o
 from tests.contract.disk_files import shows_the_same
 from tests.contract.exported_disk import BOOTS, Exported, fill
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.contract.test_hypervisor import until
+from tests.worlds.contract.hypervisor import until
 
 pytestmark = pytest.mark.libvirt
 

@@ -22,7 +22,7 @@ from tests.contract.disk_files import shows_the_same
 from tests.contract.exported_disk import Exported
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.contract.test_guest_disks import (
+from tests.worlds.contract.guest_disks import (
     DATA,
     ROOT,
     ROOT_1,
@@ -31,7 +31,7 @@ from tests.contract.test_guest_disks import (
     snapshot,
     until_merged,
 )
-from tests.contract.test_hypervisor import NAME, definition, power_of, remove_all, until
+from tests.worlds.contract.hypervisor import NAME, definition, power_of, remove_all, until
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.both_debians]
 

@@ -20,7 +20,7 @@ from shared.parts.guest_requests import GuestRequest, RequestKind
 from tests.contract.agent_on_libvirt import ROOT, SPEC, VM, LibvirtNode, agent_on
 from tests.contract.disk_files import qemu_img
 from tests.contract.libvirt_process import BRIDGE, LibvirtProcess, libvirt_process
-from tests.contract.test_hypervisor import until
+from tests.worlds.contract.hypervisor import until
 
 pytestmark = pytest.mark.libvirt
 

@@ -25,7 +25,7 @@ from shared.parts.attachments import PoolFile
 from tests.contract.agent_guest import AGENT_CMDLINE, ensure_agent_guest
 from tests.contract.hypervisor_worlds import SimulatedWorld, libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.contract.test_hypervisor import (
+from tests.worlds.contract.hypervisor import (
     NAME,
     definition,
     remove_all,

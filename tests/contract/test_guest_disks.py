@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import io
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pycdlib
@@ -15,21 +15,28 @@ from msgspec.structs import replace
 from agent.hypervisor.definitions import Definition
 from agent.hypervisor.disk_plan import AttachedDisk, CopyMode, Merge, WantedDisk
 from agent.hypervisor.port import Caution
-from agent.libvirt.driver import LibvirtDriver
-from agent.simulated.driver import SimulatedDriver, simulated_facts
-from agent.simulated.node import SimulatedNodeState
 from agent.storage.unfinished_overlays import unfinished_overlay
-from shared.derived.vm_properties import volume_name
 from shared.errors import GenerationMismatch, HypervisorError, HypervisorUnavailable
 from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
-from shared.parts.spec_parts import Cdrom, IoLimits, Watchdog
-from shared.runtime.clock import SystemClock
+from shared.parts.spec_parts import Cdrom, Watchdog
 from shared.text.units import GIB
 from tests.contract.disk_files import qemu_img, shows_the_same
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.contract.test_hypervisor import (
+from tests.worlds.contract.guest_disks import (
+    DATA,
+    ROOT,
+    ROOT_1,
+    ROOT_2,
+    Driver,
+    attached,
+    driver,
+    snapshot,
+    start,
+    until_merged,
+)
+from tests.worlds.contract.hypervisor import (
     NAME,
     console,
     definition,
@@ -40,60 +47,15 @@ from tests.contract.test_hypervisor import (
 )
 from tests.worlds.core.core_world import desired
 
-ROOT = volume_name(NAME, "root")
-ROOT_1 = ROOT.replace(".qcow2", "+1.qcow2")
-ROOT_2 = ROOT.replace(".qcow2", "+2.qcow2")
-INSTALLER, DRIVERS = "image-0000000000000000000000001", "image-0000000000000000000000002"
-DATA = WantedDisk(
-    name="data",
-    pool="default",
-    size_gib=2,
-    files=("volume-1.qcow2",),
-    limits=IoLimits(iops=500, mib_per_s=20),
-)
+__all__ = ["driver"]
 
-Driver = LibvirtDriver | SimulatedDriver
+INSTALLER, DRIVERS = "image-0000000000000000000000001", "image-0000000000000000000000002"
 
 
 @pytest.fixture(scope="module")
 def libvirtd(debian_root: Path | None) -> Iterator[LibvirtProcess]:
     with libvirt_process(debian_root) as process:
         yield process
-
-
-@pytest.fixture(params=["simulated", pytest.param("libvirt", marks=pytest.mark.libvirt)])
-async def driver(request: pytest.FixtureRequest) -> AsyncIterator[Driver]:
-    """Return a driver of a node on which a guest with one disk runs."""
-    if request.param == "simulated":
-        simulated = SimulatedDriver(SimulatedNodeState(simulated_facts()), SystemClock())
-        await start(simulated)
-        yield simulated
-        return
-    async with libvirt_driver(libvirt_settings(request.getfixturevalue("libvirtd"))) as made:
-        await start(made)
-        yield made
-        await remove_all(made)
-
-
-async def start(driver: Driver) -> None:
-    await driver.ensure_volume("default", ROOT, 1)
-    await run_guest(driver, definition(disks=(DiskSpec(name="root", size_gib=1),)))
-
-
-async def attached(driver: Driver) -> dict[str, AttachedDisk]:
-    return {disk.target: disk for disk in await driver.disks.attached(NAME, 1)}
-
-
-async def until_merged(driver: Driver) -> None:
-    async def is_merged() -> bool:
-        return not (await attached(driver))["vda"].busy
-
-    await until(is_merged, "the files are merged")
-
-
-async def snapshot(driver: Driver, file: str) -> None:
-    files = {"vda": PoolFile(pool="default", name=file)}
-    await driver.disks.switch_to_overlays(NAME, 1, files, quiesced=False)
 
 
 @pytest.mark.both_debians

@@ -22,10 +22,17 @@ from tests.contract.disk_files import qemu_img
 from tests.contract.hypervisor_worlds import LibvirtWorld
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
 from tests.contract.migration_worlds import LibvirtMigrationWorld
-from tests.contract.test_hypervisor import NAME, console, definition, run_guest, until, until_counts
-from tests.contract.test_hypervisor_migration import set_out, state_of
-from tests.contract.test_libvirt_migration import process_of, world
 from tests.lab.guest_image import KERNEL_NAME, ensure_guest_artefacts
+from tests.worlds.contract.hypervisor import (
+    NAME,
+    console,
+    definition,
+    run_guest,
+    until,
+    until_counts,
+)
+from tests.worlds.contract.hypervisor_migration import set_out, state_of
+from tests.worlds.contract.libvirt_migration import process_of, world
 
 __all__ = ["world"]
 

@@ -16,8 +16,8 @@ from shared.parts.spec_parts import DeviceSpec
 from shared.runtime.ids import domain_uuid
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.contract.test_hypervisor import definition, remove_all
 from tests.worlds.agent.pci_files import add_device
+from tests.worlds.contract.hypervisor import definition, remove_all
 
 pytestmark = pytest.mark.libvirt
 

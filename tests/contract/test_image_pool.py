@@ -22,8 +22,8 @@ from shared.text.units import MIB
 from tests.contract.disk_files import qemu_img, shows
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.contract.test_hypervisor import NAME, definition, power_of, remove_all, run_guest
 from tests.image_replicas import IMAGE
+from tests.worlds.contract.hypervisor import NAME, definition, power_of, remove_all, run_guest
 
 ROOT = volume_name(NAME, "root")
 VIRTUAL_BYTES = 64 * MIB

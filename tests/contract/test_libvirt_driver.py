@@ -27,7 +27,7 @@ from shared.parts.virtualization import EMULATION, KvmCause
 from tests.contract.hung_files import files_hang
 from tests.contract.hypervisor_worlds import LibvirtWorld, libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.contract.test_hypervisor import (
+from tests.worlds.contract.hypervisor import (
     NAME,
     WAIT_LIMIT_S,
     definition,

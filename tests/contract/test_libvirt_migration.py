@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import random
 import signal
-from collections.abc import AsyncIterator, Iterator
-from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -23,14 +21,14 @@ from shared.records.images import ImageFormat
 from shared.text.units import MIB
 from tests.contract.disk_files import shows_the_same
 from tests.contract.hypervisor_worlds import LibvirtWorld
-from tests.contract.libvirt_process import PAIR_ADDRESSES, LibvirtProcess, libvirt_pair
+from tests.contract.libvirt_process import PAIR_ADDRESSES, LibvirtProcess
 from tests.contract.migration_worlds import (
     LibvirtMigrationWorld,
-    libvirt_migration_world,
     outgoing,
 )
 from tests.contract.open_disks import LibvirtAccess
-from tests.contract.test_hypervisor import (
+from tests.image_replicas import IMAGE
+from tests.worlds.contract.hypervisor import (
     NAME,
     definition,
     power_of,
@@ -39,7 +37,7 @@ from tests.contract.test_hypervisor import (
     until,
     until_counts,
 )
-from tests.contract.test_hypervisor_migration import (
+from tests.worlds.contract.hypervisor_migration import (
     set_out,
     set_out_to_linger,
     set_out_to_the_switch,
@@ -47,8 +45,10 @@ from tests.contract.test_hypervisor_migration import (
     until_connected,
     until_state,
 )
-from tests.contract.test_moved_files import uefi_guest
-from tests.image_replicas import IMAGE
+from tests.worlds.contract.libvirt_migration import pair, process_of, world
+from tests.worlds.contract.moved_files import uefi_guest
+
+__all__ = ["pair", "world"]
 
 pytestmark = pytest.mark.libvirt
 
@@ -57,29 +57,6 @@ CD = "image-0000000000000000000000002"
 LONG_DOWNTIME_MS = 1_000_000
 # More than the driver asks libvirt at once in any one of its ways.
 QUESTIONS = 12
-
-
-@pytest.fixture(scope="module")
-def pair(debian_root: Path | None) -> Iterator[tuple[LibvirtProcess, LibvirtProcess]]:
-    with libvirt_pair(debian_root) as processes:
-        yield processes
-
-
-@pytest.fixture
-async def world(
-    pair: tuple[LibvirtProcess, LibvirtProcess],
-) -> AsyncIterator[LibvirtMigrationWorld]:
-    async with libvirt_migration_world(pair) as made:
-        yield made
-        for each in (made.one, made.two):
-            await until_connected(each.driver)
-            await remove_all(each.driver)
-            await each.driver.delete_console_log(NAME)
-
-
-def process_of(world: LibvirtMigrationWorld) -> LibvirtProcess:
-    assert isinstance(world.one, LibvirtWorld)
-    return world.one.process
 
 
 async def test_a_qemu_that_hangs_as_it_moves_holds_up_nobody_else(

@@ -11,7 +11,7 @@ from shared.model import ObservedPower
 from shared.parts.spec_parts import Watchdog
 from tests.contract import libvirt_process as processes
 from tests.contract.migration_worlds import libvirt_migration_world, outgoing
-from tests.contract.test_hypervisor import (
+from tests.worlds.contract.hypervisor import (
     NAME,
     definition,
     power_of,

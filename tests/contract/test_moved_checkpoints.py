@@ -20,8 +20,8 @@ from tests.contract.migration_worlds import (
     libvirt_migration_world,
 )
 from tests.contract.open_disks import disk_access
-from tests.contract.test_hypervisor import NAME, definition, remove_all, run_guest
-from tests.contract.test_hypervisor_migration import ROOT, SHARED, set_out
+from tests.worlds.contract.hypervisor import NAME, definition, remove_all, run_guest
+from tests.worlds.contract.hypervisor_migration import ROOT, SHARED, set_out
 
 
 @pytest.fixture(scope="module")

@@ -27,7 +27,6 @@ from shared.journals.migration import EndState
 from shared.messages.file_orders import FileCopy, same_copies
 from shared.model import DiskSpec
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
-from shared.parts.spec_parts import Firmware
 from shared.records.images import ImageFormat
 from shared.runtime.clock import SystemClock
 from shared.text.units import GIB, MIB
@@ -39,9 +38,10 @@ from tests.contract.migration_worlds import (
     libvirt_migration_world,
     outgoing,
 )
-from tests.contract.test_hypervisor import NAME, definition, remove_all, run_guest, until
-from tests.contract.test_hypervisor_migration import is_empty, set_out, state_of
 from tests.image_replicas import IMAGE
+from tests.worlds.contract.hypervisor import NAME, definition, remove_all, run_guest, until
+from tests.worlds.contract.hypervisor_migration import is_empty, set_out, state_of
+from tests.worlds.contract.moved_files import uefi_guest
 
 ROOT = volume_name(NAME, "root")
 ROOT_1, ROOT_2 = (ROOT.replace(".qcow2", f"+{change}.qcow2") for change in (1, 2))
@@ -85,12 +85,6 @@ def with_snapshots() -> DomainDefinition:
     )
     state = DiskState(files=(DiskFiles(disk="root", files=DISK.files),), snapshots=snapshots)
     return replace(definition(disks=(DiskSpec(name="root", size_gib=1),)), disks=state)
-
-
-def uefi_guest() -> DomainDefinition:
-    wanted = definition()
-    boot = replace(wanted.spec.boot, firmware=Firmware.UEFI)
-    return replace(wanted, spec=replace(wanted.spec, boot=boot))
 
 
 async def run_with_snapshots(driver: Hypervisor) -> None:

@@ -17,9 +17,9 @@ from shared.parts.nic_places import with_added_nic, without_nic
 from shared.parts.spec_parts import Watchdog
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
 from tests.contract.migration_worlds import LibvirtMigrationWorld
-from tests.contract.test_hypervisor import NAME, console, definition, run_guest, until_counts
-from tests.contract.test_hypervisor_migration import set_out
-from tests.contract.test_libvirt_migration import process_of, world
+from tests.worlds.contract.hypervisor import NAME, console, definition, run_guest, until_counts
+from tests.worlds.contract.hypervisor_migration import set_out
+from tests.worlds.contract.libvirt_migration import process_of, world
 
 __all__ = ["world"]
 

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator
 
 import pytest
-from msgspec.structs import replace
 
-from agent.hypervisor.port import DomainDefinition, Hypervisor
+from agent.hypervisor.port import Hypervisor
 from shared.errors import HypervisorError
-from shared.model import NicSpec
-from shared.parts.attachments import NatFacts, Port, UsedSubnet
+from shared.parts.attachments import UsedSubnet
 from tests.contract.hypervisor_worlds import (
     LibvirtWorld,
     SimulatedWorld,
@@ -19,9 +17,9 @@ from tests.contract.hypervisor_worlds import (
     libvirt_settings,
 )
 from tests.contract.libvirt_process import BRIDGE, LibvirtProcess, libvirt_process
-from tests.contract.test_hypervisor import NAME, definition, remove_all
+from tests.worlds.contract.hypervisor import NAME, remove_all
+from tests.worlds.contract.node_networks import SUBNET, plugged_in
 
-SUBNET = "10.77.5.0/24"
 NETWORK = """
 <network><name>{name}</name><bridge name='{bridge}'/>
   <ip address='{address}' netmask='255.255.255.0'/></network>
@@ -43,15 +41,6 @@ async def world(request: pytest.FixtureRequest) -> AsyncIterator[World]:
     async with libvirt_driver(libvirt_settings(process)) as driver:
         yield LibvirtWorld(process, driver)
         await remove_all(driver)
-
-
-def plugged_in(network: str = "inner", subnet: str = SUBNET) -> DomainDefinition:
-    """Return a domain with a NIC in a network behind its node."""
-    wanted = definition(nics=(NicSpec(network=network),))
-    nat = NatFacts(subnet=subnet, gateway=subnet.replace("0/24", "1"))
-    address = subnet.replace("0/24", "2/24")
-    port = Port(network=network, mac="52:54:00:00:00:01", nat=nat, address=address)
-    return replace(wanted, ports=(port,))
 
 
 async def test_a_network_goes_with_the_last_that_needs_it(world: World) -> None:

@@ -18,8 +18,8 @@ from tests.contract.hypervisor_worlds import LibvirtWorld, libvirt_driver
 from tests.contract.libvirt_process import BRIDGE, libvirt_pair
 from tests.contract.migration_worlds import LibvirtMigrationWorld, outgoing
 from tests.contract.open_vswitch import DATABASE, SWITCH, OpenVswitchProcesses
-from tests.contract.test_hypervisor import power_of, remove_all
-from tests.contract.test_overlay_nics import guest, ovn_port, start
+from tests.worlds.contract.hypervisor import power_of, remove_all
+from tests.worlds.contract.overlay_nics import guest, ovn_port, start
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.long]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-import uuid
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Protocol
@@ -17,7 +16,7 @@ from agent.doctor import ovn as examine_ovn
 from agent.hypervisor.definitions import DefinedNic
 from agent.hypervisor.network_names import ovn_tap
 from agent.hypervisor.ovn_faults import OvnFault
-from agent.hypervisor.port import DomainDefinition, Hypervisor
+from agent.hypervisor.port import Hypervisor
 from agent.libvirt.driver import LibvirtDriver
 from agent.ovn_host import HANGS_AFTER_S, OvnHost
 from agent.simulated.driver import SimulatedDriver
@@ -25,17 +24,17 @@ from agent.simulated.facts import simulated_facts, simulated_ovn
 from agent.simulated.node import SimulatedNodeState
 from shared.derived.findings import Verdict
 from shared.errors import HypervisorError, SwitchUnavailable
-from shared.model import NicSpec, ObservedPower
-from shared.parts.attachments import NatFacts, Port
+from shared.model import ObservedPower
+from shared.parts.attachments import NatFacts
 from shared.parts.hardware import NicModel
-from shared.parts.ovn import INTEGRATION_BRIDGE, OvnFacts, OvnPort
+from shared.parts.ovn import INTEGRATION_BRIDGE, OvnFacts
 from shared.runtime.clock import SystemClock
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import BRIDGE, libvirt_process
 from tests.contract.open_vswitch import CONTROLLER, DATABASE, SWITCH, OpenVswitchProcesses
-from tests.contract.test_hypervisor import definition, power_of, remove_all, until
+from tests.worlds.contract.hypervisor import power_of, remove_all, until
+from tests.worlds.contract.overlay_nics import MTU, guest, ovn_port, start
 
-MTU = 1442
 FAULTS = {
     DATABASE: OvnFault.NO_DATABASE,
     SWITCH: OvnFault.NO_SWITCH,
@@ -103,24 +102,6 @@ async def world(request: pytest.FixtureRequest) -> AsyncIterator[OvnWorld]:
         yield RealOvnWorld(switch, driver)
         switch.mend()
         await remove_all(driver)
-
-
-def ovn_port(number: int) -> OvnPort:
-    return OvnPort(network="net-1", port=str(uuid.UUID(int=number)), mtu=MTU)
-
-
-def guest(number: int, **place: object) -> DomainDefinition:
-    """Return a domain with one guarded NIC; in an overlay network, unless it is given a place."""
-    plain = definition(name=f"vm-abcdef{number:020}", nics=(NicSpec(network="app"),))
-    port = Port(network="app", mac=f"52:54:00:00:00:{number:02x}", guarded=not place)
-    return replace(plain, ports=(replace(port, **(place or {"ovn": ovn_port(number)})),))
-
-
-async def start(driver: Hypervisor, wanted: DomainDefinition) -> None:
-    """Start a guest and pause it, which spares the CPU its boot."""
-    await driver.define(wanted)
-    await driver.start(wanted.name, wanted.generation)
-    await driver.pause(wanted.name, wanted.generation)
 
 
 async def state_of(driver: Hypervisor) -> OvnFacts:

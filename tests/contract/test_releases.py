@@ -29,9 +29,9 @@ from tests.contract.hypervisor_worlds import (
     libvirt_settings,
 )
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.contract.test_hypervisor import NAME, definition, power_of, run_guest, until
-from tests.contract.test_node_networks import plugged_in
 from tests.image_replicas import IMAGE
+from tests.worlds.contract.hypervisor import NAME, definition, power_of, run_guest, until
+from tests.worlds.contract.node_networks import plugged_in
 
 RUNNING, STOPPED = ObservedPower.RUNNING, ObservedPower.STOPPED
 ROOT = PoolFile(pool="default", name=volume_name(NAME, "root"))

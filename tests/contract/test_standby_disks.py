@@ -5,96 +5,46 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import subprocess
 
 import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import WantedDisk
-from agent.hypervisor.standbys import CAPTURE_PREFIX, NO_BASE, CaptureSource
+from agent.hypervisor.standbys import CAPTURE_PREFIX, NO_BASE
 from shared.errors import GenerationMismatch, HypervisorError
 from shared.messages.file_orders import FileCopy
 from shared.messages.standby_orders import CapturedDisk
 from shared.model import ObservedPower
-from shared.parts.attachments import PoolFile
 from shared.text.units import GIB, MIB
 from tests.contract.hypervisor_worlds import LibvirtWorld, SimulatedWorld
-from tests.contract.open_disks import written_blocks
-from tests.contract.test_guest_backups import DISK, SPEC, Node, libvirtd, node
-from tests.contract.test_guest_disks import DATA, ROOT
-from tests.contract.test_hypervisor import NAME, definition, power_of, run_guest, until, until_power
-
-__all__ = ["libvirtd", "node"]
-
-only_on_libvirt = pytest.mark.parametrize(
-    "node", [pytest.param("libvirt", marks=pytest.mark.libvirt)], indirect=True
+from tests.worlds.contract.guest_backups import DISK, SPEC, Node, libvirtd, node
+from tests.worlds.contract.guest_disks import DATA, ROOT
+from tests.worlds.contract.hypervisor import (
+    NAME,
+    definition,
+    power_of,
+    run_guest,
+    until,
+    until_power,
+)
+from tests.worlds.contract.standby_disks import (
+    begin,
+    capture,
+    complete,
+    file,
+    only_on_libvirt,
+    quick_simulation,
+    shows,
+    source,
 )
 
-
-def file(name: str) -> PoolFile:
-    return PoolFile(pool="default", name=name)
-
-
-def source(copy: int, base: int = 0, generation: int = 1) -> CaptureSource:
-    return CaptureSource(
-        name=NAME,
-        generation=generation,
-        disks=(DISK,),
-        copy=f"copy-{copy}",
-        base=f"copy-{base}" if base else "",
-        based=("root", "data") if base else (),
-    )
-
-
-async def begin(node: Node, what: CaptureSource) -> tuple[CapturedDisk, ...]:
-    needs = await node.driver.standbys.prepare_capture(what)
-    files = tuple(
-        CapturedDisk(
-            disk=disk, file=file(f"{CAPTURE_PREFIX}{disk}.{what.copy}"), why_whole=need.why_whole
-        )
-        for disk, need in needs.items()
-    )
-    await node.driver.standbys.begin_capture(what, files)
-    return files
-
-
-async def complete(node: Node, what: CaptureSource) -> None:
-    async with asyncio.timeout(30):
-        while not (await node.driver.standbys.capture_progress(what)).is_complete:  # noqa: ASYNC110
-            await asyncio.sleep(0.02)
-    await node.driver.standbys.end_capture(NAME)
-
-
-async def capture(node: Node, what: CaptureSource) -> tuple[CapturedDisk, ...]:
-    files = await begin(node, what)
-    await complete(node, what)
-    return files
+__all__ = ["libvirtd", "node", "quick_simulation"]
 
 
 async def lay(node: Node, captured: CapturedDisk, name: str, below: str | None = None) -> None:
     """Copy a captured file as the standby's node does."""
     copy = FileCopy(original=captured.file, copy=file(name), below=below, adds_backing=bool(below))
     await node.driver.disks.fetch(None, (copy,), lambda done, total: None)
-
-
-async def shows(node: Node, name: str) -> dict[int, int]:
-    if isinstance(node.world, SimulatedWorld):
-        assert node.world.state.storage.is_whole(file(name))
-        return node.world.state.storage.read(file(name))
-    assert isinstance(node.world, LibvirtWorld)
-    directory = (await node.driver.disks.definitions(NAME, (DISK,))).directories["default"]
-    raw = node.world.process.root / "read"
-    for command in (("check", "-q"), ("convert", "-O", "raw")):
-        arguments = (f"{directory}/{name}", raw)[: len(command) - 1]
-        await asyncio.to_thread(subprocess.run, ("qemu-img", *command, *arguments), check=True)
-    return dict(written_blocks(raw))
-
-
-@pytest.fixture(autouse=True)
-def quick_simulation(node: Node) -> None:
-    if isinstance(node.world, SimulatedWorld):
-        fabric = node.world.state.fabric
-        fabric.times = replace(fabric.times, fetch_s=0.0, capture_s=0.02)
 
 
 @pytest.mark.both_debians

@@ -16,10 +16,10 @@ from agent.libvirt.storage.helper_domains import MERGE_HELPER_PREFIX
 from shared.errors import HypervisorError
 from shared.model import ObservedPower
 from tests.contract.hypervisor_worlds import LibvirtWorld
-from tests.contract.test_guest_backups import DISK, Node, libvirtd, node
-from tests.contract.test_guest_disks import ROOT, ROOT_1, ROOT_2, snapshot
-from tests.contract.test_hypervisor import NAME, power_of
-from tests.contract.test_standby_disks import only_on_libvirt, quick_simulation, shows
+from tests.worlds.contract.guest_backups import DISK, Node, libvirtd, node
+from tests.worlds.contract.guest_disks import ROOT, ROOT_1, ROOT_2, snapshot
+from tests.worlds.contract.hypervisor import NAME, power_of
+from tests.worlds.contract.standby_disks import only_on_libvirt, quick_simulation, shows
 
 __all__ = ["libvirtd", "node", "quick_simulation"]
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 
 import pytest
@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from controlplane.store import keys
 from controlplane.store.etcd_members import Limits
-from controlplane.store.etcd_pool import EtcdStore
 from controlplane.store.etcd_rpc import TXN_OPS_MAX
 from controlplane.store.port import (
     CommitGuard,
@@ -31,13 +30,9 @@ from shared.errors import (
 )
 from tests.contract.store_worlds import (
     CALL_S,
-    POLL_S,
     World,
 )
-
-VMS = f"{keys.STATE}vms/"
-BRIEF = Limits(attempt_s=0.3, total_s=0.8)
-
+from tests.worlds.contract.store import BRIEF, VMS, commit_surely, puts, until
 
 # Reading
 
@@ -49,20 +44,20 @@ async def test_new_store_has_no_keys_and_no_leader(world: World) -> None:
 
 async def test_a_listing_is_sorted_and_of_one_prefix(world: World) -> None:
     fence = await world.lead()
-    fence = await world.commit(fence, *_puts(3), Put(f"{keys.STATE}vmsx", b"other"))
+    fence = await world.commit(fence, *puts(3), Put(f"{keys.STATE}vmsx", b"other"))
 
     listing = await world.store.list(VMS)
 
     assert [(item.key, item.value) for item in listing.items] == [
-        (put.key, put.value) for put in _puts(3)
+        (put.key, put.value) for put in puts(3)
     ]
     assert listing.revision == fence.mark_revision
     assert {item.mod_revision for item in listing.items} == {fence.mark_revision}
 
 
 async def test_a_listing_of_keys_has_revisions_and_no_values(world: World) -> None:
-    fence = await world.commit(await world.lead(), *_puts(3))
-    fence = await world.commit(fence, _puts(1)[0])
+    fence = await world.commit(await world.lead(), *puts(3))
+    fence = await world.commit(fence, puts(1)[0])
     whole, bare = await world.store.list(VMS), await world.store.list(VMS, keys_only=True)
     assert [replace(item, value=b"") for item in whole.items] == list(bare.items)
     assert bare.items[0].mod_revision == fence.mark_revision
@@ -71,8 +66,8 @@ async def test_a_listing_of_keys_has_revisions_and_no_values(world: World) -> No
 
 
 async def test_a_listing_of_what_has_changed_counts_the_rest(world: World) -> None:
-    first = await world.commit(await world.lead(), *_puts(5))
-    second = await world.commit(first, _puts(2)[1], Delete(_puts(3)[2].key))
+    first = await world.commit(await world.lead(), *puts(5))
+    second = await world.commit(first, puts(2)[1], Delete(puts(3)[2].key))
     for changed_from, listed in (
         (first.mark_revision, 4),
         (first.mark_revision + 1, 1),
@@ -82,20 +77,20 @@ async def test_a_listing_of_what_has_changed_counts_the_rest(world: World) -> No
         found = await world.store.list(VMS, changed_from=changed_from)
         assert (len(found.items), found.count) == (listed, 4), changed_from
     found = await world.store.list(VMS, keys_only=True, changed_from=second.mark_revision)
-    assert [item.key for item in found.items] == [_puts(2)[1].key]
+    assert [item.key for item in found.items] == [puts(2)[1].key]
     assert (await world.store.list(VMS)).count == 4
 
 
 async def test_pages_of_what_has_changed_are_counted_once(world: World) -> None:
-    fence = await world.commit(await world.lead(), *_puts(60))
+    fence = await world.commit(await world.lead(), *puts(60))
     since = fence.mark_revision + 1
-    await world.commit(fence, *_puts(60)[::2])
+    await world.commit(fence, *puts(60)[::2])
     found = await world.new_store(page_keys=7).list(VMS, changed_from=since)
     assert (len(found.items), found.count) == (30, 60)
 
 
 async def test_the_writes_of_a_key_are_counted_from_its_creation_on(world: World) -> None:
-    put = _puts(1)[0]
+    put = puts(1)[0]
     fence = await world.commit(await world.lead(), put)
     first = fence.mark_revision
     for write, version in ((put, 2), (put, 3), (Delete(put.key), 0), (put, 1)):
@@ -115,7 +110,7 @@ async def test_the_writes_of_a_key_are_counted_from_its_creation_on(world: World
 
 
 async def test_a_key_is_read_as_it_was_at_a_revision(world: World) -> None:
-    put = _puts(1)[0]
+    put = puts(1)[0]
     first = await world.commit(await world.lead(), put)
     second = await world.commit(first, Put(put.key, b"newer"))
     for fence, value in ((first, put.value), (second, b"newer")):
@@ -129,7 +124,7 @@ async def test_a_key_is_read_as_it_was_at_a_revision(world: World) -> None:
 
 async def test_pages_of_a_listing_are_of_one_revision(world: World) -> None:
     fence = await world.lead()
-    fence = await world.commit(fence, *_puts(20))
+    fence = await world.commit(fence, *puts(20))
     other_store = world.new_store(page_keys=7)
     pages = 0
 
@@ -137,7 +132,7 @@ async def test_pages_of_a_listing_are_of_one_revision(world: World) -> None:
         nonlocal pages, fence
         pages += call == "range"
         if call == "range" and pages in (2, 3):
-            fence = await world.commit(fence, Delete(_puts(20)[19].key), Put(f"{VMS}new", b""))
+            fence = await world.commit(fence, Delete(puts(20)[19].key), Put(f"{VMS}new", b""))
 
     await other_store.get(keys.LEADER)  # so that the probe is over
     for spy in world.spies:
@@ -145,24 +140,24 @@ async def test_pages_of_a_listing_are_of_one_revision(world: World) -> None:
     pages = 1
     listing = await other_store.list(VMS)
 
-    assert [item.key for item in listing.items] == [put.key for put in _puts(20)]
+    assert [item.key for item in listing.items] == [put.key for put in puts(20)]
     assert pages == 4
     assert {item.mod_revision for item in listing.items} == {listing.revision}
     assert fence.mark_revision > listing.revision
 
 
 async def test_a_scan_yields_the_pages_of_one_revision(world: World) -> None:
-    fence = await world.commit(await world.lead(), *_puts(20))
+    fence = await world.commit(await world.lead(), *puts(20))
     store = world.new_store(page_keys=7)
     pages = []
     async with aclosing(store.scan(VMS)) as scan:
         async for page in scan:
             pages.append(page)
-            fence = await world.commit(fence, Delete(_puts(20)[19].key), Put(f"{VMS}new", b""))
+            fence = await world.commit(fence, Delete(puts(20)[19].key), Put(f"{VMS}new", b""))
 
     assert [len(page.items) for page in pages] == [7, 7, 6]
     found = [item.key for page in pages for item in page.items]
-    assert found == [put.key for put in _puts(20)]
+    assert found == [put.key for put in puts(20)]
     assert {page.revision for page in pages} == {pages[0].revision}
 
 
@@ -176,7 +171,7 @@ async def test_a_scan_of_nothing_tells_the_revision(world: World) -> None:
 
 
 async def test_a_scan_that_is_compacted_under_its_reader_says_so(world: World) -> None:
-    fence = await world.commit(await world.lead(), *_puts(20))
+    fence = await world.commit(await world.lead(), *puts(20))
     store = world.new_store(page_keys=7)
     async with aclosing(store.scan(VMS)) as scan:
         await anext(scan)
@@ -204,7 +199,7 @@ async def test_a_leader_key_without_a_lease_stays_until_it_is_resigned(world: Wo
     lease = await world.store.grant_lease(60)
     refused = await world.store.campaign(b"a replica", lease)
     assert (held.leader.lease, refused.leader) == (0, held.leader)
-    fence = await world.commit(CommitGuard(held.leader.create_revision, 0), *_puts(1))
+    fence = await world.commit(CommitGuard(held.leader.create_revision, 0), *puts(1))
     await world.store.revoke_lease(lease)
     assert await world.store.get(keys.LEADER) == held.leader
     assert await world.store.resign(fence.leader_revision)
@@ -292,11 +287,11 @@ async def test_a_replica_registers_under_its_lease(world: World) -> None:
 async def test_a_commit_is_one_revision(world: World) -> None:
     fence = await world.lead()
 
-    first = await world.store.commit(fence, [Put(keys.MARK, b"1"), *_puts(3)])
+    first = await world.store.commit(fence, [Put(keys.MARK, b"1"), *puts(3)])
     assert isinstance(first, Committed)
     fence = CommitGuard(fence.leader_revision, first.revision)
     second = await world.store.commit(
-        fence, [Put(keys.MARK, b"2"), Delete(_puts(3)[0].key), Put(_puts(3)[1].key, b"changed")]
+        fence, [Put(keys.MARK, b"2"), Delete(puts(3)[0].key), Put(puts(3)[1].key, b"changed")]
     )
 
     assert second == Committed(first.revision + 1)
@@ -307,7 +302,7 @@ async def test_a_commit_is_one_revision(world: World) -> None:
 
 
 async def test_the_fence_of_another_leader_refuses(world: World) -> None:
-    old = await world.commit(await world.lead(), *_puts(1))
+    old = await world.commit(await world.lead(), *puts(1))
     await world.store.resign(old.leader_revision)
     new = await world.lead()
     before = await world.store.list(keys.ROOT)
@@ -337,7 +332,7 @@ async def test_without_a_leader_nothing_is_committed(world: World) -> None:
 
 async def test_an_old_mark_refuses_the_same_commit_twice(world: World) -> None:
     fence = await world.lead()
-    writes = [Put(keys.MARK, b"1"), *_puts(1)]
+    writes = [Put(keys.MARK, b"1"), *puts(1)]
 
     done = await world.store.commit(fence, writes)
     again = await world.store.commit(fence, writes)
@@ -351,9 +346,9 @@ async def test_an_old_mark_refuses_the_same_commit_twice(world: World) -> None:
 async def test_a_commit_has_a_limit(world: World) -> None:
     fence = await world.lead()
 
-    fence = await world.commit(fence, *_puts(TXN_OPS_MAX - 1))
+    fence = await world.commit(fence, *puts(TXN_OPS_MAX - 1))
     with pytest.raises(ChangeTooLarge):
-        await world.commit(fence, *_puts(TXN_OPS_MAX))
+        await world.commit(fence, *puts(TXN_OPS_MAX))
     with pytest.raises(ChangeTooLarge):
         await world.commit(fence, Put(f"{VMS}huge", bytes(3 * 2**19)))
 
@@ -367,18 +362,18 @@ async def test_a_commit_has_a_limit(world: World) -> None:
 
 async def test_a_watch_tells_past_and_present(world: World) -> None:
     fence = await world.lead()
-    start = await world.commit(fence, *_puts(2))
+    start = await world.commit(fence, *puts(2))
     watching = world.store.watch(VMS, start.mark_revision)
     async with aclosing(watching):
         past = await _next_change(watching)
         fence = await world.commit(start, Put(f"{keys.STATE}elsewhere", b""))
-        fence = await world.commit(fence, Delete(_puts(2)[0].key), Put(_puts(2)[1].key, b"new"))
+        fence = await world.commit(fence, Delete(puts(2)[0].key), Put(puts(2)[1].key, b"new"))
         live = await _next_change(watching)
 
     assert past.revision == start.mark_revision
-    assert [(put.key, put.value) for put in past.puts] == [(put.key, put.value) for put in _puts(2)]
+    assert [(put.key, put.value) for put in past.puts] == [(put.key, put.value) for put in puts(2)]
     assert live.revision == fence.mark_revision
-    assert live.deletes == (_puts(2)[0].key,)
+    assert live.deletes == (puts(2)[0].key,)
     assert [(put.value, put.mod_revision) for put in live.puts] == [(b"new", fence.mark_revision)]
 
 
@@ -413,7 +408,7 @@ async def test_a_long_history_arrives_whole(world: World) -> None:
 
 
 async def test_a_quiet_watch_shows_that_it_lives(world: World) -> None:
-    fence = await world.commit(await world.lead(), *_puts(1))
+    fence = await world.commit(await world.lead(), *puts(1))
     watching = world.store.watch(VMS, fence.mark_revision)
     async with aclosing(watching), asyncio.timeout(CALL_S):
         await anext(watching)
@@ -424,9 +419,9 @@ async def test_a_quiet_watch_shows_that_it_lives(world: World) -> None:
 
 
 async def test_a_compacted_start_is_told(world: World) -> None:
-    fence = start = await world.commit(await world.lead(), *_puts(1))
+    fence = start = await world.commit(await world.lead(), *puts(1))
     for _ in range(5):
-        fence = await world.commit(fence, *_puts(1))
+        fence = await world.commit(fence, *puts(1))
 
     await world.store.compact(fence.mark_revision)
     await world.store.compact(fence.mark_revision)
@@ -435,7 +430,7 @@ async def test_a_compacted_start_is_told(world: World) -> None:
         await _changes(world.store.watch(VMS, start.mark_revision), 1)
     assert caught.value.compact_revision == fence.mark_revision
     assert len((await world.store.list(VMS)).items) == 1
-    fence = await world.commit(fence, *_puts(1))
+    fence = await world.commit(fence, *puts(1))
     (batch,) = await _changes(world.store.watch(VMS, fence.mark_revision), 1)
     assert batch.revision == fence.mark_revision
 
@@ -444,12 +439,12 @@ async def test_a_watch_leaves_out_nothing_that_the_compacted_revision_deleted(
     world: World,
 ) -> None:
     """Debian 12's etcd, and 3.5 before 3.5.18, would bring its puts alone."""
-    fence = await world.commit(await world.lead(), *_puts(1))
-    fence = await world.commit(fence, Delete(_puts(1)[0].key))
+    fence = await world.commit(await world.lead(), *puts(1))
+    fence = await world.commit(fence, Delete(puts(1)[0].key))
     await world.store.compact(fence.mark_revision, physical=True)
     with pytest.raises(Compacted) as caught:
         await _changes(world.store.watch(keys.ROOT, fence.mark_revision), 1)
-    fence = await world.commit(fence, *_puts(1))
+    fence = await world.commit(fence, *puts(1))
     after = caught.value.compact_revision + 1
     (batch,) = await _changes(world.store.watch(keys.ROOT, after), 1)
     assert batch.revision == fence.mark_revision
@@ -470,14 +465,14 @@ async def test_a_watch_outlives_its_member(three: World, how: str) -> None:
 
     task = asyncio.create_task(collect())
     for _ in range(10):
-        fence = await _commit_surely(three.store, fence)
-    await _until(lambda: len(batches) == 10)
+        fence = await commit_surely(three.store, fence)
+    await until(lambda: len(batches) == 10)
     (watched,) = [spy.index for spy in three.spies if "watch" in spy.calls]
     getattr(three.broken, how)(watched)
     try:
         for _ in range(20):
-            fence = await _commit_surely(three.store, fence)
-        await _until(lambda: batches[-1].revision == fence.mark_revision)
+            fence = await commit_surely(three.store, fence)
+        await until(lambda: batches[-1].revision == fence.mark_revision)
     finally:
         if how == "stop":
             three.broken.resume(watched)
@@ -515,7 +510,7 @@ async def test_a_stopped_member_is_told_and_worked_around(three: World) -> None:
     three.broken.stop(0)
     try:
         members = await store.members()
-        fence = await _commit_surely(store, fence)
+        fence = await commit_surely(store, fence)
         listing = await store.list(keys.ROOT, revision_min=fence.mark_revision)
     finally:
         three.broken.resume(0)
@@ -539,11 +534,7 @@ async def test_without_a_quorum_nothing_happened_or_nobody_knows(world: World) -
     finally:
         for index in range(len(world.spies)):
             world.broken.resume(index)
-    await _commit_surely(world.store, fence)
-
-
-def _puts(count: int) -> list[Put]:
-    return [Put(f"{VMS}{number:04d}", f"value {number}".encode()) for number in range(count)]
+    await commit_surely(world.store, fence)
 
 
 async def _next_change(watching: AsyncIterator[WatchBatch]) -> WatchBatch:
@@ -558,27 +549,3 @@ async def _changes(watching: AsyncGenerator[WatchBatch], count: int) -> list[Wat
     """Return the next batches that hold changes, and close the watch."""
     async with aclosing(watching):
         return [await _next_change(watching) for _ in range(count)]
-
-
-async def _commit_surely(store: EtcdStore, fence: CommitGuard) -> CommitGuard:
-    """Commit one change, repeating it after unknown outcomes as the port says."""
-    writes = [Put(keys.MARK, b"mark"), *_puts(1)]
-    async with asyncio.timeout(CALL_S):
-        while True:
-            try:
-                done = await store.commit(fence, writes)
-            except (OutcomeUnknown, StoreUnavailable):
-                continue
-            if isinstance(done, Committed):
-                return CommitGuard(fence.leader_revision, done.revision)
-            assert done.mark is not None, "a commit that was refused had taken effect before"
-            assert done.mark.mod_revision > fence.mark_revision
-            return CommitGuard(fence.leader_revision, done.mark.mod_revision)
-
-
-async def _until(holds: Callable[[], bool]) -> None:
-    async with asyncio.timeout(CALL_S):
-        while True:
-            if holds():
-                return
-            await asyncio.sleep(POLL_S)

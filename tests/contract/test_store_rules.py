@@ -82,7 +82,7 @@ from tests.contract.store_worlds import (
     newer_three,
     real_three,
 )
-from tests.contract.test_store import BRIEF, VMS, _commit_surely, _puts, _until
+from tests.worlds.contract.store import BRIEF, VMS, _commit_surely, _puts, _until
 from tests.worlds.core.core_world import BORN
 
 QUOTA_BYTES = 2 * 2**20

@@ -23,8 +23,8 @@ from tests.contract.standby_sample import (
     pool_directory,
     standby_node,
 )
-from tests.contract.test_hypervisor import NAME
 from tests.stored_releases import releases_since, unpack_stored
+from tests.worlds.contract.hypervisor import NAME
 
 pytestmark = pytest.mark.libvirt
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from agent.hypervisor.port import Hypervisor, UefiVariables
 from shared.parts.spec_parts import Firmware
 from tests.contract.hypervisor_worlds import SimulatedWorld, World
-from tests.contract.test_hypervisor import (
+from tests.worlds.contract.hypervisor import (
     NAME,
     definition,
     libvirtd,

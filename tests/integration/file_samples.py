@@ -26,7 +26,7 @@ from shared.parts.virtualization import KVM, KvmCause, KvmFinding
 from shared.runtime.executor import inline
 from standalone.cell import PortNumbers, Record, make_cell
 from standalone.layout import Layout
-from tests.unit.core.telemetry.test_metrics_history import Recorded
+from tests.worlds.core.metrics_history import Recorded
 from tests.worlds.features.ledger_world import LedgerWorld, Replica
 
 QUARTER = QuarterTotal(

@@ -38,8 +38,6 @@ from tests.integration.file_samples import store_files
 from tests.integration.replica_api import BASE, Api, until
 from tests.integration.replica_process import Settings, free_ports
 from tests.integration.simulated_agent import WitnessNode
-from tests.integration.test_ledger_files import backdate, files_of
-from tests.integration.test_vault_join import command
 from tests.integration.world import SHORT_LEASE, World, new_world
 from tests.stored_releases import PEER_ADDRESS, RECEIVER_PORT, VAULT_PORT, refusing
 from tests.vault.disks import make_disk, write
@@ -48,6 +46,8 @@ from tests.vault.saving import DISK_MIB, TARGET, VM, order, save
 from tests.vault.source_host import source_host
 from tests.vault.vault_process import START_LIMIT_S, running_vault, start_vault
 from tests.worlds.agent.relay_world import Certificates
+from tests.worlds.integration.ledger_files import backdate, files_of
+from tests.worlds.integration.vault_join import command
 from vault.engine import unfinished
 from vault.source_files import KnownVm, SourceFiles
 

@@ -18,7 +18,7 @@ from shared.runtime.config import load_config
 from shared.text.machine_addresses import address_fault
 from tests.ansible_play import COLLECTION, run_playbook
 from tests.closed_port import closed_port
-from tests.unit.shared.text.test_machine_addresses import BAD, GOOD
+from tests.worlds.shared.machine_addresses import BAD, GOOD
 
 __all__ = ["closed_port"]
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.contract.vnc_client import VncClient
-from tests.integration.test_consoles import a_guest
 from tests.integration.world import World
 from tests.terminal_process import TerminalProcess
+from tests.worlds.integration.consoles import a_guest
 
 pytestmark = pytest.mark.etcd
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import struct
 from collections import Counter
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 
 import pytest
 from msgspec.structs import replace
@@ -16,9 +14,9 @@ from shared.messages.consoles import ConsoleClose
 from tests.contract.vnc_client import VncClient
 from tests.integration.console_client import console, ticket_for
 from tests.integration.replica_api import Refused
-from tests.integration.simulated_agent import WitnessNode
-from tests.integration.test_two_replicas import follower
 from tests.integration.world import World
+from tests.worlds.integration.consoles import a_guest
+from tests.worlds.integration.two_replicas import follower
 
 pytestmark = pytest.mark.etcd
 
@@ -26,14 +24,6 @@ USES = 100
 # As RFC 6455's registry has it.
 SERVICE_RESTART = 1012
 STOP_LIMIT_S = 20
-
-
-@asynccontextmanager
-async def a_guest(world: World, *replicas: str) -> AsyncIterator[None]:
-    """Have the VM ``web`` run on a node whose agent knows these replicas."""
-    async with world.agent(WitnessNode("n1"), replicas, telemetry=False):
-        await world.api.done(await world.api.create("web"))
-        yield
 
 
 async def test_console_input_reaches_the_guest_and_its_output_comes_back(world: World) -> None:

@@ -15,9 +15,9 @@ import pytest
 
 from tests.integration.replica_api import until
 from tests.integration.simulated_agent import WitnessNode
-from tests.integration.test_cli_teams import Person
-from tests.integration.test_two_replicas import follower
 from tests.integration.world import World
+from tests.worlds.integration.cli_teams import Person
+from tests.worlds.integration.two_replicas import follower
 
 pytestmark = pytest.mark.etcd
 

@@ -17,8 +17,8 @@ from tests.contract.store_worlds import CALL_S, SLOW_ON, Release
 from tests.integration.replica_api import Api, Refused, until
 from tests.integration.replica_process import ReplicaProcess
 from tests.integration.simulated_agent import WitnessNode
-from tests.integration.test_two_replicas import follower
 from tests.integration.world import SHORT_LEASE, World, new_world
+from tests.worlds.integration.two_replicas import follower
 
 pytestmark = pytest.mark.etcd
 

@@ -14,8 +14,8 @@ from controlplane.store.port import KeyValue
 from shared.records.coordination import LeaderKey
 from shared.runtime.codec import unpack
 from tests.integration.replica_api import Api, Lost, new_vm, until
-from tests.integration.test_two_replicas import follower
 from tests.integration.world import LONG_LEASE, World, new_world
+from tests.worlds.integration.two_replicas import follower
 
 pytestmark = pytest.mark.etcd
 

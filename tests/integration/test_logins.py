@@ -11,8 +11,8 @@ import pyotp
 import pytest
 
 from tests.integration.replica_api import Api, until
-from tests.integration.test_two_replicas import follower
 from tests.integration.world import World
+from tests.worlds.integration.two_replicas import follower
 
 pytestmark = pytest.mark.etcd
 

@@ -2,75 +2,23 @@
 
 from __future__ import annotations
 
-import asyncio
-import os
 import stat
-import sys
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import msgspec
 import pytest
-import tomli_w
-from msgspec import Struct
 
 from controlplane.services.schemas.views import ClusterView, EventList
 from shared.model import NodeState, VmPhase
-from tests.contract.etcd_process import EtcdCluster
 from tests.integration.replica_api import BASE, until
-from tests.integration.replica_process import ROOT
 from tests.integration.simulated_agent import WitnessNode
 from tests.integration.world import SHORT_LEASE, World, new_world
+from tests.worlds.integration.restore import Ran, another_etcd, novacron, restore
 
 pytestmark = pytest.mark.etcd
 
 DISK = [{"name": "root", "size_gib": 1}]
-
-
-class Ran(Struct, frozen=True):
-    code: int
-    out: str
-    errors: str
-
-
-async def novacron(world: World, *arguments: str) -> Ran:
-    """Run the command as a process of its own, as an operator does."""
-    environ = {
-        "HOME": str(world.cell.directory),
-        "PATH": os.environ["PATH"],
-        "NOVACRON_ENDPOINT": world.replica.api_url,
-        "NOVACRON_CA": str(world.cell.files.ca_file),
-        "NOVACRON_TOKEN": world.cell.token,
-    }
-    # What names the command's context is no setting of a replica's.
-    if arguments[:2] == ("cluster", "restore"):
-        environ = {name: environ[name] for name in ("HOME", "PATH")}
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "controlplane.cli.main", *arguments),
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-        cwd=ROOT,
-        env=environ,
-    )
-    out, errors = await process.communicate()
-    assert process.returncode is not None
-    return Ran(process.returncode, out.decode(), errors.decode())
-
-
-async def restore(world: World, backup: Path, *options: str) -> Ran:
-    config = ("--config", str(world.replica.config_file))
-    return await novacron(world, "cluster", "restore", str(backup), *config, *options)
-
-
-@asynccontextmanager
-async def another_etcd(world: World) -> AsyncIterator[None]:
-    """Give the replica, which is stopped, a new and empty etcd."""
-    async with EtcdCluster() as etcd:
-        config = world.replica._config({"etcd": {"endpoints": list(etcd.endpoints)}})
-        world.replica.config_file.write_text(tomli_w.dumps({**config, **SHORT_LEASE}))
-        yield
 
 
 async def recovered(world: World) -> ClusterView:

@@ -53,8 +53,8 @@ from tests.integration.replica_process import Cell, ReplicaProcess
 from tests.integration.store_release import IMAGE, PASSWORD, replica_settings
 from tests.integration.world import LONG_LEASE
 from tests.stored_releases import RECEIVER_PORT, VAULT_PORT, refusing, releases_since, unpack_stored
-from tests.unit.core.telemetry.test_metrics_history import NOON, Recorded
-from tests.unit.shared.test_released_samples import is_part_of, plain
+from tests.worlds.core.metrics_history import NOON, Recorded
+from tests.worlds.shared.released_samples import is_part_of, plain
 
 # By release: the schema level, and the names of the VMs that were there.
 LEVELS = {"0.3.0": 2, "0.4.0": 3, "0.5.0": 4, "0.6.0": 5}

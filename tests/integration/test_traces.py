@@ -11,9 +11,9 @@ from controlplane.services.schemas.views import OperationView
 from tests.integration.replica_api import BASE, new_vm
 from tests.integration.replica_process import ReplicaProcess
 from tests.integration.simulated_agent import WitnessNode
-from tests.integration.test_two_replicas import follower
 from tests.integration.world import World
 from tests.log_lines import collected
+from tests.worlds.integration.two_replicas import follower
 
 pytestmark = pytest.mark.etcd
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 import pytest
@@ -13,24 +12,11 @@ from controlplane.sessions.peer_grpc import PeerDialler
 from controlplane.sessions.peer_messages import Exchange, PeerRefused
 from tests.integration.etcd_past import check_history
 from tests.integration.replica_api import Api, new_vm, problem_of, until
-from tests.integration.replica_process import ReplicaProcess
 from tests.integration.simulated_agent import WitnessNode
 from tests.integration.world import SHORT_LEASE, World, new_world
+from tests.worlds.integration.two_replicas import follower
 
 pytestmark = pytest.mark.etcd
-
-
-@asynccontextmanager
-async def follower(world: World) -> AsyncIterator[tuple[ReplicaProcess, Api]]:
-    cell = world.cell
-    with ReplicaProcess(cell, "r2", SHORT_LEASE, leads=False) as second:
-        async with Api(second.api_url, cell, cell.token) as api:
-
-            async def knows_the_leader() -> bool:
-                return len((await api.get(ClusterView, "/cluster")).replicas) == 2
-
-            await until(knows_the_leader, "a follower that knows both replicas")
-            yield second, api
 
 
 async def test_a_follower_answers_every_call(world: World) -> None:

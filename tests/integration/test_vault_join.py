@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-import os
 import socket
 import stat
-import sys
-from asyncio.subprocess import PIPE
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -19,23 +15,10 @@ from shared.messages.vault import ReadStatus, VaultStatus
 from shared.records.backups import Vault
 from shared.relay.credentials import TlsFiles
 from tests.integration.world import World
-from tests.source_tree import ROOT
 from tests.vault.vault_process import START_LIMIT_S, start_vault
+from tests.worlds.integration.vault_join import command
 
 pytestmark = pytest.mark.etcd
-
-
-async def command(config: Path, *words: str, given: str = "") -> tuple[int | None, str]:
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "vault", "--config", str(config), *words),
-        stdin=PIPE,
-        stdout=PIPE,
-        stderr=PIPE,
-        cwd=ROOT,
-        env={"PATH": os.environ["PATH"]},
-    )
-    output, errors = await process.communicate(given.encode())
-    return process.returncode, (output + errors).decode()
 
 
 async def test_a_machine_joins_as_a_vault(shared_world: World, tmp_path: Path) -> None:

@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.integration.test_restore import novacron
 from tests.integration.world import LONG_LEASE, new_world
 from tests.outbound.sink_servers import PASSWORD, USER, Nats, Rsyslog
 from tests.outbound.sink_world import wait_for
+from tests.worlds.integration.restore import novacron
 
 pytestmark = [pytest.mark.etcd, pytest.mark.long]
 

@@ -8,11 +8,11 @@ import pytest
 
 from controlplane.features.webhooks.services.state import DeliveryPhase
 from tests.integration.replica_api import until
-from tests.integration.test_restore import novacron
 from tests.integration.world import LONG_LEASE, new_world
 from tests.outbound.webhook_api import delivery_in
 from tests.outbound.webhook_receiver import TAKEN, Receiver, Request, answer
 from tests.outbound.webhook_tls import Certificates
+from tests.worlds.integration.restore import novacron
 
 pytestmark = [pytest.mark.etcd, pytest.mark.long]
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from controlplane.features.webhooks.event_text import predicate_of
 from shared.derived.event_kinds import EVENTS
-from tests.console.test_vm_words import entries
-from tests.unit.features.alerts.test_chat_lines import event
+from tests.worlds.console.vm_words import entries
+from tests.worlds.features.chat_lines import event
 
 WORDS_OF_CONSOLE = "parts/events.js"
 

@@ -20,7 +20,6 @@ from tests.console.browser import chromium
 from tests.console.served_world import pin
 from tests.contract.etcd_process import EtcdCluster
 from tests.integration.replica_process import Cell, ReplicaProcess, free_ports
-from tests.integration.test_cli_teams import PresentTerminal
 from tests.integration.world import SHORT_LEASE
 from tests.lab.link import wait_until
 from tests.lab.novacron import NOVACRON
@@ -28,6 +27,7 @@ from tests.sign_on.proxies import NGINX, proxy, write_certificate
 from tests.sign_on.real_provider import ADDRESS, RealProvider
 from tests.source_tree import ROOT
 from tests.terminal_process import TerminalProcess
+from tests.worlds.integration.cli_teams import PresentTerminal
 
 pytestmark = pytest.mark.etcd
 

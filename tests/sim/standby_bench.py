@@ -20,8 +20,8 @@ from tests.sim.node import SimNode
 from tests.sim.process import adopt_by_context
 from tests.sim.replay import SimEvent
 from tests.sim.standbys import CopyWitness, Moment, read_states
-from tests.sim.test_node_loss import lose
 from tests.sim.virtual_loop import run_virtual
+from tests.worlds.sim.node_loss import lose
 
 EVERY_S = 30
 LOCAL = (DiskSpec(name="root", size_gib=1),)

@@ -10,7 +10,7 @@ from shared.model import DiskSpec, OperationState
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.node import SHARED_POOL
 from tests.sim.replay import DeleteAsked
-from tests.sim.test_node_loss import lose, node_of
+from tests.worlds.sim.node_loss import lose, node_of
 
 # A deletion that waits for no node.
 AT_ONCE_S = 5.0

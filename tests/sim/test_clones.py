@@ -14,54 +14,40 @@ from msgspec.structs import replace
 from agent.hypervisor.disk_plan import AttachedDisk
 from agent.simulated.disks import SimulatedDisks
 from controlplane.services.history.operations import cancel_operation
-from controlplane.services.schemas.requests import GrowOrder, NewSnapshot, NewVm
-from controlplane.services.schemas.views import OperationView
-from controlplane.services.vm.clones import CloneOrder, clone_vm
-from controlplane.services.vm.disks import delete_snapshot, grow_disk, take_snapshot
-from controlplane.services.vm.vms import act_on_vm, create_vm, delete_vm
+from controlplane.services.schemas.requests import GrowOrder, NewVm
+from controlplane.services.vm.disks import delete_snapshot, grow_disk
+from controlplane.services.vm.vms import create_vm, delete_vm
 from controlplane.services.vm.volumes import AttachOrder, NewVolume, attach_volume, create_volume
 from shared.derived.states import VmAction, vm_phase
 from shared.derived.vm_properties import disks_change
 from shared.errors import StateConflict
-from shared.model import BootSpec, DiskSpec, OperationState, Vm, VmPhase, VmSpec
+from shared.model import BootSpec, OperationState, VmPhase, VmSpec
 from shared.parts.spec_parts import Firmware
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
 from tests.sim.images import add_image, from_image
-from tests.sim.kept_backups import contents, write
-from tests.sim.node import SHARED_POOL, SimNode
-from tests.sim.test_node_loss import lose
-
-NAME, KERNEL = "web-1", "tiny-kernel"
-DISKS = (DiskSpec(name="root", size_gib=1), DiskSpec(name="data", size_gib=1, pool=SHARED_POOL))
-BEFORE, LATER = {1: 10, 2: 20}, {1: 99}
-LIMIT_S = 900.0
-SLOW_S = 20.0
-
-
-def vm(bench: Bench, name: str = NAME) -> Vm:
-    return next(each for each in bench.judge.replay.vms.values() if each.name == name)
-
-
-def node(bench: Bench, name: str = NAME) -> SimNode:
-    return bench.cluster.nodes[bench.judge.replay.names[vm(bench, name).status.node or ""]]
-
-
-def other_node(bench: Bench) -> SimNode:
-    return next(each for each in bench.cluster.nodes.values() if each is not node(bench))
-
-
-def has(bench: Bench, name: str, blocks: dict[int, int]) -> bool:
-    return all(each == blocks for each in contents(node(bench, name), vm(bench, name)).values())
-
-
-def guest_writes(bench: Bench, blocks: dict[int, int]) -> None:
-    write(node(bench), vm(bench), blocks)
-
-
-def copy_slowly(bench: Bench) -> None:
-    fabric = bench.cluster.fabric
-    fabric.times = replace(fabric.times, fetch_s=SLOW_S)
+from tests.worlds.sim.clones import (
+    BEFORE,
+    DISKS,
+    KERNEL,
+    LATER,
+    NAME,
+    SLOW_S,
+    act,
+    clone,
+    copy_slowly,
+    end_of,
+    guest_writes,
+    has,
+    node,
+    original,
+    other_node,
+    snapshot,
+    succeeds,
+    until_step,
+    vm,
+)
+from tests.worlds.sim.node_loss import lose
 
 
 def merge_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -82,41 +68,6 @@ def merge_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(SimulatedDisks, "merge", begin)
     monkeypatch.setattr(SimulatedDisks, "attached", busy)
-
-
-async def original(bench: Bench, *, stopped: bool = False) -> None:
-    await bench.start(disks=DISKS)
-    guest_writes(bench, BEFORE)
-    if stopped:
-        await act(bench, VmAction.STOP)
-
-
-async def act(bench: Bench, action: VmAction, name: str = NAME) -> None:
-    await succeeds(bench, await act_on_vm(bench.cluster.context(), ADMIN, name, action))
-
-
-async def snapshot(bench: Bench, name: str) -> None:
-    taking = await take_snapshot(bench.cluster.context(), ADMIN, NAME, NewSnapshot(name=name))
-    await succeeds(bench, taking)
-
-
-async def clone(bench: Bench, name: str = "copy", **order: Any) -> OperationView:
-    return await clone_vm(bench.cluster.context(), ADMIN, NAME, CloneOrder(name=name, **order))
-
-
-async def until_step(bench: Bench, operation: OperationView, step: str) -> None:
-    operations = bench.judge.replay.operations
-    await bench.until(lambda: operations[operation.id].phase == step, look_s=0.001)
-
-
-async def end_of(bench: Bench, operation: OperationView) -> OperationState:
-    await bench.until(lambda: operation.id in bench.judge.replay.finished, LIMIT_S)
-    return bench.judge.replay.finished[operation.id].state
-
-
-async def succeeds(bench: Bench, operation: OperationView) -> None:
-    state = await end_of(bench, operation)
-    assert state is OperationState.SUCCEEDED, bench.judge.replay.finished[operation.id].error
 
 
 def test_clone_has_the_disks_of_its_moment_while_the_original_writes_on() -> None:

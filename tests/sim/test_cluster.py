@@ -8,19 +8,16 @@ import random
 import pytest
 
 from controlplane.services.history.operations import get_operation
-from controlplane.services.schemas.requests import NewVm, WaitQuery
+from controlplane.services.schemas.requests import WaitQuery
 from controlplane.services.vm.vms import create_vm
 from shared.errors import NoLeader
-from shared.model import BootSpec, OperationState, VmSpec
+from shared.model import OperationState
 from shared.runtime.clock import SystemClock
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.invariants import Judge, everything_settles
 from tests.sim.process import Process, adopt_by_context, outside
 from tests.sim.virtual_loop import run_virtual
-
-NEW_VM = NewVm(
-    name="web-1", spec=VmSpec(vcpus=1, memory_mib=512, boot=BootSpec(kernel="tiny-kernel"))
-)
+from tests.worlds.sim.cluster import NEW_VM
 
 
 async def test_simulated_cluster_serves_on_a_real_loop() -> None:

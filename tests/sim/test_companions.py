@@ -13,7 +13,7 @@ from shared.model import OperationState, Power
 from shared.parts.spec_parts import GroupRule, PlacementSpec
 from shared.records.spec_patch import PlacementPatch
 from tests.sim.bench import ADMIN, Bench, run
-from tests.sim.test_drain import begin, home_of, replace_call
+from tests.worlds.sim.drain import begin, home_of, replace_call
 
 PAIR = PlacementSpec(affinity=(GroupRule(group="p"),))
 JOINED = VmPatch(spec=SpecPatch(placement=PlacementPatch(affinity=(GroupRule(group="p"),))))

@@ -14,8 +14,8 @@ from controlplane.telemetry.quarter_hours import QUARTER_S
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.process import adopt_by_context
 from tests.sim.replica import SimReplica
-from tests.sim.test_cluster import NEW_VM
 from tests.sim.virtual_loop import run_virtual
+from tests.worlds.sim.cluster import NEW_VM
 
 
 async def figures(replica: SimReplica, vm_id: str) -> tuple[dict[str, float], tuple[str, ...]]:

@@ -12,7 +12,7 @@ from shared.model import NodeState, OperationState
 from shared.parts.node_faults import NodeFaultKind
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.faults.processes import start_replica
-from tests.sim.test_drain import home_of
+from tests.worlds.sim.drain import home_of
 
 
 async def faults_of(bench: Bench, name: str) -> list[NodeFaultKind]:

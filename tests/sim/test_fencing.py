@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
 
 import pytest
 from msgspec.structs import replace
@@ -15,10 +14,9 @@ from controlplane.services.node.nodes import get_node
 from shared.model import DiskSpec
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.node import SHARED_POOL, SimNode
-from tests.sim.power import DeviceFault, GivePower
+from tests.sim.power import DeviceFault
+from tests.worlds.sim.fencing import BACK_LIMIT_S, cut_off, give_devices
 
-# From a node's death until its VM runs elsewhere.
-BACK_LIMIT_S = 60.0
 LONG_S = 300.0
 SHARED = (DiskSpec(name="root", size_gib=1, pool=SHARED_POOL),)
 
@@ -31,13 +29,6 @@ async def with_devices(bench: Bench) -> SimNode:
     return bench.cluster.nodes[bench.places()["web-1"]]
 
 
-async def give_devices(bench: Bench) -> None:
-    leading = bench.cluster.leading()
-    assert leading is not None
-    for node_id in list(leading.state.nodes):
-        await leading.leader.apply(GivePower(node_id), 5.0)
-
-
 async def change_devices(bench: Bench) -> None:
     """Change how long the agents of all devices wait; that leaves them the same devices."""
     leading = bench.cluster.leading()
@@ -48,14 +39,6 @@ async def change_devices(bench: Bench) -> None:
         devices = tuple(replace(each, options={"power_timeout": "30"}) for each in power.devices)
         order = SetPower(node_id=stored.record.id, devices=devices, by=Author("ada"))
         await leading.leader.apply(order, 5.0)
-
-
-def cut_off(bench: Bench, nodes: Iterable[str], others: Iterable[str]) -> None:
-    for node in nodes:
-        for other in others:
-            if node != other:
-                bench.cluster.network.cut(node, other)
-                bench.cluster.network.cut(other, node)
 
 
 async def until_back(bench: Bench, lost: SimNode) -> None:

@@ -8,7 +8,7 @@ from controlplane.features.forecast.schemas import ForecastQuery
 from controlplane.features.forecast.services.forecasts import get_forecasts
 from controlplane.telemetry.health import PERIOD_S
 from tests.sim.bench import ADMIN
-from tests.sim.test_ledger import FIRST, SECOND, Office, play
+from tests.worlds.sim.ledger import FIRST, SECOND, Office, play
 
 
 def test_every_replica_forecasts_from_the_closed_day() -> None:

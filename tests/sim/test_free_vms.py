@@ -16,6 +16,7 @@ from shared.model import DiskSpec, NodeState, OperationState
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.libvirtd import LateStart
 from tests.sim.node import SHARED_POOL, SimNode
+from tests.worlds.sim.free_vms import cut_off, runners
 
 SHARED = (DiskSpec(name="root", size_gib=1, pool=SHARED_POOL),)
 LOCAL = (DiskSpec(name="root", size_gib=1),)
@@ -30,16 +31,6 @@ async def act(bench: Bench, action: VmAction, wait_s: float = 60) -> OperationSt
 
 def node_of(bench: Bench) -> SimNode:
     return bench.cluster.nodes[bench.places()["web-1"]]
-
-
-def cut_off(bench: Bench, node: SimNode) -> None:
-    for replica in bench.cluster.replicas:
-        bench.cluster.network.cut(node.name, replica)
-        bench.cluster.network.cut(replica, node.name)
-
-
-def runners(bench: Bench, vm_id: str) -> list[str]:
-    return [name for name, node in bench.cluster.nodes.items() if vm_id in node.found().running]
 
 
 def test_a_vm_that_is_known_to_be_stopped_need_not_wait_for_a_silent_node() -> None:

@@ -28,9 +28,9 @@ from tests.sim.planted.importing import restore_holds_no_import
 from tests.sim.process import adopt_by_context
 from tests.sim.replay import SimEvent
 from tests.sim.simulation import ELECTION, SESSIONS, STORE
-from tests.sim.test_restore_storm import STRAYS, is_beyond_help
 from tests.sim.trace import Tell, Trace
 from tests.sim.virtual_loop import run_virtual
+from tests.worlds.sim.restore_storm import STRAYS, is_beyond_help
 
 SEEDS_ALWAYS, SEEDS_LONG = 3, 200
 # The planted bug is searched for in so many seeds, from one that is known to be near.

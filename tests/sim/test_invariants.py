@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import pytest
 from msgspec.structs import replace
@@ -10,29 +10,18 @@ from msgspec.structs import replace
 from controlplane.commands.audit_chain import end_at, linked
 from shared.journals.backups import BackupClaim
 from shared.journals.fencing import FenceJournal
-from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
+from shared.journals.migration import MigrationStage
 from shared.journals.standby_starts import Salvage, StandbyStart
 from shared.model import (
     DEFAULT_TENANT,
-    Attempt,
     AttemptState,
-    BootSpec,
-    DiskSpec,
-    Node,
     NodeState,
-    Operation,
-    OperationState,
     Power,
-    Record,
     Vm,
-    VmSpec,
-    VmStatus,
 )
 from shared.parts.guest_requests import GuestRequest, RequestKind
-from shared.parts.inventory import CpuFacts, Inventory, VersionFacts
 from shared.parts.quota_limits import Quota
-from shared.records.coordination import LeaderKey
-from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
+from shared.records.history_entries import AuditRecord, HistoryEntry
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import ProviderLogin, Role, Tenant, User
 from shared.records.volumes import Volume
@@ -77,78 +66,35 @@ from tests.sim.replay import (
     WrongCopy,
 )
 from tests.sim.sign_on_replay import Acted, Entered, Given, Guessed, Taken, TurnedAway
+from tests.worlds.sim.invariants import (
+    ATTEMPT,
+    CLAIM,
+    GOOD,
+    LEFT,
+    MOVING,
+    NODE,
+    NOW,
+    OPERATION,
+    SPEC,
+    STOPPED,
+    VM,
+    audited,
+    commit,
+    finished,
+    gone,
+)
 
-NOW = datetime(2030, 1, 1, tzinfo=UTC)
 TEAM = Tenant(id="tenant-a", name="a", created_at=NOW, updated_at=NOW, quota=Quota(vms=0))
 USER = User(
     id="user-a", name="a", created_at=NOW, updated_at=NOW, roles={"tenant-a": Role.OPERATOR}
 )
-ATTEMPT = Attempt(
-    generation=1, node="node-a", boot_id="boot-1", state=AttemptState.PERMITTED, permitted_at=NOW
-)
-SPEC = VmSpec(
-    vcpus=1, memory_mib=1024, boot=BootSpec(kernel="k"), disks=(DiskSpec(name="root", size_gib=1),)
-)
-VM = Vm(
-    id="vm-a",
-    name="a",
-    created_at=NOW,
-    updated_at=NOW,
-    spec=SPEC,
-    domain_name="vm-a",
-    domain_uuid="",
-    status=VmStatus(node="node-a", generation=1, attempt=ATTEMPT),
-)
 BACKED_UP = replace(VM, status=replace(VM.status, backup=BackupClaim(operation="op-a")))
-NODE = Node(
-    id="node-a",
-    name="a",
-    created_at=NOW,
-    updated_at=NOW,
-    state_since=NOW,
-    state=NodeState.READY,
-    boot_id="boot-1",
-    inventory=Inventory(
-        cpus=2,
-        memory_mib=4096,
-        cpu=CpuFacts(model="m"),
-        versions=VersionFacts(agent="", libvirt="", qemu="", kernel=""),
-    ),
-)
-OPERATION = Operation(
-    id="op-a",
-    kind="vm.create",
-    target="vm-a",
-    by="u",
-    created_at=NOW,
-    updated_at=NOW,
-    deadline_at=NOW,
-)
 RUNS = Started("a", "boot-1", "vm-a", 1)
-LEADS = Committed(1, "one", LeaderKey(replica="r", incarnation="one"))
 
 
 def with_attempt(state: AttemptState, power: Power = Power.RUNNING) -> Vm:
     status = replace(VM.status, attempt=replace(ATTEMPT, state=state))
     return replace(VM, spec=replace(SPEC, power=power), status=status)
-
-
-def commit(revision: int, *records: Record, seqs: tuple[int, ...] = ()) -> Committed:
-    return Committed(
-        revision,
-        "one",
-        records=tuple((type(record), record.id, record) for record in records),
-        history=tuple(_event(seq) for seq in seqs),
-    )
-
-
-def gone(revision: int, record: Record) -> Committed:
-    return Committed(revision, "one", records=((type(record), record.id, None),))
-
-
-def audited(revision: int, seq: int, action: str, *records: Record) -> Committed:
-    record = AuditRecord(seq=seq, id=f"audit-{seq}", action=action, object="vm-a", at=NOW, by="u")
-    return replace(commit(revision, *records), history=(record,))
 
 
 def linked_audit(seq: int, last: HistoryEntry | None) -> Committed:
@@ -160,23 +106,8 @@ def linked_audit(seq: int, last: HistoryEntry | None) -> Committed:
     return Committed(seq, "one", history=(linked(record, end),))
 
 
-def _event(seq: int) -> Event:
-    return Event(seq=seq, id=f"event-{seq}", kind="k", object="o", at=NOW, by="u")
-
-
-def finished(revision: int, seq: int) -> Committed:
-    ended = FinishedOperation(seq=seq, operation=replace(OPERATION, state=OperationState.SUCCEEDED))
-    return Committed(revision, "one", records=((Operation, OPERATION.id, None),), history=(ended,))
-
-
-GOOD: tuple[SimEvent, ...] = (
-    LEADS,
-    commit(2, NODE, seqs=(1,)),
-    audited(2, 2, "vm.create", VM, OPERATION),
-)
 ACTED = Acted("ada sees VMs", grounds=(), roles=(("a rule",),), time_s=9.0, date_s=9.0)
 ENTERED = Entered("company", "ada", "user-a")
-STOPPED = replace(VM, spec=replace(SPEC, power=Power.STOPPED))
 LARGE = replace(
     VM,
     id="vm-b",
@@ -184,16 +115,6 @@ LARGE = replace(
     status=replace(VM.status, attempt=replace(ATTEMPT, state=AttemptState.RUNNING)),
 )
 
-CLAIM = MigrationClaim(
-    operation="op-a",
-    stage=MigrationStage.TRANSFER,
-    source="node-a",
-    source_generation=1,
-    destination="node-b",
-    generation=2,
-    boot_id="boot-1",
-)
-MOVING = replace(VM, status=replace(VM.status, generation=2, migration=CLAIM))
 CLAIMED = (commit(3, replace(NODE, id="node-b", name="b")), commit(4, MOVING))
 CAME = Started("b", "boot-1", "vm-a", 2)
 CLEANED = replace(
@@ -209,14 +130,6 @@ MOVED = replace(
     ),
 )
 STAYED = replace(VM, status=replace(VM.status, generation=2))
-LEFT = replace(
-    VM,
-    status=replace(
-        VM.status,
-        attempt=replace(ATTEMPT, state=AttemptState.ENDED),
-        leftovers=(Leftover(node="node-b", generation=1),),
-    ),
-)
 ANEW = replace(VM, status=replace(VM.status, attempt=replace(ATTEMPT, generation=2)))
 
 OFF = replace(NODE, boot_id="off boot-1", state=NodeState.SILENT)

@@ -7,14 +7,11 @@ from msgspec.structs import replace
 
 from controlplane.state import ClusterState
 from shared.model import (
-    AttemptState,
     NodeState,
-    ObservedPower,
     Record,
     Vm,
 )
 from tests.sim.invariants import (
-    Found,
     everything_settles,
     replicas_agree,
 )
@@ -23,8 +20,7 @@ from tests.sim.replay import (
     Acknowledged,
     Replay,
 )
-from tests.sim.test_invariants import (
-    ATTEMPT,
+from tests.worlds.sim.invariants import (
     GOOD,
     LEFT,
     MOVING,
@@ -35,23 +31,7 @@ from tests.sim.test_invariants import (
     commit,
     finished,
 )
-
-
-def settled() -> tuple[Replay, Found]:
-    replay = Replay()
-    running = replace(
-        VM,
-        status=replace(
-            VM.status,
-            power_seen=ObservedPower.RUNNING,
-            attempt=replace(ATTEMPT, state=AttemptState.RUNNING),
-        ),
-    )
-    replay.take(commit(1, NODE, running))
-    found = Found(
-        node="a", running={"vm-a": 1}, paused=(), defined={"vm-a": 1}, volumes=("vm-a-root.qcow2",)
-    )
-    return replay, found
+from tests.worlds.sim.invariants_at_rest import settled
 
 
 def test_a_cluster_at_rest_has_settled() -> None:

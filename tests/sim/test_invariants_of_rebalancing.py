@@ -26,7 +26,7 @@ from shared.parts.spec_parts import MigrationSpec
 from shared.parts.virtualization import KVM
 from tests.sim.invariants import INVARIANTS, Judge, Violation, rebalances
 from tests.sim.replay import Committed, Replay
-from tests.sim.test_invariants import ATTEMPT, CLAIM, NODE, NOW, OPERATION, SPEC, VM, commit, gone
+from tests.worlds.sim.invariants import ATTEMPT, CLAIM, NODE, NOW, OPERATION, SPEC, VM, commit, gone
 
 OWN = [each for each in INVARIANTS if each.__module__ == rebalances.__name__]
 CLUSTER = Cluster(id="cluster-a", cell="a", created_at=NOW)

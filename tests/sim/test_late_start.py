@@ -9,22 +9,16 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
-from agent.simulated.driver import SimulatedDriver
 from controlplane.services.history.operations import get_operation
 from controlplane.services.schemas.requests import WaitQuery
 from controlplane.services.vm.vms import create_vm
 from shared.model import OperationState
-from tests.sim.agent_ports import SLOW_S
-from tests.sim.cluster import ClusterSettings, SimCluster
+from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.invariants import Judge, everything_settles
-from tests.sim.libvirtd import Libvirtd
-from tests.sim.test_cluster import ADMIN, NEW_VM
 from tests.sim.virtual_loop import run_virtual
-
-Result = TypeVar("Result")
+from tests.worlds.sim.cluster import NEW_VM
+from tests.worlds.sim.late_start import held_up_once
 
 KILLED_AFTER_S = 0.5
 SETTLED_WITHIN_S = 60.0
@@ -33,23 +27,6 @@ NEVER_IN_TIME_S = 10.0
 SWEEP_BEFORE_S = 0.25
 SWEEP_STEP_S = 0.001
 SWEEP_STEPS = 270
-
-
-def held_up_once(libvirtd: Libvirtd, hold_s: float) -> asyncio.Event:
-    """Let libvirtd hold the first slow call up; the event is set when that has begun."""
-    begun = asyncio.Event()
-    carry_out = libvirtd.call
-
-    async def call(
-        work: Callable[[SimulatedDriver], Awaitable[Result]], bounds: tuple[float, float]
-    ) -> Result:
-        if bounds == SLOW_S and not begun.is_set():
-            begun.set()
-            await asyncio.sleep(hold_s)
-        return await carry_out(work, bounds)
-
-    libvirtd.call = call  # type: ignore[method-assign]
-    return begun
 
 
 async def tell(hold_s: float) -> float | None:

@@ -13,15 +13,15 @@ from controlplane.services.vm.vms import delete_vm
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import switches_pool
 from shared.errors import PoolSilent
-from tests.sim import test_clones as clones
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
 from tests.sim.kept_backups import contents, write
 from tests.sim.node import SHARED_POOL
 from tests.sim.replay import DeleteAsked
-from tests.sim.test_disk_moves import BY, LOCAL, NAME, SLOW, WRITTEN, Scene, scene
-from tests.sim.test_drain import refuse, replace_call
-from tests.sim.test_node_loss import lose
+from tests.worlds.sim import clones as sim_clones
+from tests.worlds.sim.disk_moves import BY, LOCAL, NAME, SLOW, WRITTEN, Scene, scene
+from tests.worlds.sim.drain import refuse, replace_call
+from tests.worlds.sim.node_loss import lose
 
 
 async def snapshot(it: Scene) -> None:
@@ -154,12 +154,12 @@ def test_restore_of_the_cluster_frees_a_vm_that_never_ran_from_its_migration() -
         await bench.cluster.until_ready()
         for each in bench.cluster.nodes.values():
             replace_call(each, "start", refuse)
-        vm_id = (await bench.begin_making(disks=clones.DISKS[:1])).target
+        vm_id = (await bench.begin_making(disks=sim_clones.DISKS[:1])).target
         await bench.until(lambda: any(x.status.crashes for x in bench.judge.replay.vms.values()))
         it, disaster = Scene(bench, vm_id), Disaster(bench)
         await it.act(VmAction.STOP)
         await attach(it, LOCAL)
-        clones.copy_slowly(bench)
+        sim_clones.copy_slowly(bench)
         await bench.migrate()
         await disaster.strike(await disaster.back_up())
         await disaster.until_recovered()
@@ -173,22 +173,22 @@ def test_original_keeps_its_later_writes_in_a_cluster_restored_from_during_its_c
     stopped: bool,
 ) -> None:
     async def story(bench: Bench) -> None:
-        await clones.original(bench, stopped=True)
-        clones.copy_slowly(bench)
-        disaster, cloning = Disaster(bench), await clones.clone(bench)
-        await clones.until_step(bench, cloning, "copy")
+        await sim_clones.original(bench, stopped=True)
+        sim_clones.copy_slowly(bench)
+        disaster, cloning = Disaster(bench), await sim_clones.clone(bench)
+        await sim_clones.until_step(bench, cloning, "copy")
         backup = await disaster.back_up()
-        await clones.succeeds(bench, cloning)
-        await clones.act(bench, VmAction.START)
-        clones.guest_writes(bench, clones.LATER)
+        await sim_clones.succeeds(bench, cloning)
+        await sim_clones.act(bench, VmAction.START)
+        sim_clones.guest_writes(bench, sim_clones.LATER)
         if stopped:
-            await clones.act(bench, VmAction.STOP)
+            await sim_clones.act(bench, VmAction.STOP)
         await disaster.strike(backup)
         await disaster.until_recovered()
-        await bench.until(lambda: not clones.vm(bench).disks.snapshots)
+        await bench.until(lambda: not sim_clones.vm(bench).disks.snapshots)
         if stopped:
-            await clones.act(bench, VmAction.START)
-        assert clones.has(bench, NAME, clones.BEFORE | clones.LATER)
+            await sim_clones.act(bench, VmAction.START)
+        assert sim_clones.has(bench, NAME, sim_clones.BEFORE | sim_clones.LATER)
 
     run(story)
 
@@ -202,11 +202,11 @@ def test_stopped_vm_keeps_its_data_through_moves_and_clones_without_a_start() ->
             await it.succeeds(await bench.migrate())
             await bench.settled()
             await it.succeeds(await it.ask(pool))
-            await it.succeeds(await clones.clone(bench, name, start=False))
+            await it.succeeds(await sim_clones.clone(bench, name, start=False))
             await it.succeeds(await bench.migrate(name))
         for name in (NAME, "a", "b"):
-            await clones.act(bench, VmAction.START, name)
-            assert clones.has(bench, name, WRITTEN)
+            await sim_clones.act(bench, VmAction.START, name)
+            assert sim_clones.has(bench, name, WRITTEN)
         await bench.settled()
 
     run(story)
@@ -224,7 +224,7 @@ def test_vm_with_a_newer_file_than_its_restored_record_and_no_domain_is_not_clon
         await it.succeeds(await bench.migrate())
         await disaster.strike(backup)
         await disaster.until_recovered()
-        ended = await bench.ended(await clones.clone(bench))
+        ended = await bench.ended(await sim_clones.clone(bench))
         assert ended.error is not None
         assert (ended.error.code, it.vm.disks.snapshots) == ("disks_refused", ())
 

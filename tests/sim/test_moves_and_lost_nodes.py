@@ -19,7 +19,7 @@ from shared.model import DiskSpec, ObservedPower, Vm
 from shared.parts.spec_parts import MigrationSpec
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.node import SHARED_POOL
-from tests.sim.test_node_loss import lose
+from tests.worlds.sim.node_loss import lose
 
 SHARED = (DiskSpec(name="root", size_gib=1, pool=SHARED_POOL),)
 LOCAL = (DiskSpec(name="root", size_gib=1),)

@@ -15,9 +15,9 @@ from shared.model import OperationState
 from shared.parts.next_size import Postponed
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
-from tests.sim.test_drain import replace_call
-from tests.sim.test_late_start import held_up_once
-from tests.sim.test_node_loss import SHARED, lose, node_of
+from tests.worlds.sim.drain import replace_call
+from tests.worlds.sim.late_start import held_up_once
+from tests.worlds.sim.node_loss import SHARED, lose, node_of
 
 OLD_MIB, NEW_MIB = 512, 768
 

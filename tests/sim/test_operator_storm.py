@@ -29,7 +29,7 @@ from tests.sim.faults.healing import heal
 from tests.sim.invariants import Violation
 from tests.sim.node import SHARED_POOL, SimNode
 from tests.sim.replay import Ended, SaidOff
-from tests.sim.test_free_vms import cut_off, runners
+from tests.worlds.sim.free_vms import cut_off, runners
 
 DISKS = (DiskSpec(name="root", size_gib=1, pool=SHARED_POOL),)
 OUTSIDE = "a machine outside the cluster"

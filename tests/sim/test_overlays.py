@@ -32,8 +32,8 @@ from tests.sim.disaster import Disaster
 from tests.sim.overlay_bench import LEADER_FAULTS, TAKEOVER_LIMIT_S, LeaderFault, OverlayBench, run
 from tests.sim.overlays import APP
 from tests.sim.replay import SaidOff
-from tests.sim.test_fencing import cut_off
-from tests.sim.test_node_loss import SHARED, confirm, lose, until_silent
+from tests.worlds.sim.fencing import cut_off
+from tests.worlds.sim.node_loss import SHARED, confirm, lose, until_silent
 
 
 async def findings(bench: OverlayBench) -> dict[str, str]:

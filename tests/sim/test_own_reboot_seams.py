@@ -11,7 +11,7 @@ from controlplane.services.schemas.requests import DrainOrder
 from shared.derived.states import vm_phase
 from shared.model import Power, VmPhase
 from tests.sim.bench import ADMIN
-from tests.sim.test_own_reboot import Guest, play
+from tests.worlds.sim.own_reboot import Guest, play
 
 
 @pytest.mark.long

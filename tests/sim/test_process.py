@@ -10,8 +10,8 @@ from shared.errors import Disconnected
 from shared.messages.protocol import Heartbeat
 from tests.sim.network import CONNECT_TIMEOUT_S, KEEPALIVE_S
 from tests.sim.process import Process, adopt_by_context, outside
-from tests.sim.test_network import World, run
 from tests.sim.virtual_loop import run_virtual
+from tests.worlds.sim.network import World, run
 
 
 def test_timers_of_a_paused_process_run_late_and_in_order() -> None:

@@ -3,30 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from collections.abc import Callable
 from datetime import timedelta
 
 import pytest
 
-from controlplane.commands.cluster.settings import SettingsPatch
 from controlplane.features.rebalance.commands import requests
 from controlplane.features.rebalance.schemas import MoveView, NewRebalance, RebalanceView
 from controlplane.features.rebalance.services import get_rebalance, plan_rebalance, rebalance
-from controlplane.services.cluster.settings import change_settings
 from controlplane.services.history.operations import cancel_operation
-from controlplane.services.node.nodes import set_cordon
-from controlplane.services.schemas.requests import CordonOrder, NewVm
 from controlplane.services.schemas.views import OperationView
-from controlplane.services.vm.vms import act_on_vm, create_vm
+from controlplane.services.vm.vms import act_on_vm
 from shared.derived.states import VmAction
 from shared.journals.rebalancing import MoveState
-from shared.model import BootSpec, OperationState, VmSpec
-from shared.parts.cluster_settings import MigrationSlotsPatch
+from shared.model import OperationState
 from tests.sim.bench import Bench, run
 from tests.sim.cluster import ADMIN
-from tests.sim.test_drain import refuse, replace_call
-from tests.sim.test_node_loss import lose
+from tests.worlds.sim.drain import refuse, replace_call
+from tests.worlds.sim.node_loss import lose
+from tests.worlds.sim.rebalance_saga import cordon, create, fill, spread
 
 WAITING, MOVING, DONE = MoveState.WAITING, MoveState.MOVING, MoveState.DONE
 DROPPED, FAILED = MoveState.DROPPED, MoveState.FAILED
@@ -63,39 +58,6 @@ def states(seen: RebalanceView) -> list[MoveState]:
 
 async def begin(bench: Bench, new: NewRebalance = NewRebalance()) -> Run:  # noqa: B008 - frozen
     return Run(bench, await rebalance(bench.cluster.context(), ADMIN, new))
-
-
-async def create(bench: Bench, name: str, memory_mib: int) -> OperationView:
-    spec = VmSpec(vcpus=1, memory_mib=memory_mib, boot=BootSpec(kernel="tiny-kernel"))
-    return await create_vm(bench.cluster.context(), ADMIN, NewVm(name=name, spec=spec))
-
-
-async def cordon(bench: Bench, names: list[str], *, cordoned: bool = True) -> None:
-    for name in names:
-        await set_cordon(bench.cluster.context(), ADMIN, name, CordonOrder(), cordoned=cordoned)
-
-
-async def fill(bench: Bench, *counts: int, at_once: int = 1, memory_mib: int = 768) -> list[str]:
-    """Start a cluster with so many VMs on each of its first nodes; return the nodes' names."""
-    await bench.cluster.start()
-    await bench.cluster.until_ready()
-    names = list(bench.cluster.nodes)
-    await configure(bench, SettingsPatch(migrations=MigrationSlotsPatch(cluster=at_once)))
-    for name, count in zip(names, counts, strict=False):
-        others = [each for each in names if each != name]
-        await cordon(bench, others)
-        for made in [await create(bench, f"{name}-{n}", memory_mib) for n in range(count)]:
-            assert (await bench.ended(made)).state is OperationState.SUCCEEDED
-        await cordon(bench, others, cordoned=False)
-    return names
-
-
-async def configure(bench: Bench, patch: SettingsPatch) -> None:
-    await change_settings(bench.cluster.context(), ADMIN, patch)
-
-
-def spread(bench: Bench) -> list[int]:
-    return sorted(Counter(bench.places().values()).values())
 
 
 def test_run_moves_several_vms_at_once_and_leaves_an_empty_plan() -> None:

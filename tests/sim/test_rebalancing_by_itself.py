@@ -17,8 +17,8 @@ from tests.sim.bench import Bench
 from tests.sim.cluster import ADMIN
 from tests.sim.faults.processes import start_agent
 from tests.sim.process import adopt_by_context
-from tests.sim.test_rebalance_saga import configure, fill, spread
 from tests.sim.virtual_loop import run_virtual
+from tests.worlds.sim.rebalance_saga import configure, fill, spread
 
 DAY_S = 86_400.0
 

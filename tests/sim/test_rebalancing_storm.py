@@ -13,7 +13,7 @@ from tests.sim.planted import REBALANCES
 from tests.sim.rebalances import Rebalances
 from tests.sim.replay import SimEvent
 from tests.sim.simulation import simulate
-from tests.sim.test_restore_storm import Storm, check, play, unsettled
+from tests.worlds.sim.restore_storm import Storm, check, play, unsettled
 
 STORM = replace(
     REBALANCES, operations=20, faults=15, losses=LossSettings(count=1), duration_s=300.0

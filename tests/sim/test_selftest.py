@@ -30,8 +30,8 @@ from tests.sim.backups import add_vault
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.node import SHARED_POOL
 from tests.sim.process import adopt_by_context
-from tests.sim.test_drain import refuse, replace_call
 from tests.sim.virtual_loop import run_virtual
+from tests.worlds.sim.drain import refuse, replace_call
 
 FIRST = NewSelftest(nodes=("node-1",), pools=("default",))
 RUN_LIMIT_S = 900.0

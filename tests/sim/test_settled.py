@@ -9,8 +9,8 @@ from shared.journals.migration import DrainJournal, VmLeft
 from shared.model import Condition
 from shared.parts.node_power import as_off
 from tests.sim.invariants import Found, everything_settles
-from tests.sim.test_invariants import MOVING, NODE, NOW, OPERATION, commit
-from tests.sim.test_invariants_at_rest import settled
+from tests.worlds.sim.invariants import MOVING, NODE, NOW, OPERATION, commit
+from tests.worlds.sim.invariants_at_rest import settled
 
 
 def test_a_vm_may_wait_for_the_newest_data_of_a_lost_destination() -> None:

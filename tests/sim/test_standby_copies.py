@@ -35,7 +35,7 @@ from tests.sim.client import use, write
 from tests.sim.node import SHARED_POOL
 from tests.sim.replay import Committed, DeleteAsked
 from tests.sim.standby_bench import EVERY_S, LOCAL, StandbyBench, run
-from tests.sim.test_node_loss import lose
+from tests.worlds.sim.node_loss import lose
 
 
 class PutInRacks(Struct, frozen=True):

@@ -26,10 +26,10 @@ from tests.sim.bench import ADMIN
 from tests.sim.images import add_image, from_image
 from tests.sim.node import SHARED_POOL
 from tests.sim.standby_bench import StandbyBench, run
-from tests.sim.test_fencing import cut_off
-from tests.sim.test_node_loss import confirm, until_silent
-from tests.sim.test_standby_seams import unmounted
-from tests.sim.test_standby_starts import MIXED, attach_new_volume
+from tests.worlds.sim.fencing import cut_off
+from tests.worlds.sim.node_loss import confirm, until_silent
+from tests.worlds.sim.standby_seams import unmounted
+from tests.worlds.sim.standby_starts import MIXED, attach_new_volume
 
 HOUR_S = 3600
 # A simulated node has 8 GiB.

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 import pytest
 
@@ -24,21 +22,12 @@ from shared.messages.standby_orders import KeepCopies, StandbyWork
 from shared.model import DiskSpec, Power
 from tests.sim.bench import ADMIN
 from tests.sim.disaster import Disaster
-from tests.sim.node import SHARED_POOL, SimNode
+from tests.sim.node import SHARED_POOL
 from tests.sim.standby_bench import LOCAL, StandbyBench, run
-from tests.sim.test_node_loss import RESTART_LIMIT_S, confirm
-from tests.sim.test_standby_starts import MIXED, attach_new_volume, delete_salvaged
 from tests.sim.virtual_loop import true_time_s
-
-
-@contextmanager
-def unmounted(node: SimNode) -> Iterator[None]:
-    """Have a node's local pool be an empty directory."""
-    volumes = node.state.storage.pools["default"]
-    hidden = dict(volumes)
-    volumes.clear()
-    yield
-    volumes.update(hidden)
+from tests.worlds.sim.node_loss import RESTART_LIMIT_S, confirm
+from tests.worlds.sim.standby_seams import unmounted
+from tests.worlds.sim.standby_starts import MIXED, attach_new_volume, delete_salvaged
 
 
 @pytest.mark.parametrize("disks", [LOCAL, MIXED], ids=["local", "local and shared"])

@@ -15,15 +15,6 @@ from controlplane.services.schemas.requests import MigrateOrder, NewSnapshot
 from controlplane.services.vm.disks import remove_disk, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, delete_vm
-from controlplane.services.vm.volumes import (
-    VOLUMES,
-    AttachOrder,
-    NewVolume,
-    VolumePatch,
-    attach_volume,
-    change_volume,
-    create_volume,
-)
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import PLACED, condition
 from shared.errors import StateConflict
@@ -32,13 +23,11 @@ from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import HaSpec
 from shared.records.standbys import INTERVALS_MAX
 from tests.sim.bench import ADMIN
-from tests.sim.node import SHARED_POOL
 from tests.sim.replay import DeleteAsked
 from tests.sim.standby_bench import EVERY_S, LOCAL, StandbyBench, run
-from tests.sim.test_fencing import BACK_LIMIT_S, cut_off, give_devices
-from tests.sim.test_node_loss import RESTART_LIMIT_S, confirm, until_silent
-
-MIXED = (*LOCAL, DiskSpec(name="data", size_gib=1, pool=SHARED_POOL))
+from tests.worlds.sim.fencing import BACK_LIMIT_S, cut_off, give_devices
+from tests.worlds.sim.node_loss import RESTART_LIMIT_S, confirm, until_silent
+from tests.worlds.sim.standby_starts import MIXED, attach_new_volume, delete_salvaged
 
 
 def why_it_waits(bench: StandbyBench) -> str:
@@ -46,20 +35,6 @@ def why_it_waits(bench: StandbyBench) -> str:
     assert placed is not None
     assert not placed.status
     return placed.message
-
-
-async def attach_new_volume(bench: StandbyBench, name: str) -> None:
-    context = bench.cluster.context()
-    await create_volume(context, ADMIN, NewVolume(name=name, size_gib=1))
-    await bench.succeeds(attach_volume(context, ADMIN, name, AttachOrder(vm="web-1")))
-
-
-async def delete_salvaged(bench: StandbyBench) -> None:
-    context = bench.cluster.context()
-    for each in bench.vm.status.salvaged:
-        await change_volume(context, ADMIN, each.volume, VolumePatch(protected=False))
-        await delete_item(context, ADMIN, VOLUMES, each.volume)
-    await bench.until(lambda: not bench.vm.status.salvaged)
 
 
 @pytest.mark.parametrize("disks", [LOCAL, MIXED], ids=["local", "local and shared"])

@@ -22,7 +22,7 @@ from tests.sim.bench import ADMIN
 from tests.sim.node import SHARED_POOL
 from tests.sim.standby_bench import LOCAL, StandbyBench, run
 from tests.sim.standbys import Moment
-from tests.sim.test_node_loss import RESTART_LIMIT_S
+from tests.worlds.sim.node_loss import RESTART_LIMIT_S
 
 DISKS = (*LOCAL, DiskSpec(name="data", size_gib=1, pool=SHARED_POOL))
 

@@ -39,7 +39,7 @@ from tests.sim.images import add_image, from_image
 from tests.sim.kept_backups import contents
 from tests.sim.node import SimNode
 from tests.sim.standby_bench import StandbyBench
-from tests.sim.test_clones import (
+from tests.worlds.sim.clones import (
     BEFORE,
     DISKS,
     LATER,
@@ -58,7 +58,7 @@ from tests.sim.test_clones import (
     until_step,
     vm,
 )
-from tests.sim.test_drain import refuse, replace_call
+from tests.worlds.sim.drain import refuse, replace_call
 
 
 def files(there: SimNode) -> set[str]:

@@ -16,16 +16,13 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import CliError
-from controlplane.cli.core.wait import has_ended
 from controlplane.features.backups.commands.backups import BACKUP
 from controlplane.features.backups.sagas.backup import BACKING_UP
 from shared.model import Operation
 from shared.records.backups import BackupMode
-from shared.text.units import MIB
-from tests.lab.backup_cell import BackupCell, backup_cell
+from tests.lab.backup_cell import BackupCell
 from tests.lab.configs import NODE_CONFIG_DIR
 from tests.lab.fault_injection import REPLICA, qemu_pid
 from tests.lab.layout import LabError
@@ -34,29 +31,17 @@ from tests.lab.nodes import LightNode
 from tests.lab.obeying_guest import DISK, checksum_of
 from tests.lab.state import agent_program, libvirtd_program
 from tests.lab.step_watch import StepWatch
+from tests.worlds.system.backup_faults import NAME, SETTLE_LIMIT_S, cell, until_ended
+
+__all__ = ["cell"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-NAME = "web"
 VICTIMS = ("agent", "leader", "vault", "libvirtd", "guest")
-# Reconnections take up to 30 s, and a saga waits for them.
-SETTLE_LIMIT_S = 180.0
 STANDSTILL_S = 20.0
 IN_A_ROW = 200
-# A full backup of it takes some seconds, in which the faults come.
-LARGE_BYTES = 400 * MIB
 # Far more often than in production, where a question meets the moment of danger once in weeks.
 SAMPLE_PERIOD_S = 0.2
-
-
-@pytest.fixture(scope="module")
-def cell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BackupCell]:
-    content = tmp_path_factory.mktemp("images") / "large"
-    content.write_bytes(os.urandom(LARGE_BYTES))
-    with backup_cell() as built:
-        built.create(NAME, content)
-        built.back_up(NAME)
-        yield built
 
 
 @pytest.mark.parametrize("step", BACKING_UP.names)
@@ -155,21 +140,6 @@ def program_of(victim: str, node: LightNode) -> str:
         "vault": "v1",
         "libvirtd": libvirtd_program(node.name),
     }[victim]
-
-
-def until_ended(cell: BackupCell, asked: OperationView) -> OperationView:
-    """Return the operation once it has ended, also if the API is away for a while."""
-    found: list[OperationView] = []
-
-    def ended() -> bool:
-        try:
-            found[:] = [cell.api.operation(asked.id)]
-        except CliError:
-            return False
-        return has_ended(found[0])
-
-    wait_until(ended, "the backup to end", limit_s=SETTLE_LIMIT_S)
-    return found[0]
 
 
 def assert_next_is_right(cell: BackupCell, scratch: Path) -> None:

@@ -36,7 +36,7 @@ from tests.lab.numbered_blocks import blocks_in, require_all
 from tests.lab.obeying_guest import DISK, checksum_of, obeying_vm
 from tests.lab.state import agent_program, anchor_program, libvirtd_program
 from tests.lab.step_watch import StepWatch
-from tests.system.test_backup_faults import SETTLE_LIMIT_S, until_ended
+from tests.worlds.system.backup_faults import SETTLE_LIMIT_S, until_ended
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

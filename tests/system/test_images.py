@@ -15,14 +15,13 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from msgspec import Struct
 
 from agent.storage.image_cache import PROGRESS_PERIOD_S
 from agent.storage.image_state import DownloadState
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.wait import has_ended
 from controlplane.cli.vm.state import node_of
-from shared.model import BootSpec, DiskSpec, VmSpec
+from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.runtime.codec import unpack
 from shared.text.units import MIB
@@ -34,6 +33,7 @@ from tests.lab.link import wait_until
 from tests.lab.nodes import POOLS, LightNode
 from tests.lab.novacron import Novacron
 from tests.lab.state import agent_program, libvirtd_program
+from tests.worlds.system.images import a_vm
 
 pytestmark = pytest.mark.lab
 
@@ -42,11 +42,6 @@ SMALL_BYTES = 24 * MIB
 # The guest counts its boots in the first sector of its first disk, and writes nothing else.
 SECTOR_BYTES = 512
 FROM_SEGMENT = re.compile(r"from segment (\d+) on")
-
-
-class VmBody(Struct, frozen=True, kw_only=True):
-    name: str
-    spec: VmSpec
 
 
 @pytest.fixture(scope="module")
@@ -60,11 +55,6 @@ def api(lab: Lab) -> Iterator[LabApi]:
     made = lab.api()
     yield made
     made.close()
-
-
-def a_vm(name: str, *disks: DiskSpec) -> VmBody:
-    boot = BootSpec(kernel="tiny-kernel", initrd="tiny-initrd", cmdline="console=ttyS0")
-    return VmBody(name=name, spec=VmSpec(vcpus=1, memory_mib=192, boot=boot, disks=disks))
 
 
 def has_segments(node: LightNode, image: str, at_least: int) -> bool:

@@ -22,7 +22,7 @@ from tests.lab.link import wait_until
 from tests.lab.nodes import POOLS, LightNode
 from tests.lab.novacron import Novacron
 from tests.lab.state import agent_program, libvirtd_program
-from tests.system.test_images import a_vm
+from tests.worlds.system.images import a_vm
 
 pytestmark = pytest.mark.lab
 

@@ -10,8 +10,8 @@ import pytest
 
 from shared.messages.vault import AdoptTarget, Stage, TargetAdopted, VerifyBackup
 from tests.vault.saving import order, save
-from tests.vault.test_moved_data import back_up, passphrase
 from tests.vault.vault_process import VaultProcess
+from tests.worlds.vault.moved_data import back_up, passphrase
 from vault.engine import unfinished
 
 pytestmark = pytest.mark.long

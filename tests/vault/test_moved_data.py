@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import json
 import os
-import random
 import subprocess
 import sys
 import time
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from shared.messages.vault import (
@@ -22,9 +20,10 @@ from shared.messages.vault import (
     Stage,
 )
 from tests.source_tree import ROOT
-from tests.vault.disks import MIB, are_equal, fetched, make_disk, mark_changes, qemu, write
-from tests.vault.saving import DISK_MIB, TARGET, order, save
+from tests.vault.disks import MIB, are_equal, fetched, qemu
+from tests.vault.saving import TARGET
 from tests.vault.vault_process import VaultProcess
+from tests.worlds.vault.moved_data import back_up, passphrase
 from vault.engines import PYTHON
 
 # Runs under Debian's Python. Somebody deletes a backup and frees its space as the check begins.
@@ -56,25 +55,6 @@ while [ "$1" != there ]; do shift; done
 shift
 exec "$@"
 """
-
-
-def back_up(vault: VaultProcess, directory: Path, vm: str) -> Path:
-    """Return a disk with three backups: the last one has data that the second one has brought."""
-    disk = make_disk(directory / f"{vm}.qcow2", DISK_MIB)
-    noise = random.Random(vm)
-    for number, (at_mib, length_mib) in enumerate(((0, 16), (40, 16), (40, 8)), start=1):
-        (directory / "noise").write_bytes(noise.randbytes(length_mib * MIB))
-        place = (0, at_mib * 1024, length_mib * 1024)
-        write(disk, place, source=directory / "noise")
-        base = f"backup-{number - 1}" if number > 1 else ""
-        save(vault, order(f"backup-{number}", "vda", base=base, vm=vm), disk)
-        mark_changes(disk)
-    return disk
-
-
-def passphrase(vault: VaultProcess) -> str:
-    known = msgspec.json.decode((vault.state_dir / "targets" / f"{TARGET}.json").read_bytes())
-    return str(known["passphrase"])
 
 
 def test_extraction_never_takes_moved_data_for_damage(vault: VaultProcess, directory: Path) -> None:

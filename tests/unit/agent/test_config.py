@@ -9,6 +9,7 @@ import pytest
 from agent.config import AgentConfig, DevicesConfig, HypervisorConfig, check_pools
 from shared.errors import ConfigInvalid
 from shared.runtime.config import load_config
+from tests.worlds.agent.config import NODE
 
 
 def test_a_shared_pool_has_to_be_one_of_the_nodes() -> None:
@@ -16,17 +17,6 @@ def test_a_shared_pool_has_to_be_one_of_the_nodes() -> None:
 
     with pytest.raises(ConfigInvalid, match="nfs: not among pools"):
         check_pools(HypervisorConfig(pools=("default",), shared_pools=("nfs",)))
-
-
-NODE = """
-node_name = "n1"
-address = "192.0.2.1"
-controlplane = ["192.0.2.2:8444"]
-[tls]
-ca = "/ca"
-certificate = "/certificate"
-key = "/key"
-"""
 
 
 def test_devices_are_tables_by_their_names(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ from agent.ovn_host import OvnHost
 from shared.derived.findings import Verdict, unchecked
 from shared.errors import ConfigInvalid, HypervisorError, SwitchUnavailable
 from shared.runtime.config import load_config
-from tests.unit.agent.test_config import NODE
+from tests.worlds.agent.config import NODE
 
 DAEMONS = ("ovsdb-server", "ovs-vswitchd", "ovn-controller")
 # Locks pid files as Open vSwitch does, and wakes up often.

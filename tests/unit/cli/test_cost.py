@@ -18,11 +18,11 @@ from shared.errors import Overloaded
 from shared.records.identity import Tenant
 from shared.records.ledger import Holding, NodeRoom, PoolRoom, days_from
 from shared.records.ledger_head import LedgerHead
-from tests.unit.features.costs.test_month_costs import PRICES, VIEWS
 from tests.worlds.cli.fake_api import problem, served
 from tests.worlds.cli.fixtures import cell
 from tests.worlds.cli.real_api import Person, RealApi
 from tests.worlds.features.ledger_days import GivenLedger, whole_day
+from tests.worlds.features.month_costs import PRICES, VIEWS
 
 __all__ = ["cell"]
 

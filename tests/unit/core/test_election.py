@@ -6,7 +6,6 @@ import asyncio
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from datetime import datetime
 from typing import cast
 
 import pytest
@@ -22,25 +21,13 @@ from shared.runtime.codec import pack, unpack
 from tests.contract.store_worlds import ModelCluster, World, model_world
 from tests.sim.virtual_loop import run_virtual
 from tests.worlds.core.core_world import BORN
+from tests.worlds.core.election import LoopClock
 
 pytestmark = pytest.mark.virtual_clock
 
 SETTINGS = ElectionSettings()
 # A lease, a look at the key and the jitter before the next campaign.
 TAKEOVER_S = SETTINGS.lease_ttl_s + 3.0
-
-
-class LoopClock:
-    """Elapsed time is the loop's, plus what a machine slept."""
-
-    def __init__(self) -> None:
-        self.slept_s = 0.0
-
-    def now(self) -> datetime:
-        return BORN
-
-    def boottime_s(self) -> float:
-        return asyncio.get_running_loop().time() + self.slept_s
 
 
 class Candidate:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shared.model import ObservedPower
-from tests.unit.core.reconcilers.test_reconcilers import Term
+from tests.worlds.core.reconcilers import Term
 
 
 async def test_a_crashed_vm_waits_for_its_back_off() -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 import sys
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
@@ -25,9 +24,10 @@ from shared.records import (
     ledger_head,
     recommendations,
 )
-from shared.runtime.codec import pack, unpack
+from shared.runtime.codec import unpack
 from tests.source_tree import ROOT
 from tests.worlds.samples.records import SAMPLES
+from tests.worlds.shared.released_samples import is_part_of, plain
 
 RELEASES = ROOT / "tests" / "data" / "samples"
 # Parts of other Structs, or never sent or stored on their own.
@@ -98,25 +98,6 @@ def test_sample_written_by_a_release_reads_back_with_its_values(path: Path) -> N
 
     assert is_part_of(msgspec.msgpack.decode(written), plain(read))
     assert is_part_of(msgspec.msgpack.decode(written), plain(sample))
-
-
-def plain(record: Struct) -> Any:
-    return msgspec.msgpack.decode(pack(record))
-
-
-def is_part_of(older: Any, newer: Any) -> bool:
-    """Return whether an older release's data is all there, unchanged; new fields are allowed."""
-    if isinstance(older, dict):
-        return isinstance(newer, dict) and all(
-            name in newer and is_part_of(value, newer[name]) for name, value in older.items()
-        )
-    if isinstance(older, list):
-        return (
-            isinstance(newer, list)
-            and len(older) == len(newer)
-            and all(map(is_part_of, older, newer))
-        )
-    return bool(older == newer)
 
 
 def test_a_lost_or_changed_field_is_seen() -> None:

@@ -25,8 +25,8 @@ from shared.messages.vault import Stage, VaultPlace
 from shared.model import DiskSpec, ObservedPower, VmSpec
 from shared.parts.attachments import DiskState, PoolFile
 from shared.runtime.codec import pack, unpack
-from tests.contract.test_hypervisor import NAME, definition, run_guest
 from tests.worlds.agent.agent_world import Node
+from tests.worlds.contract.hypervisor import NAME, definition, run_guest
 
 SPEC = VmSpec(vcpus=1, memory_mib=64, disks=(DiskSpec(name="root", size_gib=1),))
 ROOT = PoolFile(pool="default", name=f"{NAME}-root.qcow2")

@@ -17,7 +17,6 @@ from agent.hypervisor.definitions import (
     DefinedNic,
     Definition,
     Definitions,
-    DiskLayer,
     ForeignFile,
     read_definition,
 )
@@ -25,35 +24,27 @@ from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes, WantedDisk, me
 from agent.libvirt.xml.domain import parse_xml
 from agent.storage.disk_changes import DETACH_TIMEOUT_S
 from agent.vm.reconciler import RESYNC_PERIOD_S
-from shared.derived.vm_properties import volume_name
 from shared.messages.protocol import Intent, VmReport
 from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, NatFacts, PoolFile, Port
 from shared.text.units import GIB
 from tests.worlds.agent.agent_world import VM, Node, node
+from tests.worlds.agent.drift import (
+    DIRECTORIES,
+    GIVEN,
+    NEW,
+    ROOT,
+    WANTED,
+    create_overlay,
+    layer,
+    made_of,
+)
 from tests.worlds.core.core_world import desired, spec
 
 pytestmark = pytest.mark.virtual_clock
 
-ROOT = volume_name(VM, "root")
-NEW = ROOT.replace(".qcow2", "+1.qcow2")
 NEWER = ROOT.replace(".qcow2", "+2.qcow2")
 VOLUME = f"volume-{'0' * 26}"
-GIVEN: dict[str, Any] = {
-    "spec": spec(disks=(DiskSpec(name="root", size_gib=1),)),
-    "has_run": True,
-}
-WANTED = (WantedDisk(name="root", pool="default", size_gib=1, files=(ROOT,)),)
-DIRECTORIES = {"default": "/pool", "ssd": "/ssd"}
-
-
-def layer(path: str) -> DiskLayer:
-    """Return a file; those of /pool and /ssd are volumes."""
-    directory, _, name = path.rpartition("/")
-    pools = {each: pool for pool, each in DIRECTORIES.items()}
-    return DiskLayer(
-        path, PoolFile(pool=pools[directory], name=name) if directory in pools else None
-    )
 
 
 def disk(*paths: str, target: str = "vda", **fields: Any) -> DefinedDisk:
@@ -191,15 +182,6 @@ def test_disks_are_read_wherever_they_are() -> None:
     assert seen.nics == (DefinedNic(mac="52:aa:00:00:00:01", source="br0", vlan=7),)
 
 
-def create_overlay(it: Node, name: str = "vm-1-root.bak") -> None:
-    """Do as ``virsh snapshot-create-as --disk-only``."""
-    storage, domain = it.state.storage, it.state.domains[VM]
-    below = domain.disks["vda"]
-    storage.pool("default")[name] = 1
-    storage.over["default", name] = below.name
-    domain.disks["vda"] = PoolFile(pool="default", name=name)
-
-
 def take_back(it: Node) -> None:
     it.state.domains[VM].disks["vda"] = PoolFile(pool="default", name=ROOT)
 
@@ -296,10 +278,6 @@ async def test_an_overlay_outside_all_pools_is_remembered_when_its_domain_is_und
         assert "/default/vm-1-root.bak" in report.fault.detail
         await it.driver.delete_volume("default", "vm-1-root.bak")
         assert (await it.later()).power is ObservedPower.RUNNING
-
-
-def made_of(*names: str, change: int = 1) -> DiskState:
-    return DiskState(change=change, files=(DiskFiles(disk="root", files=names),))
 
 
 async def test_a_file_that_was_begun_at_rest_is_what_the_guest_starts_with() -> None:

@@ -18,8 +18,8 @@ from shared.messages.protocol import Answer, Query, QueryKind, VmReport
 from shared.parts.guests import GuestAnswer, GuestFacts
 from shared.runtime.codec import pack, unpack
 from tests.sim.virtual_loop import run_virtual
-from tests.unit.agent.session.test_session import VM, Site, site
 from tests.worlds.agent.pipes import PipeEnd
+from tests.worlds.agent.session_session import VM, Site, site
 from tests.worlds.core.core_world import desired
 
 pytestmark = pytest.mark.virtual_clock

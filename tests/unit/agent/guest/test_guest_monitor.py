@@ -19,9 +19,9 @@ from shared.messages.protocol import Query, QueryKind, VmReport
 from shared.model import ObservedPower
 from shared.parts.guests import GuestAnswer
 from shared.runtime.codec import unpack
-from tests.contract.test_hypervisor import NAME, definition, run_guest
 from tests.sim.virtual_loop import run_virtual
 from tests.worlds.agent.agent_world import StillClock
+from tests.worlds.contract.hypervisor import NAME, definition, run_guest
 
 RUNNING = VmReport(vm_id=NAME, generation=1, power=ObservedPower.RUNNING, permit_used=True)
 PAUSED = replace(RUNNING, power=ObservedPower.PAUSED)

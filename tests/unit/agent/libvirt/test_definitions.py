@@ -13,7 +13,7 @@ from lxml import etree
 from agent.drift.comparison import foreign_files
 from agent.hypervisor.definitions import DefinedDisk, Definition, Definitions
 from agent.libvirt.definitions.reader import resolved
-from tests.unit.agent.drift.test_drift import DIRECTORIES, ROOT, WANTED, layer
+from tests.worlds.agent.drift import DIRECTORIES, ROOT, WANTED, layer
 
 
 def refusal(code: int, errno_: int = 0) -> libvirt.libvirtError:

@@ -12,8 +12,8 @@ from agent.libvirt.storage.direct_io import file_system_of, takes_direct_io
 from agent.libvirt.xml.domain import build_domain_xml
 from agent.libvirt.xml.migration import destination_xml
 from shared.parts.hardware import HardwareSpec, NicModel
-from tests.unit.agent.libvirt.test_domain_xml import definition, layout
-from tests.unit.agent.libvirt.test_migration_xml import ARRIVING, DEFINITION, HERE, THERE
+from tests.worlds.agent.domain_xml import definition, layout
+from tests.worlds.agent.migration_xml import ARRIVING, DEFINITION, HERE, THERE
 
 MOUNTS = """\
 20 1 8:1 / / rw - ext4 /dev/sda1 rw

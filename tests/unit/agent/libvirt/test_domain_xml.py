@@ -8,24 +8,19 @@ from hypothesis import strategies as st
 from lxml import etree
 from msgspec.structs import replace
 
-from agent.hypervisor.port import DomainDefinition
 from agent.libvirt.xml.domain import (
     METADATA_NAMESPACE,
     METADATA_TAG,
-    DomainLayout,
     DomainMetadata,
     build_domain_xml,
     given_size,
     read_metadata,
 )
-from shared.derived.vm_properties import ports_of
 from shared.errors import HypervisorError
-from shared.model import BootSpec, DiskSpec, NicSpec, VmSpec
 from shared.parts.attachments import DiskState
 from shared.parts.spec_parts import GuestSpec, Watchdog
 from shared.runtime.ids import mac_address
-
-VM_ID = "vm-abcdef00000000000000000001"
+from tests.worlds.agent.domain_xml import VM_ID, definition, layout
 
 # Every element that a definition may lead to.
 ALLOWED = frozenset(
@@ -85,41 +80,6 @@ ALLOWED = frozenset(
         "watchdog",
     }
 )
-
-
-def definition(
-    *, title: str = "web-1", tenant: str = "default", cmdline: str = "quiet", vm_id: str = VM_ID
-) -> DomainDefinition:
-    spec = VmSpec(
-        vcpus=2,
-        memory_mib=512,
-        boot=BootSpec(kernel="k", initrd="i", cmdline=cmdline),
-        disks=(DiskSpec(name="root", size_gib=1), DiskSpec(name="data", size_gib=2)),
-        nics=(NicSpec(network="lan"), NicSpec(network="wan", mac="02:00:00:00:00:01")),
-    )
-    return DomainDefinition(
-        vm_id=vm_id,
-        name=VM_ID,
-        uuid="6f1e0c7e-5d0b-5b8e-9d0a-6e6f76616372",
-        title=title,
-        tenant=tenant,
-        generation=42,
-        spec=spec,
-        ports=ports_of(vm_id, spec, ()),
-    )
-
-
-def layout(initrd_path: str | None = "/artefacts/i", domain_type: str = "qemu") -> DomainLayout:
-    return DomainLayout(
-        domain_type=domain_type,
-        machine="pc-q35-7.2",
-        cpu_model="qemu64",
-        kernel_path="/artefacts/k",
-        initrd_path=initrd_path,
-        disk_paths=("/pool/a.qcow2", "/pool/b.qcow2"),
-        bridges=("br-lan", "br-wan"),
-        console_log_path="/console/x.log",
-    )
 
 
 def test_domain_xml_pins_machine_cpu_boot_and_lifecycle() -> None:

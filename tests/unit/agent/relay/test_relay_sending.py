@@ -10,7 +10,6 @@ import pytest
 
 from shared.errors import StateConflict, Unavailable
 from shared.transport.tls import ProcessRole
-from tests.unit.agent.relay.test_vault_exports import TOKEN, FakeVault
 from tests.worlds.agent.relay_world import (
     NAME,
     SOURCE,
@@ -19,6 +18,7 @@ from tests.worlds.agent.relay_world import (
     short_directory,
     until,
 )
+from tests.worlds.agent.vault_exports import TOKEN, FakeVault
 
 DATA = os.urandom(1 << 20)
 

@@ -7,24 +7,17 @@ from typing import Any
 import pytest
 
 from agent.hypervisor.disk_plan import AttachedDisk
-from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorError
 from shared.messages.protocol import Intent
 from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
 from tests.worlds.agent.agent_world import VM, node
+from tests.worlds.agent.disk_changes import GIVEN, NEW, ROOT
 from tests.worlds.core.core_world import BORN, desired, spec
 
 pytestmark = pytest.mark.virtual_clock
 
-ROOT = volume_name(VM, "root")
-NEW = ROOT.replace(".qcow2", "+1.qcow2")
 NEWER = ROOT.replace(".qcow2", "+2.qcow2")
-# What is wanted of a VM that has written to its disk.
-GIVEN: dict[str, Any] = {
-    "spec": spec(disks=(DiskSpec(name="root", size_gib=1),)),
-    "has_run": True,
-}
 
 
 async def test_a_snapshot_that_was_taken_and_failed_is_one_that_was_taken(

@@ -13,8 +13,8 @@ from shared.errors import HypervisorError
 from shared.messages.protocol import Intent
 from shared.model import ObservedPower
 from shared.parts.guest_requests import GuestRequest, RequestKind
-from tests.unit.agent.drift.test_drift import GIVEN, NEW, ROOT, create_overlay, made_of
 from tests.worlds.agent.agent_world import VM, node
+from tests.worlds.agent.drift import GIVEN, NEW, ROOT, create_overlay, made_of
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -22,10 +22,10 @@ from shared.model import NicSpec, ObservedPower
 from shared.parts.attachments import Port
 from shared.parts.ovn import INTEGRATION_BRIDGE, OvnPort
 from shared.records.cloud_init import Seed
-from tests.unit.agent.session.test_session import site
-from tests.unit.agent.test_node_health import watched
 from tests.worlds.agent.agent_world import A_WHILE_S, VM, node
 from tests.worlds.agent.migration_pair import DESTINATION, pair
+from tests.worlds.agent.node_health import watched
+from tests.worlds.agent.session_session import site
 from tests.worlds.core.core_world import desired, spec
 
 UUID = "6f1e0c7e-5d0b-5b8e-9d0a-6e6f76616372"

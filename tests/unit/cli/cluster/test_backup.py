@@ -10,8 +10,8 @@ import pytest
 
 from controlplane.cli.cluster.backup import write_backup
 from controlplane.cli.core.errors import CliError
-from tests.unit.core.cluster_backup.test_backup_format import a_file
 from tests.worlds.cli.fake_api import Cli, FakeApi, Reply, make_cell, problem, served
+from tests.worlds.core.backup_format import a_file
 
 OF_BYTES = {"Content-Type": "application/octet-stream"}
 

@@ -20,40 +20,11 @@ from tests.worlds.cli.fake_api import (
     problem,
 )
 from tests.worlds.cli.fixtures import api, cell, cli
+from tests.worlds.cli.vm import NO_PLAN, PLAN
 
 __all__ = ["api", "cell", "cli"]
 
 DONE = an_operation("succeeded", "")
-PLAN = {
-    "node": "node-1",
-    "node_name": "n1",
-    "candidates": [
-        {
-            "node": "node-2",
-            "node_name": "n2",
-            "fits": False,
-            "score": 0.0,
-            "reasons": [{"code": "insufficient_memory", "message": "has 1 GiB, needs 2 GiB"}],
-            "scores": {},
-        },
-        {
-            "node": "node-1",
-            "node_name": "n1",
-            "fits": True,
-            "score": 0.75,
-            "reasons": [],
-            "scores": {"free_memory": 0.5},
-        },
-    ],
-    "refusals": {"insufficient_memory": 1},
-    "revision": "r7",
-}
-NO_PLAN = {
-    **PLAN,
-    "node": None,
-    "node_name": None,
-    "candidates": [PLAN["candidates"][0]],  # type: ignore[index]
-}
 
 
 def test_ls_is_a_table_for_people(cli: Cli, api: FakeApi) -> None:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import functools
 import re
 from collections.abc import AsyncIterator, Iterable
 from typing import Any
@@ -28,6 +27,7 @@ from shared.errors import FieldError
 from shared.model import BootSpec, Operation, VmSpec
 from shared.records.identity import WHOLE_CLUSTER, Role, Tenant
 from tests.worlds.core.api_world import BORN, SYSTEM, World, new_vm
+from tests.worlds.core.authorization_matrix import cluster
 from tests.worlds.core.authorization_rules import (
     BODIES,
     NAMES_GUESTS,
@@ -42,11 +42,6 @@ from tests.worlds.core.authorization_rules import (
     rule_of,
 )
 from tests.worlds.core.tenant_world import MACS, Cluster, key_id_of, make_user, token_of
-
-
-@functools.cache
-def cluster(by: str = "hand") -> Cluster:
-    return Cluster(by)
 
 
 async def send(

@@ -6,7 +6,6 @@ import gzip
 import re
 from pathlib import Path
 
-import httpx2
 import pytest
 
 from controlplane.api.app import build_app
@@ -15,26 +14,11 @@ from controlplane.console.files import own_files, read_files
 from controlplane.registry import ROUTES
 from tests.source_tree import text
 from tests.worlds.core.api_world import World
+from tests.worlds.core.console_pages import BROWSER, ask, policy, world
 
-BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
-PROGRAM = {"Accept": "*/*"}
+__all__ = ["world"]
+
 SCRIPT = "vendor/ui.js"
-
-
-@pytest.fixture(scope="module")
-def world() -> World:
-    return World()
-
-
-async def ask(world: World, method: str, path: str, **headers: str) -> httpx2.Response:
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
-    async with world.client(token=None) as client:
-        return await client.request(method, path, headers={**PROGRAM, **named})
-
-
-def policy(answer: httpx2.Response) -> dict[str, str]:
-    (text,) = answer.headers.get_list("content-security-policy")
-    return {name: value for name, _, value in (rule.partition(" ") for rule in text.split("; "))}
 
 
 @pytest.mark.parametrize(

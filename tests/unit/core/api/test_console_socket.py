@@ -23,9 +23,9 @@ from shared.messages.consoles import ConsoleClose, ConsoleKind, ConsolePass
 from shared.model import Vm
 from shared.records.identity import Role
 from tests.sim.virtual_loop import run_virtual
-from tests.unit.core.api.test_proxy import set_proxy
 from tests.worlds.core.api_world import World
 from tests.worlds.core.core_world import USER, spec
+from tests.worlds.core.proxy import set_proxy
 from tests.worlds.core.tenant_world import key_id_of, make_user, token_of
 
 PATH = "/api/v1/console"

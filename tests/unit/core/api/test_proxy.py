@@ -10,37 +10,24 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.api.client_address import HOPS_MAX, client_address, resolve_client
-from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.services.public_urls import AskedName, url_for_client
 from controlplane.services.untrusted_proxies import ADDRESSES_MAX, KEPT
 from controlplane.tokens import Token
 from shared.errors import UpgradeUnfinished
-from shared.parts.cluster_settings import ProxyPatch, ProxySettings
+from shared.parts.cluster_settings import ProxySettings
 from shared.records.identity import WHOLE_CLUSTER, Role
-from tests.unit.core.commands.test_upgrade import of_level
 from tests.worlds.cli.fake_api import Cli, FakeApi
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import SECRET, SYSTEM, World
+from tests.worlds.core.api_world import SECRET
+from tests.worlds.core.proxy import CLIENT, PROXY, URL, set_proxy, world
 from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.core.upgrade import of_level
 
-__all__ = ["api", "cell", "cli"]
+__all__ = ["api", "cell", "cli", "world"]
 
 SETTINGS, ME = "/api/v1/cluster/settings", "/api/v1/me"
-URL = "https://cloud.example.com"
-PROXY, CLIENT = "10.0.0.5", "198.51.100.7"
 FORWARDED = {"X-Forwarded-For": CLIENT}
-
-
-def set_proxy(world, **changes):
-    world.apply(ChangeSettings(patch=SettingsPatch(proxy=ProxyPatch(**changes)), by=SYSTEM))
-
-
-@pytest.fixture
-def world() -> World:
-    world = World()
-    set_proxy(world, public_url=URL, trusted_proxies=(PROXY, "10.1.0.0/24", "fd00::/64"))
-    return world
 
 
 def client_at(world, address, token=""):

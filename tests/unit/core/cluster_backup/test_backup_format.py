@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -16,33 +14,11 @@ from controlplane.cluster_backup.format import (
     BackupWriter,
     Entry,
     Frame,
-    Header,
     Key,
     Summary,
 )
 from shared.errors import RecordUnreadable
-
-HEADER = Header(
-    cluster="cluster-1",
-    cell="abc123",
-    epoch=3,
-    revision=1000,
-    schema_level=2,
-    release="0.2.0",
-    made_at=datetime(2026, 11, 1, 12, 0, tzinfo=UTC),
-)
-KEYS = (("/novacron/applied", b"mark"), ("/novacron/state/vms/vm-1", b"\x00" * 300))
-ENTRIES = (b"first", b"second", b"")
-
-
-def a_file(
-    keys: tuple[tuple[str, bytes], ...] = KEYS, entries: tuple[bytes, ...] = ENTRIES
-) -> bytes:
-    writing = BackupWriter()
-    pieces = [writing.header(HEADER)]
-    pieces += [writing.key(key, value) for key, value in keys]
-    pieces += [writing.entry(body) for body in entries]
-    return b"".join((*pieces, writing.end()))
+from tests.worlds.core.backup_format import ENTRIES, HEADER, KEYS, a_file
 
 
 def read(data: bytes, step: int = 1 << 20) -> tuple[list[Frame], Summary]:

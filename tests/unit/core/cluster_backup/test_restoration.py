@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import random
-from datetime import UTC, datetime, timedelta
-from typing import Any
+from datetime import timedelta
 
 import pytest
 from msgspec.structs import replace
 
-from controlplane.cluster_backup.format import Header
 from controlplane.cluster_backup.restoration import (
     NUMBERS_PER_S,
     Restoration,
-    make_restoration,
     new_epoch,
 )
 from controlplane.commands.audit_chain import end_at
@@ -32,7 +28,6 @@ from shared.model import (
     NodeState,
     OperationState,
     Power,
-    Record,
     Vm,
 )
 from shared.parts.audit import ChainEnd
@@ -40,56 +35,18 @@ from shared.parts.restores import ENTRIES_PER_S
 from shared.records.admission import Admission, JoinToken
 from shared.records.backups import BackupSeries
 from shared.records.coordination import Applied
-from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
+from shared.records.history_entries import AuditRecord, Event, FinishedOperation
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import LoginLink, Session
 from shared.runtime.codec import pack, unpack
-from shared.runtime.ids import IdSource
-from tests.worlds.core.core_world import BORN, CELL, USER, CoreWorld, HandClock
+from tests.worlds.core.core_world import BORN, USER, CoreWorld
+from tests.worlds.core.restoration import EPOCH, NOW, history_of, items_of, made
 from tests.worlds.features.backed_up import CLUSTER
-
-NOW = datetime(2027, 1, 2, tzinfo=UTC)
-EPOCH = int(NOW.timestamp())
-HEADER = Header(
-    cluster=CLUSTER.id,
-    cell=CELL,
-    epoch=1,
-    revision=500,
-    schema_level=2,
-    release="0.2.0",
-    made_at=BORN,
-)
-Items = list[tuple[str, bytes]]
-
-
-def items_of(core: CoreWorld, *more: Record) -> Items:
-    state = core.state
-    records: list[Record] = [CLUSTER, *more]
-    for table in (state.vms, state.nodes, state.operations, state.api_keys):
-        records += [stored.record for stored in table.values()]
-    found = [(keys.record_key(record), pack(record)) for record in records]
-    found += [(keys.history_key(entry.seq), pack(entry)) for entry in state.history.values()]
-    return [*found, (keys.MARK, pack(Applied(group="group-1", seq=state.last_seq)))]
-
-
-def made(items: Items, **changes: Any) -> Restoration:
-    ids = IdSource(CELL, HandClock(), random.Random(3))
-    given: dict[str, Any] = {"epoch": EPOCH, "now": NOW, "ids": ids} | changes
-    return make_restoration(HEADER, items, **given)
 
 
 def vm_of(restoration: Restoration, vm_id: str) -> Vm:
     key = keys.key_of(Vm, vm_id)
     return unpack(next(put.value for put in restoration.puts if put.key == key), Vm)
-
-
-def history_of(restoration: Restoration, after: int) -> list[HistoryEntry]:
-    found: list[HistoryEntry] = [
-        unpack(put.value, HistoryEntry)  # type: ignore[arg-type]
-        for put in restoration.puts
-        if put.key.startswith(keys.HISTORY)
-    ]
-    return [entry for entry in found if entry.seq > after]
 
 
 def test_an_epoch_is_new_after_every_restore() -> None:

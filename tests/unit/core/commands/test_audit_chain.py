@@ -32,23 +32,10 @@ from shared.records.history_entries import AuditRecord
 from shared.runtime.codec import pack, unpack
 from shared.runtime.ids import IdSource
 from tests.contract.store_worlds import model_world
+from tests.worlds.core.audit_chain import Records, chain, record
 from tests.worlds.core.core_world import BORN, CELL, HandClock
 
 BY = Author("ann", "req-1", "user-ann", "192.0.2.7")
-Records = list[AuditRecord]
-
-
-def record(seq: int, **changes: Any) -> AuditRecord:
-    fields = {"action": "vm.start", "object": f"vm-{seq}", "at": BORN, "by": "ann"} | changes
-    return AuditRecord(seq=seq, id=f"audit-{seq}", **fields)
-
-
-def chain(seqs: range) -> Records:
-    """Return linked records; others of history lie between them."""
-    found: Records = []
-    for seq in seqs:
-        found.append(linked(record(seq), end_at(found[-1]) if found else None))
-    return found
 
 
 def check(records: Records, end: ChainEnd | None) -> ChainCheck:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 import pytest
 from msgspec.structs import replace
@@ -16,20 +14,15 @@ from shared.parts.placement_policies import POLICY_NAMES, PlacementPolicy
 from tests.worlds.cli.fake_api import Cli, FakeApi
 from tests.worlds.cli.fixtures import api, cell, cli
 from tests.worlds.core.api_world import World, inventory, new_vm
+from tests.worlds.core.cluster_settings import PATH, limits
 from tests.worlds.samples.library import CLUSTER
 
 __all__ = ["api", "cell", "cli"]
-
-PATH = "/api/v1/cluster/settings"
 
 
 @pytest.fixture
 def world() -> World:
     return World()
-
-
-def limits(body: dict[str, Any]) -> dict[str, float | str]:
-    return {each["name"]: each["value"] for each in body["limits"]}
 
 
 async def test_every_limit_is_shown_with_its_default_and_reason(world: World) -> None:

@@ -4,41 +4,17 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
 from controlplane.commands.read_barrier import ReadBarrier
-from controlplane.commands.resources.flavors import CreateFlavor, DeleteFlavor
+from controlplane.commands.resources.flavors import DeleteFlavor
 from controlplane.commands.vm.vms import CreateVm
-from shared.model import Vm
-from shared.records.flavors import Flavor
-from tests.unit.core.commands.test_preconditions import Follower
-from tests.worlds.core.api_world import BORN, SYSTEM, World
+from tests.worlds.core.api_world import SYSTEM, World
 from tests.worlds.core.core_world import ready_image
+from tests.worlds.core.flavors import create, make_flavor, world
+from tests.worlds.core.preconditions import Follower
+
+__all__ = ["world"]
 
 BOOT = {"boot": {"kernel": "tiny-kernel"}}
-
-
-def make_flavor(world: World, name: str = "large", **changes: Any) -> str:
-    given = {"vcpus": 4, "memory_mib": 8192} | changes
-    flavor = Flavor(id="", name=name, created_at=BORN, **given)
-    return world.apply(CreateFlavor(flavor=flavor, by=SYSTEM))
-
-
-@pytest.fixture
-def world() -> World:
-    world = World()
-    world.join("n1")
-    make_flavor(world)
-    return world
-
-
-async def create(world: World, **body: Any) -> Vm:
-    async with world.client() as client:
-        answer = await client.post("/api/v1/vms", json={"name": "web-1", **body})
-    assert answer.status_code == 202, answer.text
-    vm = world.state.vms[answer.json()["target"]].record
-    assert isinstance(vm, Vm)
-    return vm
 
 
 async def test_a_vm_keeps_what_its_flavor_said_when_it_was_made(world: World) -> None:

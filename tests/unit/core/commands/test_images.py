@@ -8,12 +8,9 @@ from msgspec.structs import replace
 from controlplane.commands.resources.images import (
     DeleteImage,
     FailImage,
-    NoteCopy,
     ProtectImage,
     ReassignImport,
-    RegisterImage,
     ReleaseImage,
-    StoreContent,
 )
 from controlplane.reconcilers.resources.image_tasks import ImageTask, next_image_task
 from shared.derived.problems import problem
@@ -27,67 +24,11 @@ from shared.errors import (
 )
 from shared.model import Cluster, OperationState
 from shared.parts.attachments import DiskOrigin
-from shared.records.images import Image, ImageFormat, ImageState
-from tests.worlds.core.core_world import BORN, CELL, LEADER, USER, CoreWorld
+from shared.records.images import Image, ImageState
+from tests.worlds.core.commands_images import SEGMENTS, WHOLE, Library
+from tests.worlds.core.core_world import BORN, CELL, LEADER, USER
 
-WHOLE, SEGMENTS = "aa" * 32, "bb" * 32
 FAULT = problem("source_failed", "it answers 404")
-
-
-class Library(CoreWorld):
-    """A cluster with images."""
-
-    def register(self, name: str = "debian", *, source: str = "", sha256: str = "") -> str:
-        """Return the id of a new image's operation."""
-        importer = "r1" if source else ""
-        return self.apply(
-            RegisterImage(
-                id=self.ids.new("image"),
-                name=name,
-                tenant="default",
-                source=source,
-                importer=importer,
-                sha256=sha256,
-                by=USER,
-            )
-        )
-
-    def record(self, name: str = "debian") -> Image:
-        image_id = self.state.id_by_name(Image, name, "default")
-        assert image_id is not None
-        return self.state.images[image_id].record
-
-    def content(self, replica: str = "r1", sha256: str = WHOLE) -> StoreContent:
-        return StoreContent(
-            image_id=self.record().id,
-            replica=replica,
-            format=ImageFormat.QCOW2,
-            size_bytes=10,
-            virtual_bytes=512,
-            sha256=sha256,
-            segments_sha256=SEGMENTS,
-            by=USER,
-        )
-
-    def note(self, replica: str, *, is_here: bool = True) -> None:
-        self.apply(
-            NoteCopy(
-                image_id=self.record().id,
-                replica=replica,
-                segments_sha256=SEGMENTS,
-                is_here=is_here,
-            )
-        )
-
-    def release(self) -> None:
-        self.apply(ReleaseImage(image_id=self.record().id, by=LEADER))
-
-    def ready(self) -> str:
-        """Return the id of an image that can be used."""
-        self.register()
-        self.apply(self.content())
-        self.release()
-        return self.record().id
 
 
 def test_an_upload_ends_once_it_can_be_used() -> None:

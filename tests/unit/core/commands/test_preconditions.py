@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, cast
 
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.preconditions import Conditional, Decided
+from controlplane.commands.preconditions import Decided
 from controlplane.commands.read_barrier import ReadBarrier
 from controlplane.commands.transaction import Command
 from controlplane.commands.vm.vm_patch import ChangeVm
@@ -18,32 +17,11 @@ from shared.errors import NoLeader, NovacronError, OutcomeUnknown
 from shared.model import DEFAULT_TENANT
 from tests.worlds.core.api_world import SYSTEM, World, new_vm
 from tests.worlds.core.core_world import spec
+from tests.worlds.core.preconditions import Follower
 
 VM = "/api/v1/vms/web-1"
 LABELS = {"labels": {"count": "1"}}
 MERGE = {"content-type": "application/merge-patch+json"}
-
-
-class Follower(World):
-    """A replica whose memory is the newest from the first command on that it submits.
-
-    ``behind`` is done by others before that; ``asked`` are the commands.
-    """
-
-    def __init__(self, behind: Callable[[World], object]) -> None:
-        self.commands: list[Command[Any]] = []
-        self._behind: Callable[[World], object] | None = behind
-        super().__init__()
-
-    async def submit(self, command: Command[Any]) -> Any:
-        self.commands.append(command.command if isinstance(command, Conditional) else command)
-        if self._behind is not None:
-            behind, self._behind = self._behind, None
-            behind(self)
-        return self.apply(command)
-
-    def kinds(self) -> list[type[Any]]:
-        return [type(each) for each in self.commands]
 
 
 def make_vm(world: World) -> None:

@@ -26,49 +26,20 @@ from controlplane.services.context import ROLES, Permission, Principal, Scope
 from controlplane.services.preconditions import carry_out
 from shared.errors import Forbidden, UpgradeBlocked, UpgradeUnfinished
 from shared.model import SCHEMA_LEVEL, NodeState
-from shared.parts.inventory import VersionFacts
 from shared.records.history_entries import AuditRecord, Event
 from shared.version import VERSION, release_of
 from tests.worlds.cli.fake_api import Cli, FakeApi, problem
 from tests.worlds.cli.fixtures import api, cell, cli
 from tests.worlds.core.api_world import REPLICA, SYSTEM, World, new_vm
+from tests.worlds.core.upgrade import NOW, level, of_level, versions, world
 
-__all__ = ["api", "cell", "cli"]
+__all__ = ["api", "cell", "cli", "world"]
 
 CLUSTER = "/api/v1/cluster"
 FINALIZE = f"{CLUSTER}/actions/finalize-upgrade"
 # The newest release that does not know the newest schema level.
 OLD = "{}.{}.0".format(*FIRST_RELEASES[SCHEMA_LEVEL - 1])
-NOW = replace(REPLICA, version=VERSION)
 ADMIN = Principal("admin", ROLES["admin"], Scope())
-
-
-def versions(agent: str) -> VersionFacts:
-    return VersionFacts(agent=agent, libvirt="9.0.0", qemu="7.2", kernel="6.1")
-
-
-def of_level(level: int) -> World:
-    """Return a cluster of a level, whose one replica is of this release."""
-    world = World()
-    (stored,) = world.state.clusters.values()
-    world.state.put(replace(stored.record, schema_level=level), world.state.revision + 1)
-    world.state.advanced(world.state.revision + 1)
-    world.replicas = (NOW,)
-    return world
-
-
-@pytest.fixture
-def world() -> World:
-    """Return a cluster one level below the newest, with one node, which is upgraded."""
-    world = of_level(SCHEMA_LEVEL - 1)
-    world.join("n1", versions=versions(VERSION))
-    return world
-
-
-def level(world: World) -> int:
-    found = world.state.cluster()
-    assert found is not None
-    return found.schema_level
 
 
 def finalize(world: World) -> FinalizeUpgrade:

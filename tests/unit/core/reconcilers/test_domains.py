@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from controlplane.commands.vm.attempts import BindVm
 from controlplane.reconcilers.placement.capacity import DoesNotFit
 from shared.parts.spec_parts import GroupRule, PlacementSpec
-from tests.unit.core.reconcilers.test_reconcilers import Term
 from tests.worlds.core.core_world import LEADER
+from tests.worlds.core.reconcilers import Term
 
 
 def apart(**rule: object) -> PlacementSpec:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import pytest
 from msgspec.structs import replace
@@ -15,7 +15,6 @@ from controlplane.commands.node.nodes import ReportInventory
 from controlplane.commands.transaction import Command, Transaction
 from controlplane.commands.vm.attempts import BindVm, EndAttempt, NotePlacement
 from controlplane.reconcilers import loop
-from controlplane.reconcilers.cluster.deadlines import ExpireOperations
 from controlplane.reconcilers.cluster.history import (
     KEPT_DAYS,
     KEPT_IN_ETCD,
@@ -23,19 +22,11 @@ from controlplane.reconcilers.cluster.history import (
     ForgetHistory,
     TrimCopiedHistory,
 )
-from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
-from controlplane.reconcilers.node.node_reboots import EndLostAttempts
 from controlplane.reconcilers.placement.capacity import Capacity
-from controlplane.reconcilers.placement.placement import PLACEMENTS_PER_PASS_MAX, PlaceVms
-from controlplane.reconcilers.placement.starts import PermitStarts
-from controlplane.reconcilers.placement.unpinned_vms import SeekOtherNodes
-from controlplane.scheduler.request import SchedulerSettings
-from controlplane.sessions.agent_sessions import AgentSessionSettings
+from controlplane.reconcilers.placement.placement import PLACEMENTS_PER_PASS_MAX
 from controlplane.state import Changes, ClusterState
 from controlplane.store.history import FORGET_MAX, History, Reach
-from controlplane.telemetry.exporter import unscraped_metrics
-from controlplane.telemetry.windows import Windows
-from shared.derived.states import VmAction, vm_phase
+from shared.derived.states import VmAction
 from shared.derived.vm_properties import HELD_UP, PLACED, condition
 from shared.errors import LeadershipLost, OutcomeUnknown, StateConflict
 from shared.journals.migration import Leftover
@@ -52,84 +43,10 @@ from shared.parts.inventory import ForeignLoad, PoolFacts
 from shared.records.history_entries import Event
 from shared.runtime.executor import inline
 from tests.sim.virtual_loop import run_virtual
-from tests.worlds.core.core_world import BORN, INVENTORY, LEADER, CoreWorld, HandClock
+from tests.worlds.core.core_world import BORN, INVENTORY, LEADER, HandClock
 from tests.worlds.core.lone_replica import NO_PEERS
+from tests.worlds.core.reconcilers import SETTINGS, Term
 from tests.worlds.core.term_parts import term_parts
-
-R = TypeVar("R")
-SETTINGS = SchedulerSettings()
-SILENCE = AgentSessionSettings(silence_limit_s=10)
-
-
-class Sessions:
-    """The part of the hub that reconcilers use."""
-
-    def __init__(self) -> None:
-        self.silent: dict[str, float] = {}
-        self._observers: list[Callable[[str], None]] = []
-
-    def trusts(self, node_id: str) -> bool:
-        return node_id in self.silent
-
-    def greeted(self, node_id: str) -> bool:
-        return node_id in self.silent
-
-    def silent_for_s(self, node_id: str) -> float | None:
-        return self.silent.get(node_id)
-
-    def on_trust_change(self, observer: Callable[[str], None]) -> None:
-        self._observers.append(observer)
-
-    def connect(self, node_id: str) -> None:
-        self.silent[node_id] = 0.0
-        self._tell(node_id)
-
-    def disconnect(self, node_id: str) -> None:
-        del self.silent[node_id]
-        self._tell(node_id)
-
-    def _tell(self, node_id: str) -> None:
-        for observer in self._observers:
-            observer(node_id)
-
-
-class Term:
-    """A world with what a term has: an applier, sessions, a snapshot."""
-
-    def __init__(self) -> None:
-        self.world = CoreWorld()
-        self.state = self.world.state
-        self.sessions = Sessions()
-        self.sessions.connect(self.world.node_id)
-        self.applied: list[Command[Any]] = []
-        self.before: Callable[[Command[Any]], None] = lambda command: None
-        agent_sessions, applier = cast(Any, self.sessions), cast(Any, self)
-        self.capacity = Capacity(self.state, agent_sessions, SETTINGS)
-        metrics, clock = unscraped_metrics(Windows()), self.world.clock
-        parts = term_parts(
-            applier=applier,
-            state=self.state,
-            sessions=agent_sessions,
-            ids=self.world.ids,
-            clock=clock,
-            offload=inline,
-        )
-        self.place = PlaceVms(parts, self.capacity, metrics)
-        self.starts = PermitStarts(parts, self.capacity, SeekOtherNodes(parts, self.capacity))
-        self.boots = EndLostAttempts(parts)
-        self.deadlines = ExpireOperations(parts)
-        self.silence = MarkSilentNodes(parts, SILENCE)
-
-    async def submit(self, command: Command[R]) -> R:
-        self.before(command)
-        self.applied.append(command)
-        return self.world.apply(command)
-
-    def count(self, kind: type[Any]) -> int:
-        return sum(isinstance(command, kind) for command in self.applied)
-
-    def phase(self, vm_id: str) -> VmPhase:
-        return vm_phase(self.world.vm(vm_id))
 
 
 async def test_a_vm_is_placed_then_permitted() -> None:

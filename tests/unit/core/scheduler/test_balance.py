@@ -15,20 +15,20 @@ from controlplane.scheduler.balance.plan import (
     USES_SPARE_CAPACITY,
     plan_balance,
 )
-from controlplane.scheduler.balance.plans import BalancePlan, Situation, StayReason
+from controlplane.scheduler.balance.plans import Situation, StayReason
 from controlplane.scheduler.balance.recheck import why_dropped
 from controlplane.scheduler.request import PlacementRequest, RuleMask
 from shared.journals.rebalancing import (
     MOVES_MAX,
     TOO_BUSY,
     MovePurpose,
-    PlannedMove,
     RebalanceOrder,
 )
 from shared.model import Condition, Node, Vm
 from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import MigrationSpec
 from tests.bench.rebalance_empty_node import nearly_full, plain_search, prices_of, score
+from tests.worlds.core.balance import EVEN, destinations, many, move, node, staying, vm
 from tests.worlds.core.balance_cases import (
     NOW,
     cannot_lose,
@@ -37,37 +37,7 @@ from tests.worlds.core.balance_cases import (
     situation_of,
     with_records,
 )
-from tests.worlds.core.cluster_text import make_node, make_vm
-
-EVEN = MovePurpose.EVEN
-
-
-def node(name: str, gib: int = 64, **options: str) -> Node:
-    pools = "san:9000:9000:shared,local:500:500"
-    return make_node(name, memory=str(gib * 1024), pools=pools, **{"cpus": "16", **options})
-
-
-def vm(name: str, on: str = "a", gib: int = 4, **options: str) -> Vm:
-    return make_vm(name, on=on, memory=str(gib * 1024), **{"vcpus": "1", **options})
-
-
-def many(count: int, on: str = "a", gib: int = 4, **options: str) -> list[Vm]:
-    return [vm(f"{on}{number}", on, gib, **options) for number in range(count)]
-
-
-def move(name: str, source: str, destination: str, purpose: MovePurpose = EVEN) -> PlannedMove:
-    source, destination = f"node-{source}", f"node-{destination}"
-    return PlannedMove(
-        vm=f"vm-{name}", name=name, source=source, destination=destination, purpose=purpose
-    )
-
-
-def staying(plan: BalancePlan) -> dict[StayReason, int]:
-    return {each.reason: each.count for each in plan.staying}
-
-
-def destinations(plan: BalancePlan) -> list[str]:
-    return [each.destination.removeprefix("node-") for each in plan.moves]
+from tests.worlds.core.cluster_text import make_vm
 
 
 def test_a_full_node_gives_half_of_its_vms_to_an_empty_one() -> None:

@@ -16,8 +16,8 @@ from shared.model import DiskSpec, ObservedPower, Vm
 from shared.parts.attachments import PoolFile
 from shared.parts.spec_parts import DiskSource
 from tests.sim.virtual_loop import run_virtual
-from tests.unit.core.sessions.test_agent_sessions import A_WHILE_S, site
-from tests.unit.core.sessions.test_agent_sessions_moves import Move, orders, ready, report_of
+from tests.worlds.core.agent_sessions import A_WHILE_S, site
+from tests.worlds.core.agent_sessions_moves import Move, orders, ready, report_of
 from tests.worlds.core.core_world import USER
 from tests.worlds.core.move_world import MoveWorld
 

@@ -20,19 +20,18 @@ from controlplane.scheduler.reserved_capacity import room_for
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import keeps_reservation
-from shared.journals.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
 from shared.model import ObservedPower, Operation
 from shared.runtime.executor import inline
-from tests.unit.core.commands.vm import test_unpinned_vms
-from tests.unit.core.scheduler import test_balance
-from tests.worlds.core.core_world import BORN, LEADER
+from tests.worlds.core import balance, balance_cases, cluster_text, unpinned_vms
+from tests.worlds.core.core_world import LEADER
 from tests.worlds.core.loss_world import DATA
+from tests.worlds.core.reserved_capacity import run_for
 from tests.worlds.core.term_parts import term_parts
 
 GIB = 1024
 
 
-class World(test_unpinned_vms.World):
+class World(unpinned_vms.World):
     """Three nodes of 16 GiB, and the loops of a leader that place VMs."""
 
     def __init__(self) -> None:
@@ -87,19 +86,6 @@ class World(test_unpinned_vms.World):
 
     def fill_others(self) -> tuple[str, str]:
         return self.run_on(self.other, "full-2", 15), self.run_on(self.third, "full-3", 15)
-
-
-def run_for(vm_id: str, node_id: str) -> Operation:
-    return Operation(
-        id="op-run",
-        kind=REBALANCE,
-        target="cluster-1",
-        by="ada",
-        created_at=BORN,
-        updated_at=BORN,
-        deadline_at=BORN,
-        saga=RebalanceJournal(order=RebalanceOrder(for_vm=vm_id), room_on=node_id),
-    )
 
 
 @pytest.mark.parametrize("new_leader", [False, True])
@@ -214,11 +200,11 @@ async def test_a_vm_of_a_lost_node_takes_the_room_if_there_is_no_other(
 
 
 def test_vms_of_a_lost_node_that_must_run_together_take_the_room_too() -> None:
-    nodes = [test_balance.node(name, 32) for name in "abc"]
-    pair = [test_balance.vm(name, "a", 6, **{"with": "g!"}) for name in ("p0", "p1")]
-    big = test_balance.make_vm("big", vcpus="1", memory=str(24 * 1024))
-    others = [test_balance.vm("b0", "b", 12), test_balance.vm("c0", "c", 22), big]
-    planner = test_balance.situation_of(nodes, [*pair, *others]).planner
+    nodes = [balance.node(name, 32) for name in "abc"]
+    pair = [balance.vm(name, "a", 6, **{"with": "g!"}) for name in ("p0", "p1")]
+    big = cluster_text.make_vm("big", vcpus="1", memory=str(24 * 1024))
+    others = [balance.vm("b0", "b", 12), balance.vm("c0", "c", 22), big]
+    planner = balance_cases.situation_of(nodes, [*pair, *others]).planner
     planner.hold(room_for(big, None, "node-b"))
 
     restarts = plan_restarts(planner, [(vm, nodes[0]) for vm in pair])

@@ -21,8 +21,9 @@ from shared.model import Node, Record, Vm
 from shared.parts.inventory import ForeignLoad
 from shared.runtime.clock import SystemClock
 from shared.runtime.ids import IdSource
-from tests.unit.core.scheduler.test_properties import DISKS, SETTINGS, nodes
 from tests.worlds.core.cluster_text import EPOCH, make_node, make_vm
+from tests.worlds.core.scheduler_properties import DISKS, SETTINGS, nodes
+from tests.worlds.core.snapshot_cache import Trusting
 
 T = TypeVar("T")
 IDS = IdSource("abc123", SystemClock(), random.Random(1))
@@ -30,16 +31,6 @@ IDS = IdSource("abc123", SystemClock(), random.Random(1))
 GROUPS = ("web", "web!", "db", "db!")
 NODES = ("n0", "n1", "n2")
 VMS = ("a", "b", "c", "d", "e")
-
-
-class Trusting:
-    """Agents' sessions in which every node is connected."""
-
-    def trusts(self, node_id: str) -> bool:
-        return True
-
-    def on_trust_change(self, observer: object) -> None:
-        pass
 
 
 @st.composite

@@ -10,17 +10,7 @@ from controlplane.services.console_tickets import (
     ConsoleTickets,
 )
 from shared.errors import Overloaded, Unauthenticated
-from shared.messages.consoles import ConsoleKind, ConsolePass
-
-ALLOWED = ConsolePass(
-    kind=ConsoleKind.SERIAL,
-    vm_id="vm-1",
-    tenant="default",
-    node_id="node-1",
-    generation=3,
-    principal="admin",
-    credential="key-1",
-)
+from tests.worlds.core.console_tickets import ALLOWED
 
 
 def test_a_ticket_is_good_once() -> None:

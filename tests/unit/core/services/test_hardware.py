@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from lxml import etree
 from msgspec.structs import replace
@@ -14,20 +12,15 @@ from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.vm_copies import copied_spec
 from shared.model import NicSpec
 from shared.parts.hardware import DiskBus, HardwareSpec, NicModel
-from tests.unit.agent.libvirt.test_domain_xml import definition, layout
-from tests.unit.core.commands.vm.test_vm_changes import VMS, WEB, ResizeWorld, spec, world
+from tests.worlds.agent.domain_xml import definition, layout
 from tests.worlds.cli.fake_api import Cli, FakeApi, a_vm, an_operation
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import new_vm
+from tests.worlds.core.hardware import order
+from tests.worlds.core.vm_changes import VMS, WEB, ResizeWorld, spec, world
 
 __all__ = ["api", "cell", "cli", "world"]
 
 VMWARE = HardwareSpec(disk_bus=DiskBus.PVSCSI, nic_model=NicModel.VMXNET3)
-
-
-def order(**fields: Any) -> dict[str, Any]:
-    new = new_vm("web-2")
-    return new | {"spec": new["spec"] | fields}
 
 
 async def test_stopped_vm_switches_to_virtio_and_back(world: ResizeWorld) -> None:

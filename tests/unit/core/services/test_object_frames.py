@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -25,8 +24,9 @@ from shared.records.flavors import Flavor
 from shared.records.identity import Role, Tenant
 from tests.running_vms import running_vm
 from tests.worlds.core.api_world import BORN, SYSTEM, World
+from tests.worlds.core.object_frames import leave, objects
 from tests.worlds.core.object_mirror import FollowingReplica
-from tests.worlds.core.stream_reader import Frame, Reader
+from tests.worlds.core.stream_reader import Reader
 from tests.worlds.core.tenant_world import make_user, token_of
 
 
@@ -47,19 +47,8 @@ def make_tenant(world: World, name: str) -> str:
     return world.apply(CreateTenant(tenant=tenant, by=SYSTEM))
 
 
-def objects(frames: list[Frame]) -> dict[str, Any]:
-    """Return the last row of each object."""
-    return {frame.data["id"]: frame.data["row"] for frame in frames if frame.name == "object"}
-
-
 def moment(world: World) -> str:
     return f"1.{world.state.revision}.{world.state.last_seq}"
-
-
-async def leave(*readers: Reader) -> None:
-    for reader in readers:
-        reader.leave()
-        await reader.task
 
 
 async def test_a_changed_object_comes_before_its_events(world: World) -> None:

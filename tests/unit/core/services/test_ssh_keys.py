@@ -9,13 +9,7 @@ import pytest
 from controlplane.services.resources.ssh_keys import parse_public_key
 from shared.errors import ValidationFailed
 from tests.worlds.core.api_world import World, new_vm
-
-# Of a key pair that ssh-keygen made for this test, with the fingerprint that it told.
-PUBLIC_KEY = (
-    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAILyiPIeDaj2i7aWXtWpb98kUXKKcdEUF8bkGyrjeuYv0 ada@home"
-)
-FINGERPRINT = "SHA256:nTqWh1CSRQAYIsCoahQ24DlcDkRPNH/GgtsptQ1Ghaw"
-
+from tests.worlds.core.ssh_keys import FINGERPRINT, PUBLIC_KEY
 
 TYPE, BLOB, COMMENT = PUBLIC_KEY.split()
 # Made by ssh-keygen too, in the format of RFC 4716 (ssh-keygen -e).

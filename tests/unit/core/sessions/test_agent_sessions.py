@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
@@ -13,8 +11,7 @@ from controlplane.commands.cluster.recovery import RecordNodeReport
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.transaction import Command
-from controlplane.commands.vm.attempts import BindVm, PermitStart
-from controlplane.commands.vm.vms import ActOnVm, CreateVm
+from controlplane.commands.vm.vms import ActOnVm
 from controlplane.sessions import agent_sessions as hub_module
 from controlplane.sessions.agent_sessions import (
     GREETING_TIMEOUT_S,
@@ -22,10 +19,8 @@ from controlplane.sessions.agent_sessions import (
     QUERIES_PER_NODE_MAX,
     QUERY_TIMEOUT_S,
     STORE_FULL_PAUSE_S,
-    AgentSessions,
     AgentSessionSettings,
 )
-from controlplane.store.applier import Applier
 from shared.derived.problems import problem_of
 from shared.derived.states import VmAction
 from shared.errors import IllegalTransition, LeadershipLost, NodeUnreachable, Overloaded
@@ -36,11 +31,8 @@ from shared.messages.protocol import (
     DesiredTogether,
     Heartbeat,
     HeartbeatSeen,
-    Hello,
-    ImageProgress,
     InSync,
     InventoryReport,
-    MigrationProgress,
     Query,
     QueryKind,
     Rejected,
@@ -51,114 +43,11 @@ from shared.messages.protocol import (
 )
 from shared.model import Cluster, NodeState, ObservedPower, Term
 from shared.parts.restores import Restored
-from shared.transport.tls import Identity, ProcessRole
 from tests.sim.virtual_loop import run_virtual
-from tests.unit.core.store.test_applier import Writer, writer
-from tests.worlds.agent.pipes import PipeEnd, pipe
-from tests.worlds.core.core_world import BORN, CELL, INVENTORY, LEADER, USER, no_check, spec
+from tests.worlds.core.agent_sessions import A_WHILE_S, a_hello, a_report, greeted, site
+from tests.worlds.core.core_world import BORN, CELL, INVENTORY, LEADER, USER
 
 pytestmark = pytest.mark.virtual_clock
-
-A_WHILE_S = 1.0
-
-
-class Site:
-    """A hub of one term, and what the tests do to it."""
-
-    def __init__(self, writer: Writer) -> None:
-        self.writer = writer
-        self.state = writer.state
-        self.applier: Applier = writer.applier
-        self.progress: list[MigrationProgress | ImageProgress] = []
-        self.replicas = {"r1": "192.0.2.10:8444", "r2": "192.0.2.11:8444"}
-        self.agent_sessions = AgentSessions(
-            self.applier,
-            self.state,
-            "cluster-1",
-            AgentSessionSettings(),
-            writer.applier._ids,
-            self.progress.append,
-            lambda: dict(self.replicas),
-        )
-        self.serving: list[asyncio.Future[None]] = []
-
-    def dial(self, name: str = "n1") -> PipeEnd:
-        ours, theirs = pipe()
-        identity = Identity(role=ProcessRole.AGENT, name=name, cell="abc123")
-        self.serving.append(
-            asyncio.ensure_future(self.agent_sessions.serve(cast(Any, theirs), identity))
-        )
-        return ours
-
-    async def joined(self, *reports: VmReport, **hello: Any) -> PipeEnd:
-        """Return the stream of an agent that was greeted, up to the mark."""
-        stream = self.dial()
-        await stream.send(a_hello(domains=reports, **hello))
-        welcome = await stream.expect(Welcome)
-        await stream.send(TermAccepted(term=welcome.term))
-        return stream
-
-    async def submit(self, command: Command[Any]) -> Any:
-        return await self.applier.submit(command)
-
-    @property
-    def node_id(self) -> str:
-        found = self.state.node_id_by_name("n1")
-        assert found is not None
-        return found
-
-    async def permitted_vm(self, name: str = "web-1") -> str:
-        """Return a VM that is bound to n1 and has a start permit."""
-        await self.submit(CreateVm(name=name, tenant="default", labels={}, spec=spec(), by=USER))
-        vm_id = self.state.vm_id_by_name("default", name)
-        assert vm_id is not None
-        await self.submit(BindVm(vm_id=vm_id, node_id=self.node_id, by=LEADER, check=no_check))
-        await self.submit(PermitStart(vm_id=vm_id, by=LEADER, check=no_check))
-        return vm_id
-
-    def seen(self, vm_id: str) -> ObservedPower:
-        return self.state.vms[vm_id].record.status.power_seen
-
-
-def a_hello(**changes: Any) -> Hello:
-    fields: dict[str, Any] = {
-        "node_name": "n1",
-        "boot_id": "boot-1",
-        "incarnation": "i1",
-        "address": "192.0.2.1",
-        "agent_version": "0.1.0",
-        "highest_term": Term(0, 0),
-        "inventory": INVENTORY,
-        "domains": (),
-    }
-    return Hello(**{**fields, **changes})
-
-
-async def greeted(it: Site, name: str) -> PipeEnd:
-    """Return the stream of an agent that has been told of all its VMs."""
-    stream = it.dial(name)
-    await stream.send(a_hello(node_name=name))
-    welcome = await stream.expect(Welcome)
-    await stream.send(TermAccepted(term=welcome.term))
-    await stream.expect(InSync)
-    return stream
-
-
-def a_report(vm_id: str, power: ObservedPower, generation: int = 1) -> VmReport:
-    return VmReport(vm_id=vm_id, generation=generation, power=power, permit_used=True)
-
-
-@asynccontextmanager
-async def site() -> AsyncIterator[Site]:
-    async with writer() as made:
-        it = Site(made)
-        try:
-            yield it
-        finally:
-            for serving in it.serving:
-                serving.cancel()
-            ends = await asyncio.gather(*it.serving, return_exceptions=True)
-            assert all(end is None or isinstance(end, asyncio.CancelledError) for end in ends)
 
 
 async def test_a_full_store_costs_no_node_its_session_and_nothing_that_was_said() -> None:

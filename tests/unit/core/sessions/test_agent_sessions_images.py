@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from shared.messages.protocol import Desired, InSync
 from shared.parts.attachments import DiskOrigin
 from shared.records.images import Image, ImageFormat, ImageState
-from tests.unit.core.sessions.test_agent_sessions import Site, site
 from tests.worlds.agent.pipes import PipeEnd
+from tests.worlds.core.agent_sessions import Site, site
 from tests.worlds.core.core_world import BORN
 
 pytestmark = pytest.mark.virtual_clock

@@ -11,8 +11,8 @@ from controlplane.sessions.agent_sessions import AgentSessionSettings
 from shared.errors import Disconnected
 from shared.messages.protocol import InSync, Stopping
 from shared.model import Cluster, NodeState
-from tests.unit.core.sessions.test_agent_sessions import Site, site
 from tests.worlds.agent.pipes import PipeEnd
+from tests.worlds.core.agent_sessions import Site, site
 from tests.worlds.core.core_world import BORN, CELL
 from tests.worlds.core.term_parts import term_parts
 

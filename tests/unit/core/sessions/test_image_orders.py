@@ -12,7 +12,7 @@ from shared.messages.protocol import ImageProgress
 from shared.model import DiskSpec, ObservedPower, Vm
 from shared.parts.spec_parts import DiskSource
 from shared.records.images import Image
-from tests.unit.core.sessions.test_agent_sessions import A_WHILE_S, greeted, site
+from tests.worlds.core.agent_sessions import A_WHILE_S, greeted, site
 from tests.worlds.core.core_world import CoreWorld
 from tests.worlds.core.move_world import MoveWorld
 

@@ -22,35 +22,14 @@ from controlplane.store.history_filter import (
 )
 from controlplane.store.history_query import PAGE_MAX
 from shared.derived.event_kinds import kind_matches
-from shared.model import Operation
-from shared.records.history_entries import AuditRecord, Event, FinishedOperation
+from shared.records.history_entries import AuditRecord
 from shared.runtime.codec import pack
 from shared.runtime.executor import inline
 from tests.worlds.core.core_world import BORN
+from tests.worlds.core.history import DEFAULT, event, finished
 
-DEFAULT = Owners(("default",))
 TWO = Owners(("default",), cell=True)
 EVERYONE = Owners(None, cell=True)
-
-
-def event(seq: int, kind: str = "vm.running", of: str = "vm-1", tenant: str = "default") -> Event:
-    return Event(
-        seq=seq, id=f"event-{seq}", kind=kind, object=of, tenant=tenant, at=BORN, by="leader"
-    )
-
-
-def finished(seq: int, of: str = "vm-1", tenant: str = "default") -> FinishedOperation:
-    operation = Operation(
-        id=f"op-{seq:04d}",
-        kind="vm.start",
-        target=of,
-        tenant=tenant,
-        by="user-1",
-        created_at=BORN,
-        updated_at=BORN,
-        deadline_at=BORN,
-    )
-    return FinishedOperation(seq=seq, operation=operation)
 
 
 @pytest.fixture

@@ -21,8 +21,8 @@ from controlplane.store.history_filter import EntryFilter
 from shared.errors import Unavailable
 from shared.runtime.executor import inline
 from tests.integration.replica_process import ROOT, Cell, ReplicaProcess, replica_command
-from tests.unit.core.store.test_history import DEFAULT, event
 from tests.worlds.core.api_world import World
+from tests.worlds.core.history import DEFAULT, event
 from tests.worlds.core.lone_replica import NO_PEERS
 
 EVERYTHING = EntryFilter(owners=DEFAULT)

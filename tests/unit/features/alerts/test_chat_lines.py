@@ -3,7 +3,7 @@
 import json
 import re
 import tracemalloc
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import pytest
 
@@ -11,20 +11,13 @@ from controlplane.features.alerts.chat import TEXT_CHARS_MAX, chat_body
 from controlplane.features.webhooks.digest import Digest
 from controlplane.features.webhooks.event_text import page_of
 from controlplane.features.webhooks.reconcilers.feed import gap_event
-from shared.records.history_entries import Event
 from shared.records.webhooks import Form
 from shared.text.chat_urls import without_path
 from tests.source_tree import ROOT
+from tests.worlds.features.chat_lines import AT, event
 
-AT = datetime(2026, 3, 2, 10, 0, tzinfo=UTC)
 LINK = "https://cloud.example.com/vms/web"
 EVENTS = "/activity?tab=events"
-
-
-def event(kind, name="web", at=AT, **data):
-    return Event(
-        seq=1, id="", kind=kind, object=f"id-{name}", tenant="t", at=at, by="", name=name, data=data
-    )
 
 
 def line(*events, names=None, now=AT):

@@ -10,29 +10,17 @@ from typing import Any, cast
 from msgspec.structs import replace
 
 from controlplane.encryption import KEY_BYTES, KeyRing
-from controlplane.features.alerts.port import Receivers
-from controlplane.features.alerts.receivers import ConfiguredReceivers
 from controlplane.features.alerts.route_secret import key_of
-from controlplane.features.alerts.settings import AlertSettings
 from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from shared.records.alerts import ROUTES_MAX, AlertRoute
 from tests.source_tree import ROOT
-from tests.worlds.core.api_world import World
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.features.alert_receivers import Posted, hook
+from tests.worlds.features.alert_routes import ROUTES, world_with
 
-ROUTES = "/api/v1/alert-routes"
 DOCUMENTATION = ROOT / "docs" / "api.md"
-
-
-def world_with(*hosts: str) -> World:
-    world = World()
-    settings = AlertSettings(hosts=hosts, allow_http=True)
-    receivers = ConfiguredReceivers(settings, world.context.encryptor, world.clock)
-    world.context.ports[Receivers] = receivers
-    return world
 
 
 def is_signed(posted: Posted, secret: str, later_s: int = 0) -> bool:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from shared.parts.inventory import DeviceFacts, PoolFacts
 from shared.records.ledger_head import LedgerHead
-from tests.unit.core.services.identity.test_access_warnings import Team
+from tests.worlds.core.access_warnings import Team
 from tests.worlds.core.api_world import World, new_vm
 
 LISTS = "/api/v1/price-lists"

@@ -18,11 +18,11 @@ from shared.errors import Unavailable
 from shared.model import Cluster
 from shared.records.identity import Tenant
 from shared.records.ledger import Day, Gap, Holding, Line, days_from, start_of
-from tests.unit.core.services.identity.test_access_warnings import Team
-from tests.unit.features.alerts.test_alerts import Leader
-from tests.unit.features.costs.test_prices import a_list
+from tests.worlds.core.access_warnings import Team
 from tests.worlds.core.core_world import BORN, CELL, CoreWorld
+from tests.worlds.features.alerts import Leader
 from tests.worlds.features.ledger_days import GivenLedger, whole_day
+from tests.worlds.features.prices import a_list
 
 # A vCPU costs 24 a day.
 PRICES = a_list(vcpu_hour="1")

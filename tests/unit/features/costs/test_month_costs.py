@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from datetime import UTC, date, datetime
+from datetime import date
 from fractions import Fraction
 
 import pytest
@@ -16,27 +16,11 @@ from controlplane.features.costs.month import month_costs
 from controlplane.features.costs.prices import Item, ItemKind, Tariff
 from controlplane.features.costs.shares import share_out
 from shared.records.ledger import DAY_S, Gap, Holding, Line, NodeRoom, PoolRoom, days_from, start_of
-from shared.records.price_lists import PriceList
 from tests.worlds.features.ledger_days import whole_day
+from tests.worlds.features.month_costs import PRICES, VIEWS
 
 NOVEMBER = date(2026, 11, 1)
 LATER_S = start_of(date(2040, 1, 1))
-VIEWS = ("tenant", "vm", "flavor", "day", "label:app")
-PRICES = PriceList(
-    id="price-list-1",
-    name="2026",
-    created_at=datetime(2026, 1, 1, tzinfo=UTC),
-    first_month="2026-01",
-    currency="EUR",
-    vcpu_hour="0.01",
-    memory_gib_hour="0.004",
-    flavor_hour={"big": "0.0333"},
-    device_hour={"gpu": "0.7"},
-    disk_gib_month={"fast": "0.12"},
-    snapshot_gib_month={"fast": "0.05"},
-    address_month="1.1",
-    label_hour={"os=windows": "0.017"},
-)
 WEB = Holding(id="vm-1", tenant="red", name="web", vcpus=2, memory_mib=4096, disk_gib={"fast": 50})
 VCPU, FAST = Item(ItemKind.VCPU), Item(ItemKind.DISK, "fast")
 quick = settings(max_examples=40, derandomize=True, deadline=None, database=None)

@@ -9,8 +9,7 @@ import pytest
 
 from controlplane.features.costs.prices import HOUR_S, Tariff, item_name, list_in
 from shared.records.ledger import Holding
-from shared.records.price_lists import PriceList, decimals_of
-from tests.worlds.core.api_world import BORN
+from tests.worlds.features.prices import a_list
 
 NOVEMBER = date(2026, 11, 1)
 VM = Holding(
@@ -26,18 +25,6 @@ VM = Holding(
     snapshot_gib={"fast": 4},
     addresses=1,
 )
-
-
-def a_list(first_month="2026-11", currency="EUR", **prices) -> PriceList:
-    return PriceList(
-        id=first_month,
-        name=first_month,
-        created_at=BORN,
-        first_month=first_month,
-        currency=currency,
-        decimals=decimals_of(currency),
-        **prices,
-    )
 
 
 def costs(tariff: Tariff, held_s: int, run_s: int) -> dict[str, Fraction | None]:

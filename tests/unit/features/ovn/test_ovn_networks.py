@@ -20,8 +20,8 @@ from shared.errors import StateConflict, UpgradeUnfinished, ValidationFailed
 from shared.model import NicSpec
 from shared.parts.attachments import UsedSubnet
 from shared.records.identity import WHOLE_CLUSTER, Role
-from tests.unit.core.services.test_object_frames import leave, objects
 from tests.worlds.core.api_world import SYSTEM, inventory, new_vm
+from tests.worlds.core.object_frames import leave, objects
 from tests.worlds.core.stream_reader import Reader
 from tests.worlds.core.tenant_world import OVN, key_id_of, make_user, token_of
 from tests.worlds.features.ovn_api_world import OvnApiWorld

@@ -16,12 +16,11 @@ from controlplane.services.schemas.requests import ObjectKind
 from controlplane.telemetry.standby_coverage import PERIOD, StandbyWatch
 from shared.derived.sharing import pool_id
 from shared.journals.standby_starts import StandbyJournal
-from shared.model import DEFAULT_TENANT
 from shared.parts.node_power import NodeLoss, NodePower, PowerDevice
-from shared.records.identity import Role, Tenant
+from shared.records.identity import Tenant
 from shared.text.standby_text import span, stamp
 from tests.worlds.core.api_world import BORN, SYSTEM, World, new_vm
-from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.features.api_standbys import GOLD, START, call, member, world_with
 from tests.worlds.features.standby_copies import (
     add_standby,
     keep_copies,
@@ -30,28 +29,6 @@ from tests.worlds.features.standby_copies import (
     silence,
     vm_named,
 )
-
-GOLD = {"tier": "gold"}
-START = "vms/web-1/actions/start-from-standby"
-
-
-async def call(world: World, method: str, path: str, body: Any = None, token: str = "") -> Any:
-    async with world.client(token=token) as client:
-        return (await client.request(method, f"/api/v1/{path}", json=body)).json()
-
-
-async def world_with(*names: str) -> World:
-    """Return a cluster with the nodes n1 and n2; VMs of 4 GiB with the label run on the first."""
-    world = World()
-    first, _ = world.join("n1"), world.join("n2")
-    for name in names:
-        body = new_vm(name, disks=[{"name": "root", "size_gib": 4}])
-        world.run((await call(world, "POST", "vms", body))["target"], first)
-    return world
-
-
-def member(world: World) -> str:
-    return token_of(world, make_user(world, "ada", {DEFAULT_TENANT: Role.OPERATOR}))
 
 
 def pointers(answer: Any) -> list[str]:

@@ -2,153 +2,42 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from datetime import datetime, timedelta
+from datetime import timedelta
 from typing import Any, cast
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.identity.tenants import CreateTenant
-from controlplane.commands.transaction import Author, Transaction
 from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.features.alerts.webhook import secret_text
 from controlplane.features.webhooks.checks import seconds_behind
-from controlplane.features.webhooks.commands.deliveries import NoteOutcomes, NotePositions
+from controlplane.features.webhooks.commands.deliveries import NotePositions
 from controlplane.features.webhooks.commands.webhooks import REPLAYS_MAX
-from controlplane.features.webhooks.port import Hosts, NotTaken, WebhookWire
+from controlplane.features.webhooks.port import NotTaken
 from controlplane.features.webhooks.secrets import secret_of
 from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
-from controlplane.tokens import Token
 from shared.errors import Unavailable
 from shared.model import Cluster
 from shared.records.history_entries import HistoryEntry
-from shared.records.identity import WHOLE_CLUSTER, Role, Tenant
+from shared.records.identity import WHOLE_CLUSTER, Role
 from shared.records.webhooks import (
     REFUSED_MAX,
     WEBHOOKS_MAX,
     WEBHOOKS_OF_TENANT_MAX,
-    Backlog,
     Missed,
     Position,
     Trouble,
     Webhook,
 )
 from shared.runtime.codec import pack
-from tests.worlds.core.api_world import BORN, SECRET, SteppedClock, World
-from tests.worlds.core.tenant_world import add_webhook, make_user, token_of
+from tests.worlds.core.api_world import BORN
+from tests.worlds.core.tenant_world import add_webhook
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.features.api_webhooks import URL, Cell
 
-URL = "https://cmdb.example.com/in?token=hush"
-BY = Author("test")
 GIVEN = secret_text(b"g" * 32)
-
-
-class Wire:
-    """Allows one host, and takes messages unless it has a ``failure``."""
-
-    def __init__(self) -> None:
-        self.failure: NotTaken | None = None
-        self.posts: list[tuple[list[str], Any]] = []
-        self.urls: list[str] = []
-
-    def url_fault(self, url: str, hosts: Hosts) -> str:
-        return "" if "example.com" in url else "its host is not allowed"
-
-    def line(self, url: str, hosts: Hosts) -> Wire:
-        self.urls.append(url)
-        return self
-
-    async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
-        if self.failure is not None:
-            raise self.failure
-        self.posts.append(([*map(secret_text, keys)], msgspec.json.decode(body)))
-
-    async def probe(self) -> None: ...
-
-    def close(self) -> None: ...
-
-
-class Happen(msgspec.Struct):
-    tenant: str
-    kind: str = "vm.created"
-
-    def decide(self, transaction: Transaction) -> None:
-        transaction.event(self.kind, "vm-1", BY, tenant=self.tenant, name="web")
-
-
-class StillClock(SteppedClock):
-    def now(self) -> datetime:
-        return self.at
-
-
-class Cell(World):
-    """Has the tenants red and blue; ``red`` is the token of red's administrator."""
-
-    def __init__(self) -> None:
-        super().__init__(StillClock())
-        self.limit_requests()
-        self.wire = Wire()
-        self.context.ports[WebhookWire] = self.wire
-        self.red_id, self.blue_id = (
-            self.apply(
-                CreateTenant(tenant=Tenant(id="", name=it, created_at=BORN, updated_at=BORN), by=BY)
-            )
-            for it in ("red", "blue")
-        )
-        self.red = self.user("ada", {self.red_id: Role.TENANT_ADMIN})
-        self._app = self.app()
-
-    def app(self) -> Any:
-        return getattr(self, "_app", None) or super().app()
-
-    def user(self, name: str, roles: dict[str, Role], **limits: Any) -> str:
-        owner = make_user(self, name, roles)
-        if not limits:
-            return token_of(self, owner)
-        token = Token(self.ids.new("key"), SECRET)
-        key = self.key(token.id, principal="", role="", owner=owner, **limits)
-        self.state.put(key, self.state.revision)
-        return str(token)
-
-    async def call(self, token: str, line: str, tenant: str = "", **body: Any) -> Any:
-        """Return the answer to a request such as ``GET webhooks``."""
-        method, path = line.split()
-        headers = {"X-Novacron-Tenant": tenant} if tenant else {}
-        async with self.client(token=token) as client:
-            json = body if method == "POST" else None
-            answer = await client.request(method, f"/api/v1/{path}", json=json, headers=headers)
-        return answer.json()
-
-    async def create(self, **body: Any) -> Any:
-        return await self.call(self.red, "POST webhooks", **{"name": "cmdb", "url": URL, **body})
-
-    async def act(self, action: str, **body: Any) -> Any:
-        return await self.call(self.red, f"POST webhooks/cmdb/actions/{action}", **body)
-
-    async def findings(self, token: str) -> dict[str, str]:
-        items = (await self.call(token, "GET findings"))["items"]
-        return {it["code"]: it["detail"] for it in items if it["subject_kind"] == "webhook"}
-
-    def stored(self, name: str = "cmdb") -> Webhook:
-        return next(it.record for it in self.state.all_of(Webhook) if it.record.name == name)
-
-    def note(self, name: str = "cmdb", trouble: Trouble | None = None, **outcomes: Any) -> None:
-        hook = self.stored(name)
-        self.apply(NoteOutcomes(subscription=hook.id, turn=hook.turn, trouble=trouble, **outcomes))
-
-    def happen(self, tenant: str, kind: str = "vm.created") -> int:
-        self.apply(Happen(tenant, kind))
-        return self.state.last_seq
-
-    def wait(self, **time: float) -> None:
-        self.clock.at += timedelta(**time)
-
-    def retries(self) -> tuple[Missed, ...]:
-        return (self.state.find(Backlog, self.stored().id) or Backlog(id="")).retries
 
 
 async def test_secret_is_shown_once_and_stored_with_the_query_only_encrypted() -> None:

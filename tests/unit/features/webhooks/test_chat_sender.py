@@ -1,43 +1,14 @@
 """A chat gets one message for all that has happened, whatever it does meanwhile."""
 
 import asyncio
-import json
 
 import pytest
-from msgspec.structs import replace
 
-from controlplane.features.webhooks.secrets import secret_of, with_secret
-from shared.records.webhooks import POSITIONS, Backlog, Form, Positions, Webhook
-from tests.sim.encryptor import PlainEncryptor
-from tests.unit.features.webhooks.test_webhook_sender import AWAY, HOOK, Do, World, now_s, status
-from tests.worlds.core.core_world import USER
+from shared.records.webhooks import Backlog
+from tests.worlds.features.chat_sender import Chat
+from tests.worlds.features.webhook_sender import AWAY, status
 
 pytestmark = pytest.mark.virtual_clock
-
-
-class Chat(World):
-    """``answer`` gets the text of a message; ``asked`` has the times of all."""
-
-    def __init__(self, tenant="red"):
-        super().__init__()
-        hook = self.state.find(Webhook, HOOK)
-        secret = secret_of(PlainEncryptor(), hook)
-        chat = with_secret(PlainEncryptor(), replace(hook, form=Form.CHAT, tenant=tenant), secret)
-        self.state.put(chat, 2)
-
-    def vm(self, word, *names, tenant="red", **data):
-        for name in names:
-            self.apply(Do(lambda t, n=name: t.event(f"vm.{word}", n, USER, tenant=tenant, **data)))
-
-    async def post(self, keys, message_id, body):
-        text = json.loads(body)["text"]
-        self.asked.append(now_s())
-        if (failure := self.answer(text)) is not None:
-            raise failure
-        self.taken.append(text.removesuffix(" /activity?tab=events"))
-
-    def is_at_end(self):
-        return self.state.find(Positions, POSITIONS).of[HOOK].seq == self.state.last_seq
 
 
 async def test_what_happens_within_ten_seconds_is_one_message():

@@ -13,9 +13,9 @@ from shared.errors import UpgradeUnfinished
 from shared.records.webhooks import Position, Webhook
 from shared.runtime.codec import pack
 from shared.text.chat_urls import without_chat_path
-from tests.unit.features.webhooks.test_api_webhooks import Cell
-from tests.unit.features.webhooks.test_chat_sender import Chat
-from tests.unit.features.webhooks.test_webhook_sender import AWAY, HOOK, World
+from tests.worlds.features.api_webhooks import Cell
+from tests.worlds.features.chat_sender import Chat
+from tests.worlds.features.webhook_sender import AWAY, HOOK, World
 
 SLACK = "https://hooks.slack.com/services/T01/B02/hush"
 

@@ -15,8 +15,8 @@ from controlplane.features.backups.commands.backups import backup_blocker
 from shared.derived.adoption_ties import data_ties
 from shared.model import DiskSpec
 from shared.text.units import GIB
-from tests.unit.agent.test_pci_devices import add_device
-from tests.unit.core.commands.vm.test_commands_adoption import managed
+from tests.worlds.agent.pci_files import add_device
+from tests.worlds.core.commands_adoption import managed
 from tests.worlds.core.core_world import USER, CoreWorld
 
 IMAGES = "/var/lib/libvirt/images"

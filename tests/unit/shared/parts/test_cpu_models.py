@@ -27,7 +27,7 @@ from shared.parts.cpu_models import (
 )
 from shared.parts.inventory import CpuFacts
 from shared.parts.virtualization import EMULATION, KVM
-from tests.unit.agent.libvirt.test_domain_xml import definition, layout
+from tests.worlds.agent.domain_xml import definition, layout
 from tests.worlds.core.core_world import BORN, USER, CoreWorld
 
 V2, V3, V4 = "x86-64-v2-aes", "x86-64-v3", "x86-64-v4"

@@ -11,16 +11,8 @@ import pytest
 from agent.__main__ import main as agent_main
 from controlplane.__main__ import main as controlplane_main
 from shared.version import VERSION
+from tests.worlds.shared.daemon import AGENT
 
-AGENT = """\
-node_name = "n1"
-address = "10.88.0.11"
-controlplane = ["10.88.0.1:8444"]
-[tls]
-ca = "/ca"
-certificate = "/certificate"
-key = "/key"
-"""
 CONTROLPLANE = """\
 name = "r1"
 [api]

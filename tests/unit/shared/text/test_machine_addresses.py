@@ -16,24 +16,12 @@ from shared.text.machine_addresses import (
     reachable_at,
     without_port,
 )
-from tests.unit.shared.runtime.test_daemon import AGENT
 from tests.worlds.cli.fake_api import Cli
 from tests.worlds.cli.fixtures import api, cell, cli
+from tests.worlds.shared.daemon import AGENT
+from tests.worlds.shared.machine_addresses import BAD, GOOD
 
 __all__ = ["api", "cell", "cli"]
-
-GOOD = ("10.0.0.17", "fd00::11", "kvm1", "kvm-1.example.org", "KVM1.example.org", "1and1.example")
-BAD = {
-    "10.0.0.17:8445": "ends with a port",
-    "kvm1:8445": "ends with a port",
-    "[fd00::11]": "is in brackets",
-    "https://kvm1": "is a URL",
-    "fe80::1%eth0": "is a link-local address",
-    "0.0.0.0": "does not identify one machine",
-    "10.0.0.300": "neither an IP address nor a DNS name",
-    "kvm_1": "neither an IP address nor a DNS name",
-    "": "neither an IP address nor a DNS name",
-}
 
 
 @pytest.mark.parametrize("address", GOOD)

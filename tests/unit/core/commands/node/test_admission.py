@@ -12,7 +12,6 @@ from controlplane.commands.node.admission import (
     WAITING,
     ApproveNode,
     Enrol,
-    MakeJoinToken,
     RenewCertificate,
     RevokeNode,
     WithdrawJoinToken,
@@ -21,28 +20,10 @@ from controlplane.commands.node.admission import (
 from controlplane.commands.node.nodes import RemoveNode
 from shared.errors import Conflict, Forbidden, NotFound, StateConflict, Unauthenticated
 from shared.records.admission import Admission
-from tests.worlds.core.core_world import BORN, USER, CoreWorld
+from tests.worlds.core.admission import MINUTES_15, UNTIL, made, world
+from tests.worlds.core.core_world import USER, CoreWorld
 
-UNTIL = BORN + timedelta(days=7)
-MINUTES_15 = 15 * 60.0
-
-
-@pytest.fixture
-def world() -> CoreWorld:
-    return CoreWorld()
-
-
-def made(world: CoreWorld, *nodes: str, needs_approval: bool = False, number: int = 1) -> str:
-    return world.apply(
-        MakeJoinToken(
-            id=f"join-{number}",
-            sha256="00",
-            nodes=nodes,
-            needs_approval=needs_approval,
-            lifetime_s=MINUTES_15,
-            by=USER,
-        )
-    )
+__all__ = ["world"]
 
 
 def enrol(

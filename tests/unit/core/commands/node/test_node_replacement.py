@@ -14,7 +14,7 @@ from shared.journals.migration import Leftover
 from shared.model import Cluster, NodeState, ObservedPower
 from shared.parts.restores import Restored, Unproven
 from shared.runtime.executor import inline
-from tests.unit.core.commands.node.test_admission import UNTIL, made
+from tests.worlds.core.admission import UNTIL, made
 from tests.worlds.core.core_world import BORN, LEADER, USER, CoreWorld
 
 

@@ -11,12 +11,11 @@ from controlplane.commands.vm.attempts import ObserveVm
 from shared.messages.protocol import VmReport
 from shared.model import DEFAULT_TENANT, NodeState, ObservedPower
 from shared.records.identity import Role
-from tests.unit.core.commands.vm.test_commands_adoption import domain
+from tests.worlds.core.adoption import ODD, WEB
 from tests.worlds.core.api_world import SYSTEM, World, inventory
+from tests.worlds.core.commands_adoption import domain
 from tests.worlds.core.tenant_world import make_user, token_of
 
-WEB = domain(name="web")
-ODD = domain(name="odd", uuid="odd", spec=None, refused="it is transient")
 TIED = domain(name="db", uuid="db", ties=("its disk vdb is of type block",), nics=())
 
 

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.resources.networks import CreateNetwork
 from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL
-from controlplane.commands.vm.adoption import AdoptDomain, ManageVm
+from controlplane.commands.vm.adoption import ManageVm
 from controlplane.commands.vm.consoles import RecordConsole
 from controlplane.commands.vm.disks import TakeSnapshot
 from controlplane.commands.vm.migrations import RequestMigration
@@ -21,71 +19,27 @@ from shared.derived.problems import problem
 from shared.derived.states import VmAction, vm_phase
 from shared.errors import StateConflict
 from shared.messages.consoles import ConsoleKind
-from shared.messages.foreign_domains import ForeignDomain, ForeignNic
+from shared.messages.foreign_domains import ForeignNic
 from shared.model import (
     Cluster,
-    DiskSpec,
     NodeState,
     ObservedPower,
     OperationState,
     Power,
-    Vm,
     VmPhase,
 )
 from shared.parts.adoption import AdoptionStage
-from shared.parts.attachments import DiskFiles
 from shared.records.networks import Network
+from tests.worlds.core.commands_adoption import (
+    RUNNING,
+    STOPPED,
+    UUID,
+    adopt,
+    adopted,
+    managed,
+    stage,
+)
 from tests.worlds.core.core_world import BORN, LEADER, USER, CoreWorld, spec
-
-UUID = "0f0f0f0f-1111-4222-8333-444444444444"
-RUNNING, STOPPED = ObservedPower.RUNNING, ObservedPower.STOPPED
-
-
-def domain(**changes: Any) -> ForeignDomain:
-    fields: dict[str, Any] = {
-        "name": "Web Server (old)",
-        "uuid": UUID,
-        "power": RUNNING,
-        "spec": spec(disks=(DiskSpec(name="vda", size_gib=20),)),
-        "files": (DiskFiles(disk="vda", files=("web.qcow2",)),),
-        "nics": (ForeignNic(mac="52:54:00:aa:bb:cc", bridge="br0"),),
-    }
-    return ForeignDomain(**{**fields, **changes})
-
-
-def network(name: str = "office") -> Network:
-    return Network(id="", name=name, created_at=BORN, updated_at=BORN, bridge="br0")
-
-
-def adopted(world: CoreWorld, *, manage: bool = False, **changes: Any) -> str:
-    """Return the id of the VM that a domain on ``n1`` becomes."""
-    if not world.state.networks:
-        world.apply(CreateNetwork(network=network(), by=USER))
-    before = set(world.state.vms)
-    world.apply(adopt(world, manage=manage, **changes))
-    return next(iter(set(world.state.vms) - before))
-
-
-def adopt(world: CoreWorld, *, manage: bool = False, **changes: Any) -> AdoptDomain:
-    return AdoptDomain(
-        node_id=world.node_id,
-        tenant="default",
-        domain=domain(**changes),
-        manage=manage,
-        by=USER,
-    )
-
-
-def stage(vm: Vm) -> AdoptionStage:
-    assert vm.adoption is not None
-    return vm.adoption.stage
-
-
-def managed(world: CoreWorld, **changes: Any) -> str:
-    vm_id = adopted(world, manage=True, **changes)
-    world.report(vm_id, changes.get("power", RUNNING))
-    assert stage(world.vm(vm_id)) is AdoptionStage.MANAGED
-    return vm_id
 
 
 def test_a_console_of_a_guest_that_is_only_watched_is_refused_with_what_to_do() -> None:

@@ -11,7 +11,10 @@ from controlplane.commands.vm.disks import DeleteSnapshot
 from shared.derived.states import VmAction
 from shared.errors import NotFound, UpgradeUnfinished
 from shared.model import Cluster, DiskSpec, ObservedPower, OperationState, Power
-from tests.unit.core.commands.vm.test_disks import (
+from tests.worlds.cli.fake_api import Cli, FakeApi, an_operation
+from tests.worlds.cli.fixtures import api, cell, cli
+from tests.worlds.core.api_world import BORN
+from tests.worlds.core.commands_disks import (
     FULL,
     ROOT,
     attach,
@@ -22,9 +25,6 @@ from tests.unit.core.commands.vm.test_disks import (
     make_volume,
     snapshot,
 )
-from tests.worlds.cli.fake_api import Cli, FakeApi, an_operation
-from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import BORN
 from tests.worlds.core.core_world import CELL, USER, CoreWorld
 
 __all__ = ["api", "cell", "cli"]

@@ -15,7 +15,7 @@ from shared.derived.vm_properties import disks_change
 from shared.errors import StateConflict
 from shared.model import ObservedPower
 from shared.parts.inventory import PoolFacts
-from tests.unit.core.commands.vm.test_disks import (
+from tests.worlds.core.commands_disks import (
     ROOT,
     attach,
     files,

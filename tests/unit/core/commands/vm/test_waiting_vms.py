@@ -13,7 +13,7 @@ from shared.derived.states import VmAction
 from shared.errors import Overloaded
 from shared.model import Node, ObservedPower, Vm
 from shared.parts.spec_parts import GroupRule, PlacementSpec
-from tests.unit.core.reconcilers.test_reconcilers import Term
+from tests.worlds.core.reconcilers import Term
 
 
 async def test_a_vm_gets_its_turn_though_others_never_fit(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from controlplane.services.authentication import still_allows
 from controlplane.services.context import EVERY_TENANT, Permission
-from tests.unit.core.services.identity.test_logins import API, PASSWORD
+from tests.worlds.core.logins import API, PASSWORD
 from tests.worlds.core.tenant_world import key_id_of, token_of
 from tests.worlds.features.sign_on_world import Company
 

@@ -29,9 +29,9 @@ from shared.model import DEFAULT_TENANT, ApiKey, DiskSpec, NicSpec, ObservedPowe
 from shared.parts.quota_limits import Quota
 from shared.records.identity import default_tenant
 from shared.records.networks import Network
-from tests.unit.core.commands.vm.test_commands_adoption import adopt
-from tests.unit.core.commands.vm.test_disks import FULL, id_of, made
 from tests.worlds.core.api_world import World, new_vm
+from tests.worlds.core.commands_adoption import adopt
+from tests.worlds.core.commands_disks import FULL, id_of, made
 from tests.worlds.core.core_world import BORN, LEADER, USER, CoreWorld, spec
 
 ROOT = DiskSpec(name="root", size_gib=10)

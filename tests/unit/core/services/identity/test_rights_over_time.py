@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.identity.logins import ForgetLogins
 from tests.sign_on.own_provider import COMPANY, OFFICE
-from tests.unit.core.services.identity.test_logins import API, PASSWORD, Logins
+from tests.worlds.core.logins import API, PASSWORD, Logins
 from tests.worlds.core.tenant_world import key_id_of
 
 

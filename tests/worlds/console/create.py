@@ -1,0 +1,10 @@
+"""Provides the fixtures and builders of ``tests/console/test_create.py`` to other tests."""
+
+from __future__ import annotations
+
+from playwright.sync_api import Page
+
+
+def open_form(page: Page, source: str) -> None:
+    page.get_by_role("button", name="Create VM").click()
+    page.get_by_label("From", exact=True).select_option(source)

@@ -1,0 +1,15 @@
+"""Provides the fixtures and builders of ``tests/console/test_vm_words.py`` to other tests."""
+
+from __future__ import annotations
+
+import re
+
+from tests.source_tree import text
+
+APP = "controlplane/console/static/app"
+
+
+def entries(path: str, table: str) -> set[str]:
+    """Return the keys of a table in one of the console's modules."""
+    body = text(f"{APP}/{path}").partition(f"const {table} = {{\n")[2].partition("\n};")[0]
+    return set(re.findall(r'^  [\["]?([\w.]+)[\]"]?: ', body, re.M))

@@ -1,0 +1,92 @@
+"""Provides the fixtures and builders of ``tests/contract/test_guest_backups.py`` to other tests."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import pytest
+from msgspec import Struct
+
+from agent.hypervisor.backups import BackupSource, OpenDisks
+from agent.hypervisor.disk_plan import WantedDisk
+from agent.libvirt.driver import LibvirtDriver
+from agent.simulated.driver import SimulatedDriver
+from shared.model import DiskSpec
+from tests.contract.hypervisor_worlds import (
+    LibvirtWorld,
+    SimulatedWorld,
+    World,
+    libvirt_driver,
+    libvirt_settings,
+)
+from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
+from tests.contract.open_disks import DiskAccess, LibvirtAccess, SimulatedAccess
+from tests.worlds.contract.guest_disks import ROOT
+from tests.worlds.contract.hypervisor import NAME, definition, remove_all, run_guest
+
+DISK = WantedDisk(name="root", pool="default", size_gib=1, files=(ROOT,))
+SPEC = (DiskSpec(name="root", size_gib=1),)
+
+
+class Node(Struct, frozen=True):
+    world: World
+    driver: LibvirtDriver | SimulatedDriver
+    disks: DiskAccess
+
+    async def begin(
+        self,
+        checkpoint: int,
+        base: int = 0,
+        *,
+        generation: int = 1,
+        disks: tuple[WantedDisk, ...] = (DISK,),
+    ) -> OpenDisks:
+        return await self.driver.backups.begin(
+            BackupSource(
+                name=NAME,
+                generation=generation,
+                disks=disks,
+                checkpoint=_name(checkpoint),
+                base=_name(base) if base else "",
+            )
+        )
+
+    async def end(self, *keep: int) -> None:
+        await self.driver.backups.end(NAME, tuple(map(_name, keep)))
+
+    def write(self, block: int, content: int, target: str = "vda") -> None:
+        self.disks.write(NAME, target, block, content)
+
+
+def _name(checkpoint: int) -> str:
+    return f"novacron-backup-{checkpoint}"
+
+
+@pytest.fixture(scope="module")
+def libvirtd(debian_root: Path | None) -> Iterator[LibvirtProcess]:
+    with libvirt_process(debian_root) as process:
+        yield process
+
+
+@pytest.fixture(params=["simulated", pytest.param("libvirt", marks=pytest.mark.libvirt)])
+async def node(request: pytest.FixtureRequest) -> AsyncIterator[Node]:
+    """Return a node on which a guest with one disk runs."""
+    if request.param == "simulated":
+        simulated = SimulatedWorld()
+        assert isinstance(simulated.driver, SimulatedDriver)
+        made = Node(simulated, simulated.driver, SimulatedAccess(simulated.state))
+        await start(made)
+        yield made
+        return
+    process: LibvirtProcess = request.getfixturevalue("libvirtd")
+    async with libvirt_driver(libvirt_settings(process)) as driver:
+        made = Node(LibvirtWorld(process, driver), driver, LibvirtAccess(process))
+        await start(made)
+        yield made
+        await remove_all(driver)
+
+
+async def start(node: Node) -> None:
+    await node.driver.ensure_volume("default", ROOT, 1)
+    await run_guest(node.driver, definition(disks=SPEC))

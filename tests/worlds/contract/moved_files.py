@@ -1,0 +1,15 @@
+"""Provides the fixtures and builders of ``tests/contract/test_moved_files.py`` to other tests."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from agent.hypervisor.port import DomainDefinition
+from shared.parts.spec_parts import Firmware
+from tests.worlds.contract.hypervisor import definition
+
+
+def uefi_guest() -> DomainDefinition:
+    wanted = definition()
+    boot = replace(wanted.spec.boot, firmware=Firmware.UEFI)
+    return replace(wanted, spec=replace(wanted.spec, boot=boot))

@@ -1,0 +1,13 @@
+"""Provides the fixtures and builders of ``tests/unit/core/commands/test_cluster_settings.py`` to
+other tests.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+PATH = "/api/v1/cluster/settings"
+
+
+def limits(body: dict[str, Any]) -> dict[str, float | str]:
+    return {each["name"]: each["value"] for each in body["limits"]}

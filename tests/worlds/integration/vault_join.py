@@ -1,0 +1,24 @@
+"""Provides the fixtures and builders of ``tests/integration/test_vault_join.py`` to other tests."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from asyncio.subprocess import PIPE
+from pathlib import Path
+
+from tests.source_tree import ROOT
+
+
+async def command(config: Path, *words: str, given: str = "") -> tuple[int | None, str]:
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", "vault", "--config", str(config), *words),
+        stdin=PIPE,
+        stdout=PIPE,
+        stderr=PIPE,
+        cwd=ROOT,
+        env={"PATH": os.environ["PATH"]},
+    )
+    output, errors = await process.communicate(given.encode())
+    return process.returncode, (output + errors).decode()

@@ -1,0 +1,18 @@
+"""Provides the fixtures and builders of ``tests/sim/test_standby_seams.py`` to other tests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from tests.sim.node import SimNode
+
+
+@contextmanager
+def unmounted(node: SimNode) -> Iterator[None]:
+    """Have a node's local pool be an empty directory."""
+    volumes = node.state.storage.pools["default"]
+    hidden = dict(volumes)
+    volumes.clear()
+    yield
+    volumes.update(hidden)
