@@ -31,7 +31,7 @@ from tests.bench.served_apps import (
     serving,
     write_certificate,
 )
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 
 PAIRS = 40
 RATIO_MIN = 0.5

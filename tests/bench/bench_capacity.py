@@ -22,8 +22,8 @@ from controlplane.scheduler.snapshot import build_snapshot
 from shared.model import Node, Vm
 from shared.parts.attachments import Port
 from tests.bench.result import BenchResult, at_most, figure, none
-from tests.worlds.core.cluster_text import make_node, make_vm
 from tests.worlds.core.lost_node import ended, gone
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 NODES = 200
 VMS_EACH = 20

@@ -20,7 +20,7 @@ from tests.bench.result import BenchResult, at_most, figure, percentile
 from tests.console.browser import chromium, log_in, settle
 from tests.console.sample_cell import fill
 from tests.console.served_world import ServedWorld, served_world
-from tests.worlds.core.api_world import SYSTEM
+from tests.worlds.api.world import SYSTEM
 
 VMS, NODES = 5000, 50
 PAIRS = 5

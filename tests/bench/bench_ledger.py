@@ -44,7 +44,7 @@ from shared.runtime.codec import pack
 from shared.runtime.executor import ThreadOffload
 from shared.runtime.ids import IdSource
 from tests.bench.result import BenchResult, at_most, figure, none
-from tests.worlds.core.api_world import CELL, SteppedClock, World
+from tests.worlds.api.world import CELL, SteppedClock, World
 
 VMS, NODES, TENANTS = 5000, 200, 40
 MONTH = "2026-12"

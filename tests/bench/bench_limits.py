@@ -28,7 +28,7 @@ from tests.bench.served_apps import (
     serving,
     write_certificate,
 )
-from tests.worlds.core.api_world import HIGHEST_LIMITS
+from tests.worlds.api.world import HIGHEST_LIMITS
 
 ROUNDS = int(os.environ.get("NOVACRON_BENCH_RUNS", "15"))
 CONNECTIONS = 64

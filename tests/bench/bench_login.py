@@ -49,7 +49,7 @@ from tests.bench.served_apps import (
     serving,
     write_certificate,
 )
-from tests.worlds.core.api_world import BORN, CELL, World
+from tests.worlds.api.world import BORN, CELL, World
 
 ROUNDS = 40
 # The first rounds pay for caches and connections that later ones find warm.

@@ -31,7 +31,7 @@ from shared.runtime.executor import ThreadOffload, inline
 from tests.bench.result import BenchResult, at_most, figure
 from tests.bench.served_apps import access_log, load_client, send, serving, write_certificate
 from tests.running_vms import running_vm
-from tests.worlds.core.api_world import BORN, World
+from tests.worlds.api.world import BORN, World
 
 VMS = 200
 REPLICAS = ("r1", "r2", "r3")

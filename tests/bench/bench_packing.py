@@ -24,7 +24,7 @@ from controlplane.scheduler.snapshot import build_snapshot
 from shared.derived.vm_sizes import SIZES_MAX, SizeCounts
 from shared.parts.placement_policies import PlacementPolicy
 from tests.bench.result import BenchResult, at_most, figure
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 TRACE = "openb_pod_list_default.csv"
 SERVERS = 1_200

@@ -28,7 +28,7 @@ from tests.bench import bench_binds
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure, none, percentile
 from tests.worlds.core import slow_placement
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 # The least decisions a second by the number of nodes, and how many of each turn are compared with
 # the slow way.

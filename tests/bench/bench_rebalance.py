@@ -26,8 +26,13 @@ from shared.model import Vm
 from shared.parts.node_power import NodeLoss
 from tests.bench import rebalance_empty_node, rebalance_replay
 from tests.bench.result import BenchResult, at_most, figure, none
-from tests.worlds.core.balance_cases import cannot_lose, carried_out, situation_of, with_records
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.balance_cases import (
+    cannot_lose,
+    carried_out,
+    situation_of,
+    with_records,
+)
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 VMS_EACH = 20
 CPUS, MEMORY_MIB, SYSTEM_MIB = 64, 512 * 1024, 4 * 1024

@@ -24,7 +24,7 @@ from controlplane.telemetry.health import HealthFigures, HealthSources
 from shared.messages.samples import Sample
 from tests.bench.result import BenchResult, at_most, figure
 from tests.bench.served_apps import large_cell
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 
 HELD_MAX_MS = 20.0
 ROUNDS = 4

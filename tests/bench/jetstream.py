@@ -24,7 +24,7 @@ from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure
 from tests.outbound.sink_servers import Nats
 from tests.outbound.sink_world import STREAM, SinkWorld
-from tests.worlds.core.core_world import BORN
+from tests.worlds.core.world import BORN
 
 EVENTS = 100_000
 PAIRS = 9

@@ -33,7 +33,7 @@ from shared.records.networks import Network
 from shared.runtime.ids import domain_uuid, mac_address
 from tests.bench.bootstrap import upper_bound
 from tests.bench.result import BenchResult, at_most, figure
-from tests.worlds.core.cluster_text import EPOCH, make_node, make_vm
+from tests.worlds.scheduler.cluster_text import EPOCH, make_node, make_vm
 
 NICS = 2_000
 NETWORKS = 80

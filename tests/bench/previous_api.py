@@ -14,7 +14,7 @@ from shared.model import ApiKey, Cluster, Node, Record, Vm
 from shared.runtime.codec import pack, unpack
 from tests.previous_release import VERSION
 from tests.sim.previous import load
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 
 KINDS: tuple[type[Record], ...] = (Cluster, ApiKey, Node, Vm)
 

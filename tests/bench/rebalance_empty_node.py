@@ -21,8 +21,13 @@ from controlplane.scheduler.balance.search import prices
 from controlplane.scheduler.request import request_of
 from shared.model import Vm
 from tests.bench.result import BenchResult, at_most, figure, none
-from tests.worlds.core.balance_cases import cannot_lose, carried_out, situation_of, with_records
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.balance_cases import (
+    cannot_lose,
+    carried_out,
+    situation_of,
+    with_records,
+)
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 CLUSTERS = 48
 # Less is an error of rounding.

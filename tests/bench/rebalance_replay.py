@@ -44,7 +44,7 @@ from shared.model import Vm
 from shared.parts.spec_parts import HaSpec
 from tests.bench.result import BenchResult, at_most, figure
 from tests.source_tree import ROOT
-from tests.worlds.core.cluster_text import EPOCH, make_node, make_vm
+from tests.worlds.scheduler.cluster_text import EPOCH, make_node, make_vm
 
 TRACE = ROOT / "tests" / "data" / "vm-cpu.npz"
 NODES = 16

@@ -22,7 +22,7 @@ from controlplane.api.server import ApiServer, ApiServerSettings
 from controlplane.pki import issue, key_pem, make_authority, new_key
 from shared.transport.tls import Identity, ProcessRole
 from tests.running_vms import running_vm
-from tests.worlds.core.api_world import BORN, CELL, World
+from tests.worlds.api.world import BORN, CELL, World
 
 VMS = 50_000
 NODES = 500

@@ -22,7 +22,7 @@ from tests.console.sample_ledger import age
 from tests.console.sample_providers import add_providers, add_signing_key
 from tests.console.served_world import ServedWorld, furnished, key_pin_of
 from tests.lab.own_network import own_network
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 
 WINDOW = {"width": 1280, "height": 800}
 # A page appears at once; a whole test run beside it takes the processors for seconds.

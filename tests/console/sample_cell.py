@@ -44,7 +44,7 @@ from shared.records.spec_patch import BootPatch, SpecParts
 from shared.records.templates import Template
 from tests.console.sample_imports import add_imports
 from tests.running_vms import running_vm
-from tests.worlds.core.api_world import CELL, SYSTEM, World
+from tests.worlds.api.world import CELL, SYSTEM, World
 from tests.worlds.core.archived import TARGET, VAULT, archive
 from tests.worlds.features.standby_copies import add_standby, keep_copies
 

@@ -17,7 +17,7 @@ from shared.records.backups import Backup, BackupMode, BackupSeries, series_id
 from shared.records.imports import Import, ImportSource
 from shared.text.units import GIB
 from standalone.simulated_source import SOURCE_URL, add_source
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 from tests.worlds.core.archived import TARGET, VAULT
 
 

@@ -22,7 +22,7 @@ from shared.records.price_lists import PriceList, month_of
 from shared.records.volumes import Volume
 from tests.console.sample_cell import fill
 from tests.console.served_world import ServedWorld
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 from tests.worlds.features.ledger_days import GivenLedger, whole_day
 
 T = TypeVar("T")

@@ -19,7 +19,7 @@ from shared.parts.ovn import OvnFacts
 from shared.parts.quota_limits import Quota
 from shared.records.identity import Tenant
 from shared.records.networks import Network
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 
 ADA = Author("ada")
 OVN = OvnFacts(release="23.03.1", address="10.0.0.1", mtu=1442)

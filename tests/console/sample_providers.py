@@ -13,7 +13,7 @@ from controlplane.api.route import BASE
 from controlplane.services.identity.signing import PRIVATE_BYTES, new_signing_key
 from tests.console.served_world import ServedWorld
 from tests.sign_on.own_provider import COMPANY, ISSUER, OFFICE
-from tests.worlds.core.api_world import BORN
+from tests.worlds.api.world import BORN
 
 
 def ask(cell: ServedWorld, method: str, path: str, body: object = None) -> Any:

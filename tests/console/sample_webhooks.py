@@ -15,7 +15,7 @@ from shared.records.history_entries import Event
 from shared.records.webhooks import POSITIONS, Form, Missed, Position, Positions, Trouble, Webhook
 from tests.console.sample_cell import ADA
 from tests.console.sample_ledger import fill_with_past
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 
 REFUSED = "the receiver answered 500 Internal Server Error"
 AWAY = "the receiver refused the connection"

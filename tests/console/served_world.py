@@ -32,8 +32,8 @@ from shared.version import VERSION
 from standalone.ports import free_ports
 from tests.bench.served_apps import write_certificate
 from tests.console.sample_consoles import open_sample
-from tests.worlds.core.api_world import REPLICA, SECRET, SteppedClock, World
-from tests.worlds.core.tenant_world import make_user
+from tests.worlds.api.tenant_world import make_user
+from tests.worlds.api.world import REPLICA, SECRET, SteppedClock, World
 
 Result = TypeVar("Result")
 

@@ -26,9 +26,9 @@ from tests.console.accessibility import barriers
 from tests.console.browser import settle
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld, furnished
+from tests.worlds.api.world import SYSTEM, World
 from tests.worlds.console.create import open_form
-from tests.worlds.core.api_world import SYSTEM, World
-from tests.worlds.core.core_world import ready_image
+from tests.worlds.core.world import ready_image
 
 NOT_OPTIONS = ("file", "dry_run", "form", "no_wait", "timeout")
 

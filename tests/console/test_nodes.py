@@ -13,7 +13,7 @@ from shared.records.identity import Role
 from tests.console.conftest import Open
 from tests.console.sample_cell import ADA
 from tests.console.served_world import ServedWorld
-from tests.worlds.core.adoption import ODD, WEB
+from tests.worlds.commands.adoption import ODD, WEB
 
 # The form's own table of fence agents, as the page has loaded it.
 FORM_AGENTS = """async () => {

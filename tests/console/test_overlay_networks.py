@@ -33,9 +33,9 @@ from tests.console.sample_overlays import (
 )
 from tests.console.served_world import ServedWorld, furnished
 from tests.console.simulated_site import simulated_site
+from tests.worlds.api.world import World
 from tests.worlds.console.vm_words import entries
-from tests.worlds.core.api_world import World
-from tests.worlds.core.core_world import ready_image
+from tests.worlds.core.world import ready_image
 
 NETWORKS = "/library?tab=network"
 WAY = "VMs reach others through"

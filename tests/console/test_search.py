@@ -9,7 +9,7 @@ from shared.model import DEFAULT_TENANT
 from shared.records.identity import Role, Tenant
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
-from tests.worlds.core.api_world import BORN
+from tests.worlds.api.world import BORN
 
 
 def test_an_address_leads_to_its_vm(sights: ServedWorld, open_page: Open) -> None:

@@ -14,8 +14,8 @@ from shared.errors import NoLeader
 from tests.console.browser import settle
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
+from tests.worlds.api.world import SYSTEM
 from tests.worlds.console.survives import vm_named
-from tests.worlds.core.api_world import SYSTEM
 
 # Time from the moment that the cell answers again.
 RIGHT_AGAIN_MS = 3000

@@ -26,8 +26,8 @@ from tests.console.conftest import Open
 from tests.console.sample_cell import ADA, fill
 from tests.console.sample_webhooks import AWAY, add_webhook, add_webhooks, note_trouble
 from tests.console.served_world import ServedWorld, furnished
+from tests.worlds.api.world import World
 from tests.worlds.console.pages import NARROW, WIDTHS
-from tests.worlds.core.api_world import World
 
 
 class OneAway(NoWebhooks):

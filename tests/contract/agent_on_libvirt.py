@@ -23,7 +23,7 @@ from tests.contract.hypervisor_worlds import libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess
 from tests.lab.guest_image import QUICK_BOOT
 from tests.worlds.agent.agent_world import Node
-from tests.worlds.core.core_world import desired
+from tests.worlds.core.world import desired
 
 VM = "vm-abcdef00000000000000000001"
 ROOT = volume_name(VM, "root")

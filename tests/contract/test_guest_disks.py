@@ -45,7 +45,7 @@ from tests.worlds.contract.hypervisor import (
     run_guest,
     until,
 )
-from tests.worlds.core.core_world import desired
+from tests.worlds.core.world import desired
 
 __all__ = ["driver"]
 

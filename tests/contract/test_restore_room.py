@@ -12,7 +12,7 @@ from shared.model import Cluster
 from shared.records.coordination import Applied
 from tests.contract.etcd_process import EtcdCluster
 from tests.contract.store_worlds import RELEASES, Release, etcd_world
-from tests.worlds.core.core_world import BORN, CELL
+from tests.worlds.core.world import BORN, CELL
 
 pytestmark = [pytest.mark.etcd, pytest.mark.long]
 

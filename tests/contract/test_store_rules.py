@@ -83,7 +83,7 @@ from tests.contract.store_worlds import (
     real_three,
 )
 from tests.worlds.contract.store import BRIEF, VMS, _commit_surely, _puts, _until
-from tests.worlds.core.core_world import BORN
+from tests.worlds.core.world import BORN
 
 QUOTA_BYTES = 2 * 2**20
 # etcd measures its size every 100 ms; faster than that it is filled past its quota.

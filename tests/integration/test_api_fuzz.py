@@ -39,7 +39,7 @@ from tests.integration.replica_api import new_vm
 from tests.integration.replica_process import ReplicaProcess
 from tests.integration.stranger import Stranger
 from tests.integration.world import World
-from tests.worlds.core.api_world import HIGHEST_LIMITS
+from tests.worlds.api.world import HIGHEST_LIMITS
 
 pytestmark = pytest.mark.etcd
 

@@ -21,7 +21,7 @@ from controlplane.telemetry.prometheus_query import (
 )
 from shared.errors import Unavailable
 from standalone.ports import free_ports
-from tests.worlds.core.api_world import BORN, World, new_vm
+from tests.worlds.api.world import BORN, World, new_vm
 
 BEGIN_S = int((BORN - timedelta(days=40)).timestamp())
 SPAN_S, STEP_S = 6 * 3600, 60

@@ -30,8 +30,8 @@ from shared.records.webhooks import Position, Positions
 from shared.runtime.executor import inline
 from tests.outbound.sink_servers import PASSWORD, USER, Nats, Server
 from tests.sim.encryptor import PlainEncryptor
-from tests.worlds.core import core_world
-from tests.worlds.core.core_world import BORN, CELL, CoreWorld
+from tests.worlds.core import world
+from tests.worlds.core.world import BORN, CELL, CoreWorld
 
 STREAM = "bus"
 WAIT_LIMIT_S = 60.0
@@ -75,7 +75,7 @@ class SinkWorld(CoreWorld):
 
         def add(transaction: Transaction) -> None:
             for _ in range(count):
-                transaction.event(kind, "vm-1", core_world.USER, tenant=tenant, **data)
+                transaction.event(kind, "vm-1", world.USER, tenant=tenant, **data)
 
         self.apply(Do(add))
         return list(range(first, self.state.last_seq + 1))

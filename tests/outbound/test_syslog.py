@@ -23,7 +23,7 @@ from shared.records.history_entries import AuditRecord, Event
 from shared.runtime.codec import to_json
 from tests.outbound.sink_servers import PAGE, Rsyslog
 from tests.outbound.sink_world import Do, SinkWorld, trouble_of, wait_for
-from tests.worlds.core.core_world import BORN, CELL, USER
+from tests.worlds.core.world import BORN, CELL, USER
 
 pytestmark = pytest.mark.etcd  # as all tests that need Debian's servers
 

@@ -9,8 +9,8 @@ import httpx2
 from controlplane.features.sign_on.providers import Providers
 from shared.records.identity import User
 from tests.sign_on.slapd import password_of
-from tests.worlds.core.api_world import World
-from tests.worlds.core.logins import API, Logins
+from tests.worlds.api.logins import API, Logins
+from tests.worlds.api.world import World
 
 HOME, ELSEWHERE = "192.0.2.1", "198.51.100.1"
 

@@ -14,9 +14,9 @@ from controlplane.cli.core.errors import place_of
 from controlplane.commands.node.nodes import SetNodeState
 from shared.model import NodeState
 from shared.parts.node_faults import NodeFault, NodeFaultKind
+from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.cli.fake_api import Cli, FakeApi, a_vm, listing
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import BORN, SYSTEM, World, new_vm
 
 __all__ = ["api", "cell", "cli"]
 VMS = "/api/v1/vms"

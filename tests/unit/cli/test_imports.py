@@ -26,6 +26,7 @@ from shared.messages.source_vms import FoundVm, Loss, Obstacle
 from shared.model import Operation, OperationState
 from shared.records.backups import Backup, BackupMode
 from shared.records.imports import Import, ImportSource
+from tests.worlds.api.world import BORN
 from tests.worlds.cli.fake_api import (
     Cli,
     FakeApi,
@@ -36,7 +37,6 @@ from tests.worlds.cli.fake_api import (
     served,
 )
 from tests.worlds.cli.fixtures import cell
-from tests.worlds.core.api_world import BORN
 from tests.worlds.core.archived import VAULT
 from tests.worlds.features.import_world import ImportWorld
 from tests.worlds.samples.imports import FOUND

@@ -15,10 +15,10 @@ from shared.messages.vm_day_rows import GatherRows
 from shared.model import Power
 from shared.parts.guest_requests import RequestKind
 from shared.text.units import MIB
+from tests.worlds.api.world import REPLICA
 from tests.worlds.cli.fake_api import served
 from tests.worlds.cli.fixtures import cell
 from tests.worlds.cli.real_api import Person, RealApi
-from tests.worlds.core.api_world import REPLICA
 from tests.worlds.core.peers import Replica
 from tests.worlds.features.advised_world import NOW, Advised
 

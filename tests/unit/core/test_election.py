@@ -20,8 +20,8 @@ from shared.records.coordination import LeaderKey
 from shared.runtime.codec import pack, unpack
 from tests.contract.store_worlds import ModelCluster, World, model_world
 from tests.sim.virtual_loop import run_virtual
-from tests.worlds.core.core_world import BORN
 from tests.worlds.core.election import LoopClock
+from tests.worlds.core.world import BORN
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -15,7 +15,7 @@ from shared.errors import ConfigInvalid, Unavailable
 from shared.model import ApiKey
 from shared.records.history_entries import AuditRecord
 from tests.worlds.cli.fake_api import make_cell
-from tests.worlds.core.core_world import BORN, USER, CoreWorld
+from tests.worlds.core.world import BORN, USER, CoreWorld
 
 KEY = ApiKey(id="key-2", sha256="00", principal="admin", role="admin", created_at=BORN)
 

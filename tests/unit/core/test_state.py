@@ -18,7 +18,7 @@ from shared.derived.states import VmAction
 from shared.messages.protocol import Desired, MigrationReport, VmReport
 from shared.model import ObservedPower, Record, Vm
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation
-from tests.worlds.core.core_world import USER, CoreWorld
+from tests.worlds.core.world import USER, CoreWorld
 from tests.worlds.samples.records import SAMPLES
 
 STORED = [

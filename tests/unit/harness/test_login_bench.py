@@ -7,7 +7,7 @@ import httpx2
 from tests.bench.bench_login import log_in
 from tests.bench.previous_api import previous_app
 from tests.running_vms import running_vm
-from tests.worlds.core.api_world import BORN, World
+from tests.worlds.api.world import BORN, World
 
 
 async def test_login_bench_shows_the_same_vm_in_both_releases() -> None:

@@ -25,7 +25,7 @@ from shared.messages.protocol import ImageProgress, MigrationProgress, VmReport
 from shared.model import ObservedPower
 from shared.runtime.executor import inline
 from tests.image_replicas import Replicas, StoredImage
-from tests.worlds.core.core_world import BORN, desired
+from tests.worlds.core.world import BORN, desired
 
 VM = "vm-1"
 A_WHILE_S = 5.0

@@ -9,7 +9,7 @@ from typing import Any
 from shared.derived.vm_properties import volume_name
 from shared.model import DiskSpec
 from tests.worlds.agent.agent_world import VM
-from tests.worlds.core.core_world import spec
+from tests.worlds.core.world import spec
 
 ROOT = volume_name(VM, "root")
 NEW = ROOT.replace(".qcow2", "+1.qcow2")

@@ -10,7 +10,7 @@ from shared.derived.vm_properties import volume_name
 from shared.model import DiskSpec
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from tests.worlds.agent.agent_world import VM, Node
-from tests.worlds.core.core_world import spec
+from tests.worlds.core.world import spec
 
 ROOT = volume_name(VM, "root")
 NEW = ROOT.replace(".qcow2", "+1.qcow2")

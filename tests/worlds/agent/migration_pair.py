@@ -26,7 +26,7 @@ from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import DiskOrigin, DiskState
 from shared.records.images import ImageOrder
 from tests.worlds.agent.agent_world import VM, Node
-from tests.worlds.core.core_world import desired, spec
+from tests.worlds.core.world import desired, spec
 
 SOURCE, DESTINATION = MigrationRole.SOURCE, MigrationRole.DESTINATION
 ROOT = DiskSpec(name="root", size_gib=1)

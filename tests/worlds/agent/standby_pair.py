@@ -26,7 +26,7 @@ from shared.model import DiskSpec
 from shared.parts.attachments import DiskState, PoolFile
 from shared.records.standbys import StandbyDisk, copy_file
 from tests.worlds.agent.agent_world import VM, Node
-from tests.worlds.core.core_world import spec
+from tests.worlds.core.world import spec
 
 SERIES = "standby-series-1"
 SPEC = spec(disks=(DiskSpec(name="root", size_gib=1),))

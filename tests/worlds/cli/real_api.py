@@ -7,8 +7,8 @@ import re
 from datetime import timedelta
 from email.utils import format_datetime
 
+from tests.worlds.api.logins import Logins
 from tests.worlds.cli.fake_api import Cli, FakeApi, FakeTerminal, Reply
-from tests.worlds.core.logins import Logins
 
 
 class RealApi(FakeApi):

@@ -26,8 +26,8 @@ from shared.messages.protocol import (
 from shared.model import ObservedPower, Term
 from shared.transport.tls import Identity, ProcessRole
 from tests.worlds.agent.pipes import PipeEnd, pipe
-from tests.worlds.core.applier import Writer, writer
-from tests.worlds.core.core_world import INVENTORY, LEADER, USER, no_check, spec
+from tests.worlds.core.world import INVENTORY, LEADER, USER, no_check, spec
+from tests.worlds.store.applier import Writer, writer
 
 A_WHILE_S = 1.0
 

@@ -29,7 +29,7 @@ from shared.messages.protocol import (
 from shared.model import ObservedPower
 from tests.worlds.agent.pipes import PipeEnd
 from tests.worlds.core.agent_sessions import Site, a_report, greeted
-from tests.worlds.core.core_world import USER, no_check
+from tests.worlds.core.world import USER, no_check
 
 
 class Move:

@@ -8,7 +8,7 @@ from controlplane.features.backups.simulated import SimulatedVaults
 from shared.messages.vault import SaveDisks, WorkState
 from shared.model import Vm
 from shared.records.backups import ArchivedVm, BackupSeries, BackupTarget, Vault, series_id
-from tests.worlds.core.core_world import BORN
+from tests.worlds.core.world import BORN
 
 VAULT = Vault(id="vault-1", name="cellar", created_at=BORN, address="192.0.2.9:8446")
 TARGET = BackupTarget(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from datetime import datetime
 
-from tests.worlds.core.core_world import BORN
+from tests.worlds.core.world import BORN
 
 
 class LoopClock:

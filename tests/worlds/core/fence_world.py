@@ -35,7 +35,7 @@ from shared.records.coordination import Replica
 from shared.runtime.codec import pack
 from shared.runtime.executor import inline
 from shared.version import VERSION
-from tests.worlds.core.core_world import BORN, INVENTORY, LEADER, USER, CoreWorld
+from tests.worlds.core.world import BORN, INVENTORY, LEADER, USER, CoreWorld
 from tests.worlds.samples.power import heard
 
 R = TypeVar("R")

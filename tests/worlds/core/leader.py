@@ -28,9 +28,9 @@ from shared.model import ApiKey, Cluster
 from shared.runtime.executor import inline
 from shared.runtime.ids import IdSource
 from tests.contract.store_worlds import World, model_world
-from tests.worlds.core.core_world import BORN, USER, spec
 from tests.worlds.core.election import LoopClock
 from tests.worlds.core.lone_replica import own_reads
+from tests.worlds.core.world import BORN, USER, spec
 
 FOUNDING = Bootstrap(
     Cluster(id="cluster-1", cell="abc123", epoch=3, created_at=BORN),

@@ -12,7 +12,7 @@ from controlplane.sessions.desired import desired_of
 from shared.messages.protocol import Desired
 from shared.model import DiskSpec, NodeState, Term
 from shared.parts.inventory import PoolFacts
-from tests.worlds.core.core_world import INVENTORY, LEADER, USER, CoreWorld
+from tests.worlds.core.world import INVENTORY, LEADER, USER, CoreWorld
 
 ROOT = DiskSpec(name="root", size_gib=10)
 DATA = DiskSpec(name="data", size_gib=20, pool="shared")

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from shared.derived.vm_properties import PLACED
 from shared.model import AttemptState, Condition, Node, NodeState, Vm
 from shared.parts.node_power import NodeOff, OffProof
-from tests.worlds.core.cluster_text import EPOCH
+from tests.worlds.scheduler.cluster_text import EPOCH
 
 
 def gone(node: Node) -> Node:

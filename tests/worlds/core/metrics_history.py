@@ -12,7 +12,7 @@ from controlplane.telemetry.points import FIGURES, MINUTE_S
 from controlplane.telemetry.windows import PERIOD_S, Windows
 from shared.messages.samples import Sample
 from shared.runtime.executor import inline
-from tests.worlds.core.core_world import BORN, HandClock
+from tests.worlds.core.world import BORN, HandClock
 
 VM = f"vm-{0:026}"
 NOON = datetime(2026, 12, 1, 12, tzinfo=BORN.tzinfo)

@@ -29,7 +29,7 @@ from controlplane.sagas.migrate import MIGRATION
 from shared.derived.problems import problem
 from shared.journals.migration import MigrationClaim, MigrationStage
 from shared.model import ObservedPower, Operation
-from tests.worlds.core.core_world import USER, CoreWorld, no_check
+from tests.worlds.core.world import USER, CoreWorld, no_check
 
 FAULT = problem("broken", "it broke")
 

@@ -29,7 +29,7 @@ from shared.records.history_entries import Event
 from shared.runtime.executor import inline
 from shared.transport.tls import Identity, ProcessRole
 from tests.sim.image_disk import ImageDisk
-from tests.worlds.core.core_world import BORN, CELL, CoreWorld, HandClock
+from tests.worlds.core.world import BORN, CELL, CoreWorld, HandClock
 
 
 class Replica:

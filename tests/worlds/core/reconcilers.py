@@ -22,8 +22,8 @@ from controlplane.telemetry.windows import Windows
 from shared.derived.states import vm_phase
 from shared.model import VmPhase
 from shared.runtime.executor import inline
-from tests.worlds.core.core_world import CoreWorld
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import CoreWorld
 
 R = TypeVar("R")
 SETTINGS = SchedulerSettings()

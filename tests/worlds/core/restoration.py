@@ -16,7 +16,7 @@ from shared.records.coordination import Applied
 from shared.records.history_entries import HistoryEntry
 from shared.runtime.codec import pack, unpack
 from shared.runtime.ids import IdSource
-from tests.worlds.core.core_world import BORN, CELL, CoreWorld, HandClock
+from tests.worlds.core.world import BORN, CELL, CoreWorld, HandClock
 from tests.worlds.features.backed_up import CLUSTER
 
 NOW = datetime(2027, 1, 2, tzinfo=UTC)

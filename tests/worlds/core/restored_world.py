@@ -13,7 +13,7 @@ from shared.journals.migration import EndState
 from shared.messages.protocol import Sighting
 from shared.model import Cluster, ObservedPower, Vm
 from shared.parts.restores import Restored, Unproven
-from tests.worlds.core.core_world import BORN, CELL, LEADER, CoreWorld
+from tests.worlds.core.world import BORN, CELL, LEADER, CoreWorld
 
 EPOCH = 1_800_000_000
 FLOOR = 10**12

@@ -19,7 +19,7 @@ from shared.model import BootSpec, DiskSpec, Power, Vm, VmSpec
 from shared.records.flavors import Flavor
 from shared.records.ledger import ONE_DAY, days_from, seconds_of
 from shared.records.volumes import Volume
-from tests.worlds.core.api_world import BORN, SYSTEM, World
+from tests.worlds.api.world import BORN, SYSTEM, World
 from tests.worlds.features.ledger_days import GivenLedger, whole_day
 
 MONTH = DAYS * QUARTERS_A_DAY

@@ -19,7 +19,7 @@ from controlplane.features.alerts.sender import GROUP_S, Sender
 from controlplane.store.applier import Applier
 from shared.records.alerts import Alert, AlertRoute, Severity, Silence
 from shared.records.history_entries import Event
-from tests.worlds.core.api_world import BORN, SYSTEM, World
+from tests.worlds.api.world import BORN, SYSTEM, World
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.features.alert_receivers import HandReceivers
 

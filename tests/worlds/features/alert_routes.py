@@ -7,7 +7,7 @@ from __future__ import annotations
 from controlplane.features.alerts.port import Receivers
 from controlplane.features.alerts.receivers import ConfiguredReceivers
 from controlplane.features.alerts.settings import AlertSettings
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 
 ROUTES = "/api/v1/alert-routes"
 

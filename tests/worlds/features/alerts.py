@@ -16,8 +16,8 @@ from controlplane.telemetry.figure_table import FigureTable
 from shared.model import Cluster
 from shared.records.alerts import Alert
 from shared.runtime.executor import inline
-from tests.worlds.core.core_world import BORN, CELL, CoreWorld
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import BORN, CELL, CoreWorld
 
 R = TypeVar("R")
 LOOK_S = 15.0

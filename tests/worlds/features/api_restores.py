@@ -14,7 +14,7 @@ from shared.derived.states import VmAction
 from shared.messages.protocol import VmReport
 from shared.model import ObservedPower, Vm
 from shared.records.backups import BackupSeries
-from tests.worlds.core.api_world import SYSTEM, World, new_vm
+from tests.worlds.api.world import SYSTEM, World, new_vm
 from tests.worlds.core.archived import TARGET, VAULT, archive
 
 V1 = "/api/v1"

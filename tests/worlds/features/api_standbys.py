@@ -8,8 +8,8 @@ from typing import Any
 
 from shared.model import DEFAULT_TENANT
 from shared.records.identity import Role
-from tests.worlds.core.api_world import World, new_vm
-from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import World, new_vm
 
 GOLD = {"tier": "gold"}
 START = "vms/web-1/actions/start-from-standby"

@@ -18,8 +18,8 @@ from controlplane.features.webhooks.port import Hosts, NotTaken, WebhookWire
 from controlplane.tokens import Token
 from shared.records.identity import Role, Tenant
 from shared.records.webhooks import Backlog, Missed, Trouble, Webhook
-from tests.worlds.core.api_world import BORN, SECRET, SteppedClock, World
-from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import BORN, SECRET, SteppedClock, World
 
 URL = "https://cmdb.example.com/in?token=hush"
 BY = Author("test")

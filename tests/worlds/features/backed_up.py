@@ -15,7 +15,7 @@ from shared.records.coordination import Applied
 from shared.records.history_entries import HistoryEntry
 from shared.runtime.codec import pack
 from tests.contract.store_worlds import World, model_world
-from tests.worlds.core.core_world import BORN, CELL, CoreWorld
+from tests.worlds.core.world import BORN, CELL, CoreWorld
 
 CLUSTER = Cluster(id="cluster-1", cell=CELL, epoch=1, created_at=BORN)
 WRITES_AT_ONCE = 100

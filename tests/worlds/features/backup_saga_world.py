@@ -15,8 +15,8 @@ from shared.messages.vault import Stage
 from shared.model import DiskSpec, Operation
 from shared.records.backups import Backup, BackupSeries, BackupTarget, Vault, series_id
 from shared.runtime.codec import pack, unpack
-from tests.worlds.core.core_world import BORN, USER
 from tests.worlds.core.fence_world import FenceWorld
+from tests.worlds.core.world import BORN, USER
 
 TARGET, OTHER_TARGET = "backup-target-1", "backup-target-2"
 ADDRESS = "cellar:8446"

@@ -19,7 +19,7 @@ from shared.messages.vault import (
     VaultRequest,
 )
 from shared.records.backups import Vault
-from tests.worlds.core.api_world import BORN, World
+from tests.worlds.api.world import BORN, World
 from tests.worlds.samples.imports import FOUND
 
 PASSPHRASE = "seven wet owls"

@@ -24,7 +24,7 @@ from shared.model import Cluster, Node, Operation, Vm
 from shared.parts.inventory import MigrationFacts
 from shared.parts.rebalance_settings import RebalancePatch
 from tests.running_vms import running_vm
-from tests.worlds.core.api_world import BORN, SYSTEM, SteppedClock, World
+from tests.worlds.api.world import BORN, SYSTEM, SteppedClock, World
 from tests.worlds.core.term_parts import term_parts
 
 T = TypeVar("T")

@@ -17,7 +17,7 @@ from controlplane.features.imports.commands.starts import hand_over
 from shared.model import Operation, Vm
 from shared.records.backups import Backup, BackupMode
 from shared.records.imports import Import
-from tests.worlds.core.api_world import BORN, SYSTEM, World
+from tests.worlds.api.world import BORN, SYSTEM, World
 from tests.worlds.core.archived import TARGET, VAULT
 from tests.worlds.samples.imports import COPIED, FOUND, SOURCE, URL
 

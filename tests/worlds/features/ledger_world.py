@@ -21,7 +21,7 @@ from shared.errors import Unavailable
 from shared.model import Cluster, NodeState, ObservedPower
 from shared.records.ledger import seconds_of
 from shared.runtime.executor import inline
-from tests.worlds.core.core_world import BORN, CELL, LEADER, CoreWorld
+from tests.worlds.core.world import BORN, CELL, LEADER, CoreWorld
 
 HOUR = 3600
 FIRST = BORN.date()

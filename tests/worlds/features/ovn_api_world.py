@@ -14,8 +14,8 @@ from shared.model import Vm
 from shared.parts.attachments import BridgeFacts
 from shared.records.identity import Role, Tenant
 from shared.records.networks import Network
-from tests.worlds.core.api_world import BORN, SYSTEM, Result, World, new_vm
-from tests.worlds.core.tenant_world import OVN, make_user, token_of
+from tests.worlds.api.tenant_world import OVN, make_user, token_of
+from tests.worlds.api.world import BORN, SYSTEM, Result, World, new_vm
 
 
 class OvnApiWorld(World):

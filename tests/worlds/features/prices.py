@@ -5,7 +5,7 @@ tests.
 from __future__ import annotations
 
 from shared.records.price_lists import PriceList, decimals_of
-from tests.worlds.core.api_world import BORN
+from tests.worlds.api.world import BORN
 
 
 def a_list(first_month="2026-11", currency="EUR", **prices) -> PriceList:

@@ -54,8 +54,8 @@ from shared.records.backups import Vault, series_id
 from shared.runtime.codec import pack, unpack
 from shared.runtime.executor import inline
 from tests.worlds.core.archived import TARGET, VAULT, Blocks, archive
-from tests.worlds.core.core_world import USER, CoreWorld
 from tests.worlds.core.fence_world import LoopClock
+from tests.worlds.core.world import USER, CoreWorld
 
 R = TypeVar("R")
 

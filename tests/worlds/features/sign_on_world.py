@@ -7,7 +7,7 @@ from datetime import timedelta
 from controlplane.commands.identity.logins import ForgetLogins
 from shared.records.identity import User
 from tests.sign_on.own_provider import COMPANY
-from tests.worlds.core.logins import API, PAGE, Logins
+from tests.worlds.api.logins import API, PAGE, Logins
 
 PROVIDER = "/identity-providers/company"
 

@@ -13,7 +13,7 @@ from shared.journals.standby_starts import Salvage, SalvagedOn, StandbyStart
 from shared.model import DEFAULT_TENANT, NodeState, Record, Vm
 from shared.records.standbys import Standby, StandbyCopy, StandbyDisk, StandbySeries
 from shared.records.volumes import Volume
-from tests.worlds.core.api_world import SYSTEM, World
+from tests.worlds.api.world import SYSTEM, World
 
 
 def vm_named(world: World, name: str) -> Vm:

@@ -23,7 +23,7 @@ from shared.model import Cluster
 from shared.records.webhooks import Backlog, Position, Webhook
 from shared.runtime.executor import inline
 from tests.sim.encryptor import PlainEncryptor
-from tests.worlds.core.core_world import BORN, CELL, USER, CoreWorld
+from tests.worlds.core.world import BORN, CELL, USER, CoreWorld
 
 HOOK = "webhook-1"
 AWAY = NotTaken("it does not answer")

@@ -9,7 +9,7 @@ from controlplane.power.agents import identity
 from controlplane.power.passwords import with_password
 from shared.model import Node
 from shared.parts.node_power import DeviceAnswer, NodePower, PowerDevice
-from tests.worlds.core.core_world import BORN
+from tests.worlds.core.world import BORN
 
 RING = KeyRing([bytes(KEY_BYTES)])
 PASSWORD = 'se"cret= 1 '

@@ -24,7 +24,7 @@ from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from shared.parts.guest_requests import GuestRequest, RequestKind
 from shared.text.units import GIB
 from tests.worlds.agent.agent_world import VM, Node, node
-from tests.worlds.core.core_world import desired, spec
+from tests.worlds.core.world import desired, spec
 
 pytestmark = pytest.mark.virtual_clock
 

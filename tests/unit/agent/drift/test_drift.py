@@ -39,7 +39,7 @@ from tests.worlds.agent.drift import (
     layer,
     made_of,
 )
-from tests.worlds.core.core_world import desired, spec
+from tests.worlds.core.world import desired, spec
 
 pytestmark = pytest.mark.virtual_clock
 

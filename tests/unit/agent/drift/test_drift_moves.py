@@ -21,7 +21,7 @@ from shared.messages.protocol import Intent
 from shared.model import DiskSpec
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile, Port
 from tests.worlds.agent.agent_world import VM, node
-from tests.worlds.core.core_world import spec
+from tests.worlds.core.world import spec
 
 MAC, OTHER_MAC = "52:00:00:00:00:01", "52:00:00:00:00:02"
 PORTS = (Port(network="lan", mac=MAC, bridge="br0"),)

@@ -24,7 +24,7 @@ from shared.parts.attachments import PoolFile
 from shared.runtime.codec import pack, unpack
 from tests.worlds.agent.agent_world import VM, Node
 from tests.worlds.agent.migration_pair import VOLUME, Pair, pair
-from tests.worlds.core.core_world import desired
+from tests.worlds.core.world import desired
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -20,7 +20,7 @@ from shared.runtime.codec import pack, unpack
 from tests.sim.virtual_loop import run_virtual
 from tests.worlds.agent.pipes import PipeEnd
 from tests.worlds.agent.session_session import VM, Site, site
-from tests.worlds.core.core_world import desired
+from tests.worlds.core.world import desired
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -16,7 +16,7 @@ from shared.messages.protocol import Desired, Intent, MigrationOrder, MigrationR
 from shared.model import BootSpec, ObservedPower, Term
 from shared.parts.spec_parts import Firmware
 from tests.worlds.agent.agent_world import VM, Node, node
-from tests.worlds.core.core_world import CoreWorld, desired, spec
+from tests.worlds.core.world import CoreWorld, desired, spec
 
 pytestmark = pytest.mark.virtual_clock
 

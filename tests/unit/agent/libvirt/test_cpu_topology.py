@@ -20,10 +20,10 @@ from shared.parts.cpu_models import PASSTHROUGH, QEMU64
 from shared.parts.hardware import HardwareSpec
 from shared.parts.next_size import NextSize
 from tests.worlds.agent.domain_xml import definition, layout
+from tests.worlds.api.hardware import order
 from tests.worlds.cli.fake_api import Cli, FakeApi, a_vm, an_operation
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.hardware import order
-from tests.worlds.core.vm_changes import VMS, WEB, ResizeWorld, spec, world
+from tests.worlds.commands.vm_changes import VMS, WEB, ResizeWorld, spec, world
 
 __all__ = ["api", "cell", "cli", "world"]
 

@@ -12,7 +12,7 @@ from shared.errors import DiskLocked, HypervisorError
 from shared.model import AttemptState, ObservedPower, Power
 from shared.parts.spec_parts import HaSpec
 from tests.worlds.agent.agent_world import node
-from tests.worlds.core.core_world import CoreWorld
+from tests.worlds.core.world import CoreWorld
 
 QEMU_SAYS = "internal error: process exited while connecting to monitor: -blockdev …: "
 LOCKED = DiskLocked("a disk is still locked")

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from agent.definition import definition_of
 from agent.libvirt.adoption.releases import LibvirtReleases
 from shared.errors import HypervisorError, HypervisorUnavailable
-from tests.worlds.core.core_world import desired
+from tests.worlds.core.world import desired
 
 
 def unable(error: Exception) -> tuple[LibvirtReleases, Mock]:

@@ -22,7 +22,7 @@ from tests.worlds.agent.migration_pair import (
     Pair,
     pair,
 )
-from tests.worlds.core.core_world import spec
+from tests.worlds.core.world import spec
 
 pytestmark = pytest.mark.virtual_clock
 

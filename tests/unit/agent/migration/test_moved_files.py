@@ -27,7 +27,7 @@ from tests.worlds.agent.migration_pair import (
     Pair,
     pair,
 )
-from tests.worlds.core.core_world import BORN
+from tests.worlds.core.world import BORN
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -40,7 +40,7 @@ from shared.model import DiskSpec, ObservedPower, Term
 from shared.parts.node_faults import NodeFaultKind
 from shared.runtime.codec import pack, unpack
 from tests.worlds.agent.session_session import VM, site
-from tests.worlds.core.core_world import desired, spec
+from tests.worlds.core.world import desired, spec
 
 
 @pytest.mark.virtual_clock

@@ -41,7 +41,7 @@ from tests.worlds.agent.standby_pair import (
     receive,
     running,
 )
-from tests.worlds.core.core_world import desired, spec
+from tests.worlds.core.world import desired, spec
 
 pytestmark = pytest.mark.virtual_clock
 

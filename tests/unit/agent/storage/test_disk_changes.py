@@ -13,7 +13,7 @@ from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
 from tests.worlds.agent.agent_world import VM, node
 from tests.worlds.agent.disk_changes import GIVEN, NEW, ROOT
-from tests.worlds.core.core_world import BORN, desired, spec
+from tests.worlds.core.world import BORN, desired, spec
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -20,7 +20,7 @@ from shared.text.units import GIB
 from tests.image_replicas import IMAGE, Replicas, StoredImage
 from tests.worlds.agent.agent_world import A_WHILE_S, VM, Node, node
 from tests.worlds.agent.standby_pair import LEAVING
-from tests.worlds.core.core_world import desired, spec
+from tests.worlds.core.world import desired, spec
 
 pytestmark = pytest.mark.virtual_clock
 

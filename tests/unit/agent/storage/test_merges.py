@@ -16,7 +16,7 @@ from shared.messages.protocol import Intent
 from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
 from tests.worlds.agent.agent_world import VM, Node, node
-from tests.worlds.core.core_world import BORN, spec
+from tests.worlds.core.world import BORN, spec
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -14,7 +14,7 @@ from shared.model import DiskSpec
 from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, VmSnapshot
 from shared.text.units import GIB
 from tests.worlds.agent.qcow2_builder import qcow2
-from tests.worlds.core.core_world import BORN, desired, spec
+from tests.worlds.core.world import BORN, desired, spec
 
 DISKS = (DiskSpec(name="root", size_gib=1), DiskSpec(name="data", size_gib=1, pool="shared"))
 

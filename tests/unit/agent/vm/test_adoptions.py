@@ -13,7 +13,7 @@ from shared.messages.protocol import Intent
 from shared.model import BootSpec, DiskSpec, ObservedPower, VmSpec
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from tests.worlds.agent.agent_world import VM, node
-from tests.worlds.core.core_world import spec
+from tests.worlds.core.world import spec
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -25,7 +25,7 @@ from tests.worlds.agent.migration_pair import (
     Pair,
     pair,
 )
-from tests.worlds.core.core_world import desired
+from tests.worlds.core.world import desired
 
 pytestmark = pytest.mark.virtual_clock
 

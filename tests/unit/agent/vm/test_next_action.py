@@ -13,7 +13,7 @@ from shared.derived.states import RUNNING_POWERS
 from shared.messages.protocol import Desired, Intent
 from shared.model import ObservedPower
 from shared.parts.guest_requests import GuestRequest, RequestKind
-from tests.worlds.core.core_world import desired
+from tests.worlds.core.world import desired
 
 GENERATION = 5
 BOOT = "boot-1"

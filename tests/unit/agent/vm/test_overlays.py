@@ -26,7 +26,7 @@ from tests.worlds.agent.agent_world import A_WHILE_S, VM, node
 from tests.worlds.agent.migration_pair import DESTINATION, pair
 from tests.worlds.agent.node_health import watched
 from tests.worlds.agent.session_session import site
-from tests.worlds.core.core_world import desired, spec
+from tests.worlds.core.world import desired, spec
 
 UUID = "6f1e0c7e-5d0b-5b8e-9d0a-6e6f76616372"
 LAN = Port(network="lan", mac="52:54:00:00:00:01")

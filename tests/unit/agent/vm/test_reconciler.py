@@ -18,7 +18,7 @@ from shared.model import BootSpec, DiskSpec, ObservedPower, Term
 from shared.parts.attachments import PoolFile
 from shared.parts.guest_requests import GuestRequest, RequestKind
 from tests.worlds.agent.agent_world import A_WHILE_S, VM, node
-from tests.worlds.core.core_world import desired, spec
+from tests.worlds.core.world import desired, spec
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from controlplane.cli.core.terminal import Terminal
+from tests.worlds.api.ssh_keys import FINGERPRINT, PUBLIC_KEY
 from tests.worlds.cli.fake_api import Cli, FakeApi, a_vm
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.ssh_keys import FINGERPRINT, PUBLIC_KEY
 
 __all__ = ["api", "cell", "cli"]
 

@@ -14,9 +14,9 @@ from shared.model import Node, NodeState, Vm
 from shared.parts.adoption import Adoption, AdoptionStage
 from shared.parts.node_power import NodeOff, NodePower, OffProof, PowerDevice, PowerFault
 from tests.running_vms import running_vm
+from tests.worlds.api.world import BORN, SYSTEM, World
 from tests.worlds.cli.fake_api import Cli, FakeApi, problem
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import BORN, SYSTEM, World
 
 __all__ = ["api", "cell", "cli"]
 

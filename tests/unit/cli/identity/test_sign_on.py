@@ -15,10 +15,10 @@ import pytest
 
 from controlplane.cli.core.context import config_path
 from tests.sign_on.own_provider import CLIENT_ID, CLIENT_SECRET, ISSUER
+from tests.worlds.api.world import CELL
 from tests.worlds.cli.fake_api import Reply, problem, served
 from tests.worlds.cli.fixtures import cell
 from tests.worlds.cli.real_api import Person, PersonsTerminal, RealApi
-from tests.worlds.core.api_world import CELL
 
 __all__ = ["cell"]
 

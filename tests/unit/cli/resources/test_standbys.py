@@ -10,9 +10,9 @@ import pytest
 
 from shared.parts.node_power import NodeLoss
 from shared.text.standby_text import stamp
+from tests.worlds.api.world import World
 from tests.worlds.cli.fake_api import Cli, FakeApi, FakeTerminal, Reply, Request, problem
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import World
 from tests.worlds.features.api_standbys import GOLD, world_with
 from tests.worlds.features.standby_copies import add_standby, keep_copies, salvage, silence
 

@@ -23,8 +23,8 @@ from shared.records.history_entries import AuditRecord
 from shared.records.identity import Role
 from shared.runtime.codec import pack
 from shared.runtime.executor import inline
-from tests.worlds.core.api_world import BORN, SYSTEM, World, new_vm
-from tests.worlds.core.upgrade import of_level
+from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
+from tests.worlds.commands.upgrade import of_level
 
 PATH = "/api/v1/audit-records"
 MONTH = timedelta(days=31)

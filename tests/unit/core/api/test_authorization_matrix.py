@@ -26,9 +26,8 @@ from shared.derived.problems import problem
 from shared.errors import FieldError
 from shared.model import BootSpec, Operation, VmSpec
 from shared.records.identity import WHOLE_CLUSTER, Role, Tenant
-from tests.worlds.core.api_world import BORN, SYSTEM, World, new_vm
-from tests.worlds.core.authorization_matrix import cluster
-from tests.worlds.core.authorization_rules import (
+from tests.worlds.api.authorization_matrix import cluster
+from tests.worlds.api.authorization_rules import (
     BODIES,
     NAMES_GUESTS,
     OF_TENANT,
@@ -41,14 +40,15 @@ from tests.worlds.core.authorization_rules import (
     name_of,
     rule_of,
 )
-from tests.worlds.core.tenant_world import MACS, Cluster, key_id_of, make_user, token_of
+from tests.worlds.api.tenant_world import MACS, Cluster, key_id_of, make_user, token_of
+from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 
 
 async def send(
     client: httpx2.AsyncClient, route: Route, names: dict[str, str], **headers: str
 ) -> httpx2.Response:
     unnamed = set(re.findall(r"\{(\w+)\}", route.path)) - names.keys()
-    assert not unnamed, f"create {unnamed} in tests/worlds/core/tenant_world.py"
+    assert not unnamed, f"create {unnamed} in tests/worlds/api/tenant_world.py"
     return await client.request(
         route.method,
         route.path.format(**names),

@@ -16,7 +16,7 @@ from controlplane.store import keys
 from controlplane.store.port import KeyValue, Listing, Store
 from shared.errors import Compacted, NoLeader, StoreUnavailable
 from shared.runtime.codec import pack
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 from tests.worlds.features.backed_up import read
 
 PATH = "/api/v1/cluster/backup"

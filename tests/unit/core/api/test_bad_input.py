@@ -13,7 +13,7 @@ from controlplane.api.body import BODY_BYTES_MAX, ERRORS_MAX
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.services.context import Context
 from shared.model import NodeState
-from tests.worlds.core.api_world import SPEC, SYSTEM, World, new_vm
+from tests.worlds.api.world import SPEC, SYSTEM, World, new_vm
 
 VMS = "/api/v1/vms"
 

@@ -13,7 +13,7 @@ from controlplane.api.compression import accepts_gzip, is_list
 from controlplane.api.openapi import build_document
 from controlplane.registry import ROUTES
 from tests.running_vms import running_vm
-from tests.worlds.core.api_world import BORN, World
+from tests.worlds.api.world import BORN, World
 
 VMS = "/api/v1/vms"
 SECRETS = {"token", "secret", "password", "ticket", "access_token", "refresh_token", "codes"}

@@ -13,8 +13,8 @@ from controlplane.api.console_pages import SECTIONS
 from controlplane.console.files import own_files, read_files
 from controlplane.registry import ROUTES
 from tests.source_tree import text
-from tests.worlds.core.api_world import World
-from tests.worlds.core.console_pages import BROWSER, ask, policy, world
+from tests.worlds.api.console_pages import BROWSER, ask, policy, world
+from tests.worlds.api.world import World
 
 __all__ = ["world"]
 

@@ -23,10 +23,10 @@ from shared.messages.consoles import ConsoleClose, ConsoleKind, ConsolePass
 from shared.model import Vm
 from shared.records.identity import Role
 from tests.sim.virtual_loop import run_virtual
-from tests.worlds.core.api_world import World
-from tests.worlds.core.core_world import USER, spec
-from tests.worlds.core.proxy import set_proxy
-from tests.worlds.core.tenant_world import key_id_of, make_user, token_of
+from tests.worlds.api.proxy import set_proxy
+from tests.worlds.api.tenant_world import key_id_of, make_user, token_of
+from tests.worlds.api.world import World
+from tests.worlds.core.world import USER, spec
 
 PATH = "/api/v1/console"
 LIMITS = ConsoleLimits(of_one_vm=2, of_this_replica=3, idle_s=600.0, send_s=30.0)

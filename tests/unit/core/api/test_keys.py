@@ -16,7 +16,7 @@ from controlplane.services.identity.api_keys import create_api_key
 from controlplane.services.schemas.login_views import NewApiKey
 from shared.errors import Forbidden, Unauthenticated
 from shared.model import Cluster
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 
 API = "/api/v1"
 KEYS = f"{API}/api-keys"

@@ -13,9 +13,9 @@ from controlplane.sagas.migrate import MIGRATION
 from shared.errors import FieldError
 from shared.model import DiskSpec, StepState
 from shared.records.identity import Role
-from tests.worlds.core.api_moves import FACTS, V1, Cell, cell
-from tests.worlds.core.api_world import new_vm
-from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.api.moves import FACTS, V1, Cell, cell
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import new_vm
 
 __all__ = ["cell"]
 

@@ -6,7 +6,7 @@ from controlplane.commands.node.lost_nodes import ClearLostNode
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.node.nodes import SetNodeState
 from shared.model import NodeState
-from tests.worlds.core.api_world import SYSTEM, World, new_vm
+from tests.worlds.api.world import SYSTEM, World, new_vm
 
 VMS = "/api/v1/vms"
 WEB = f"{VMS}/web-1"

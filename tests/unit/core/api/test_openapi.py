@@ -20,8 +20,8 @@ from shared.parts.attachments import DiskState, VmSnapshot
 from shared.records.backups import BackupSeries, BackupTarget
 from shared.runtime.codec import to_json
 from tests.sign_on.own_provider import COMPANY
-from tests.worlds.core.api_world import BORN, SYSTEM, World, new_vm
-from tests.worlds.core.tenant_world import ALERT
+from tests.worlds.api.tenant_world import ALERT
+from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.features.backup_world import world_with_vault
 from tests.worlds.samples.backups import BACKUP
 from tests.worlds.samples.imports import COPIED, SOURCE

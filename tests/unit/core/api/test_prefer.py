@@ -9,7 +9,7 @@ from starlette.applications import Starlette
 
 from controlplane.api.preconditions import preferred_wait_s
 from controlplane.services.schemas.requests import WAIT_MAX_S
-from tests.worlds.core.api_world import World, new_vm
+from tests.worlds.api.world import World, new_vm
 
 VMS = "/api/v1/vms"
 

@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from controlplane.registry import ROUTES
-from tests.worlds.core.api_world import World, new_vm
+from tests.worlds.api.world import World, new_vm
 
 # Each is a cell of its own: 30 ms.
 EXAMPLES = 150

@@ -17,12 +17,12 @@ from controlplane.tokens import Token
 from shared.errors import UpgradeUnfinished
 from shared.parts.cluster_settings import ProxySettings
 from shared.records.identity import WHOLE_CLUSTER, Role
+from tests.worlds.api.proxy import CLIENT, PROXY, URL, set_proxy, world
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import SECRET
 from tests.worlds.cli.fake_api import Cli, FakeApi
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import SECRET
-from tests.worlds.core.proxy import CLIENT, PROXY, URL, set_proxy, world
-from tests.worlds.core.tenant_world import make_user, token_of
-from tests.worlds.core.upgrade import of_level
+from tests.worlds.commands.upgrade import of_level
 
 __all__ = ["api", "cell", "cli", "world"]
 

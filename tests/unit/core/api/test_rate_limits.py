@@ -19,8 +19,8 @@ from shared.parts.cluster_settings import RequestLimits
 from shared.records.identity import Role
 from tests.running_vms import running_vm
 from tests.sim.virtual_loop import run_virtual
-from tests.worlds.core.api_world import BORN, World
-from tests.worlds.core.tenant_world import key_id_of, make_user, token_of
+from tests.worlds.api.tenant_world import key_id_of, make_user, token_of
+from tests.worlds.api.world import BORN, World
 
 P = ParamSpec("P")
 ME = "/api/v1/me"

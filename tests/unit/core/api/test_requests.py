@@ -12,7 +12,7 @@ from controlplane.api.access import SECURITY_HEADERS
 from controlplane.services import revisions
 from controlplane.services.context import Leadership
 from shared.messages.samples import Sample
-from tests.worlds.core.api_world import World, new_vm
+from tests.worlds.api.world import World, new_vm
 
 
 @pytest.fixture

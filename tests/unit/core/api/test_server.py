@@ -17,7 +17,7 @@ from controlplane.api.server import HEAD_BYTES_MAX, ApiServer, ApiServerSettings
 from controlplane.pki import issue, key_pem, make_authority, new_key
 from shared.errors import ConfigInvalid
 from shared.transport.tls import Identity, ProcessRole
-from tests.worlds.core.api_world import CELL, World
+from tests.worlds.api.world import CELL, World
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 

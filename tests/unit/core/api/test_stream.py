@@ -15,9 +15,9 @@ from controlplane.services.context import ROLES, Permission
 from controlplane.services.events import FOLLOW_STEP
 from shared.model import BootSpec, VmSpec
 from shared.records.identity import Role
-from tests.worlds.core.api_world import BORN, SYSTEM, World
-from tests.worlds.core.stream_reader import Reader
-from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.api.stream_reader import Reader
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import BORN, SYSTEM, World
 
 
 @pytest.fixture

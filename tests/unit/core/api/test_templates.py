@@ -20,9 +20,9 @@ from shared.records.spec_patch import (
     PlacementPatch,
     SpecParts,
 )
-from tests.worlds.core.api_world import World
-from tests.worlds.core.core_world import ready_image
-from tests.worlds.core.flavors import create, make_flavor
+from tests.worlds.api.world import World
+from tests.worlds.commands.flavors import create, make_flavor
+from tests.worlds.core.world import ready_image
 
 WEB: dict[str, Any] = {
     "name": "web",

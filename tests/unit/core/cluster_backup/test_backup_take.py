@@ -16,7 +16,7 @@ from shared.errors import Unavailable
 from shared.records.history_entries import Event
 from shared.runtime.codec import pack, unpack
 from shared.runtime.executor import inline
-from tests.worlds.core.core_world import BORN, CELL, CoreWorld
+from tests.worlds.core.world import BORN, CELL, CoreWorld
 from tests.worlds.features.backed_up import CLUSTER, live, read, taken
 
 

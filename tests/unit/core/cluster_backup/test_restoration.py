@@ -39,8 +39,8 @@ from shared.records.history_entries import AuditRecord, Event, FinishedOperation
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import LoginLink, Session
 from shared.runtime.codec import pack, unpack
-from tests.worlds.core.core_world import BORN, USER, CoreWorld
 from tests.worlds.core.restoration import EPOCH, NOW, history_of, items_of, made
+from tests.worlds.core.world import BORN, USER, CoreWorld
 from tests.worlds.features.backed_up import CLUSTER
 
 

@@ -32,8 +32,8 @@ from shared.records.coordination import LeaderKey, Replica
 from shared.runtime.codec import pack
 from shared.runtime.executor import inline
 from shared.runtime.ids import IdSource
-from tests.worlds.core.api_world import World as ApiWorld
-from tests.worlds.core.core_world import BORN, CELL, CoreWorld, HandClock
+from tests.worlds.api.world import World as ApiWorld
+from tests.worlds.core.world import BORN, CELL, CoreWorld, HandClock
 from tests.worlds.features.backed_up import CLUSTER, Live, live, read, taken
 
 EPOCH = 1_800_000_000

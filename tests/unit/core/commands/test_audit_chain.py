@@ -32,8 +32,8 @@ from shared.records.history_entries import AuditRecord
 from shared.runtime.codec import pack, unpack
 from shared.runtime.ids import IdSource
 from tests.contract.store_worlds import model_world
-from tests.worlds.core.audit_chain import Records, chain, record
-from tests.worlds.core.core_world import BORN, CELL, HandClock
+from tests.worlds.commands.audit_chain import Records, chain, record
+from tests.worlds.core.world import BORN, CELL, HandClock
 
 BY = Author("ann", "req-1", "user-ann", "192.0.2.7")
 

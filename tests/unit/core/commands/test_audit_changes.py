@@ -30,7 +30,7 @@ from shared.records.admission import Admission, JoinToken
 from shared.records.history_entries import AuditRecord
 from shared.records.identity import LoginLink, ServiceAccount, Session, SigningKey, User
 from shared.runtime.codec import to_json
-from tests.worlds.core.core_world import BORN, CELL, CoreWorld, spec
+from tests.worlds.core.world import BORN, CELL, CoreWorld, spec
 from tests.worlds.samples.records import SAMPLES, VM
 
 SUSPICIOUS = re.compile("pass|secret|sha|token|private|key|hash|digest|sealed|recovery|salt")

@@ -11,10 +11,10 @@ from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
 from shared.parts.cluster_settings import PlacementLimits
 from shared.parts.placement_policies import POLICY_NAMES, PlacementPolicy
+from tests.worlds.api.world import World, inventory, new_vm
 from tests.worlds.cli.fake_api import Cli, FakeApi
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import World, inventory, new_vm
-from tests.worlds.core.cluster_settings import PATH, limits
+from tests.worlds.commands.cluster_settings import PATH, limits
 from tests.worlds.samples.library import CLUSTER
 
 __all__ = ["api", "cell", "cli"]

@@ -7,10 +7,10 @@ from typing import Any
 from controlplane.commands.read_barrier import ReadBarrier
 from controlplane.commands.resources.flavors import DeleteFlavor
 from controlplane.commands.vm.vms import CreateVm
-from tests.worlds.core.api_world import SYSTEM, World
-from tests.worlds.core.core_world import ready_image
-from tests.worlds.core.flavors import create, make_flavor, world
-from tests.worlds.core.preconditions import Follower
+from tests.worlds.api.world import SYSTEM, World
+from tests.worlds.commands.flavors import create, make_flavor, world
+from tests.worlds.commands.preconditions import Follower
+from tests.worlds.core.world import ready_image
 
 __all__ = ["world"]
 

@@ -25,8 +25,8 @@ from shared.errors import (
 from shared.model import Cluster, OperationState
 from shared.parts.attachments import DiskOrigin
 from shared.records.images import Image, ImageState
-from tests.worlds.core.commands_images import SEGMENTS, WHOLE, Library
-from tests.worlds.core.core_world import BORN, CELL, LEADER, USER
+from tests.worlds.commands.images import SEGMENTS, WHOLE, Library
+from tests.worlds.core.world import BORN, CELL, LEADER, USER
 
 FAULT = problem("source_failed", "it answers 404")
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from shared.model import Vm
 from shared.parts.adoption import Adoption
 from shared.parts.attachments import BridgeFacts, UsedSubnet
-from tests.worlds.core.api_world import World, new_vm
+from tests.worlds.api.world import World, new_vm
 
 LAN = {"name": "office", "bridge": "br0", "subnet": "10.0.4.0/29", "gateway": "10.0.4.1"}
 

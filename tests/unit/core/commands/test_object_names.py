@@ -13,7 +13,7 @@ from controlplane.commands.upgrade import HARDWARE_LEVEL
 from controlplane.record_kinds import RESOURCES
 from controlplane.services.history import operations
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation
-from tests.worlds.core.api_world import BORN, World, new_vm
+from tests.worlds.api.world import BORN, World, new_vm
 
 LISTS = ("events", "audit-records", "operations")
 

@@ -19,7 +19,7 @@ from controlplane.store.applier import GROUP_WRITES_MAX
 from shared.errors import IllegalTransition
 from shared.messages.protocol import VmReport
 from shared.model import ObservedPower
-from tests.worlds.core.core_world import CoreWorld
+from tests.worlds.core.world import CoreWorld
 
 AGENT = Author("agent:n1")
 

@@ -16,9 +16,9 @@ from shared.derived.states import VmAction
 from shared.derived.vm_properties import PLACED, condition
 from shared.model import Node, ObservedPower
 from shared.records.placement_rules import RULES_MAX, PlacementRule
-from tests.worlds.core.api_world import BORN, SYSTEM, World, new_vm
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.core.reconcilers import Term
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 RULES = "/api/v1/placement-rules"
 

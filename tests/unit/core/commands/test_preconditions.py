@@ -15,9 +15,9 @@ from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.services.context import Execute
 from shared.errors import NoLeader, NovacronError, OutcomeUnknown
 from shared.model import DEFAULT_TENANT
-from tests.worlds.core.api_world import SYSTEM, World, new_vm
-from tests.worlds.core.core_world import spec
-from tests.worlds.core.preconditions import Follower
+from tests.worlds.api.world import SYSTEM, World, new_vm
+from tests.worlds.commands.preconditions import Follower
+from tests.worlds.core.world import spec
 
 VM = "/api/v1/vms/web-1"
 LABELS = {"labels": {"count": "1"}}

@@ -21,9 +21,9 @@ from shared.messages.protocol import Intent, VmReport
 from shared.model import AttemptState, DiskSpec, NodeState, ObservedPower, Power, Term, Vm, VmPhase
 from shared.parts.attachments import DiskFiles
 from shared.records.history_entries import AuditRecord
-from tests.worlds.core.commands_disks import attach, made, make_volume, volume
-from tests.worlds.core.core_world import LEADER, USER, no_check
+from tests.worlds.commands.disks import attach, made, make_volume, volume
 from tests.worlds.core.restored_world import DOWN, EPOCH, FLOOR, HELD, RUNNING, RestoredWorld
+from tests.worlds.core.world import LEADER, USER, no_check
 
 
 def restored() -> tuple[RestoredWorld, str]:

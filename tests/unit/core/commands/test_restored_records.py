@@ -26,8 +26,8 @@ from shared.runtime.codec import pack, unpack
 from tests.worlds.agent.agent_world import VM, node
 from tests.worlds.agent.disk_changes import GIVEN, NEW, ROOT
 from tests.worlds.core.archived import TARGET, VAULT
-from tests.worlds.core.core_world import LEADER, USER, CoreWorld
 from tests.worlds.core.restoration import EPOCH, HEADER, NOW
+from tests.worlds.core.world import LEADER, USER, CoreWorld
 from tests.worlds.features.backed_up import CLUSTER
 from tests.worlds.features.restore_world import RestoreWorld
 

@@ -25,8 +25,8 @@ from controlplane.commands.transaction import Command
 from controlplane.services.schemas.views import is_cancellable
 from shared.errors import IllegalTransition, StateConflict
 from shared.model import OperationState, StepState
-from tests.worlds.core.core_world import USER
 from tests.worlds.core.move_world import FAULT, MoveWorld
+from tests.worlds.core.world import USER
 
 _Make = Callable[[str, str], Command[Any]]
 COMMANDS: dict[str, _Make] = {

@@ -5,7 +5,7 @@ from __future__ import annotations
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from shared.model import Vm
-from tests.worlds.core.core_world import USER, CoreWorld, spec
+from tests.worlds.core.world import USER, CoreWorld, spec
 
 
 def draft_of(world: CoreWorld) -> Transaction:

@@ -28,10 +28,10 @@ from shared.errors import Forbidden, UpgradeBlocked, UpgradeUnfinished
 from shared.model import SCHEMA_LEVEL, NodeState
 from shared.records.history_entries import AuditRecord, Event
 from shared.version import VERSION, release_of
+from tests.worlds.api.world import REPLICA, SYSTEM, World, new_vm
 from tests.worlds.cli.fake_api import Cli, FakeApi, problem
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import REPLICA, SYSTEM, World, new_vm
-from tests.worlds.core.upgrade import NOW, level, of_level, versions, world
+from tests.worlds.commands.upgrade import NOW, level, of_level, versions, world
 
 __all__ = ["api", "cell", "cli", "world"]
 

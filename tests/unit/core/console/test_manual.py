@@ -13,8 +13,8 @@ from controlplane.console.files import own_files
 from controlplane.console.manual import Manual
 from shared.text.manual_pages import with_addresses
 from tests.release.parts import CONTROLPLANE, write_projects
-from tests.worlds.core.api_world import World
-from tests.worlds.core.console_pages import BROWSER, ask, policy
+from tests.worlds.api.console_pages import BROWSER, ask, policy
+from tests.worlds.api.world import World
 
 MANUAL = Manual(own_files())
 MOVED = {name for name in MANUAL.names if MANUAL.moved_to(name)}

@@ -22,7 +22,7 @@ from controlplane.fencing.rules import (
 )
 from shared.journals.fencing import Reached
 from shared.parts.node_power import NodeLossSettings
-from tests.worlds.core.core_world import BORN
+from tests.worlds.core.world import BORN
 
 LOST = RecordFacts(
     node="n3",

@@ -28,7 +28,7 @@ from shared.records.images import Image, ImageFormat
 from shared.runtime.executor import inline
 from shared.text.units import GIB, KIB, MIB
 from tests.sim.image_disk import ImageDisk
-from tests.worlds.core.core_world import BORN
+from tests.worlds.core.world import BORN
 
 SEGMENT = 256 * KIB
 CONTENT = random.Random(1).randbytes(3 * SEGMENT - SEGMENT // 2)

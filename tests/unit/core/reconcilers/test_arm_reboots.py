@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from controlplane.reconcilers.placement.own_reboots import ArmReboots
 from shared.errors import DiskElsewhere, FieldError
 from shared.model import Vm
-from tests.worlds.core.next_size import RUNNING, SizeWorld, world
+from tests.worlds.commands.next_size import RUNNING, SizeWorld, world
 
 __all__ = ["world"]
 

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from controlplane.commands.vm.attempts import BindVm
 from controlplane.reconcilers.placement.capacity import DoesNotFit
 from shared.parts.spec_parts import GroupRule, PlacementSpec
-from tests.worlds.core.core_world import LEADER
 from tests.worlds.core.reconcilers import Term
+from tests.worlds.core.world import LEADER
 
 
 def apart(**rule: object) -> PlacementSpec:

@@ -19,7 +19,7 @@ from controlplane.state import ClusterState
 from shared.errors import OutcomeUnknown
 from shared.model import DEFAULT_TENANT, BootSpec, Power, VmSpec
 from shared.records.idempotency import IdempotencyRecord
-from tests.worlds.core.api_world import BORN, SYSTEM, World, new_vm
+from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.core.term_parts import term_parts
 
 VMS = "/api/v1/vms"

@@ -9,7 +9,7 @@ from controlplane.reconcilers.cluster.deadlines import ExpireOperations
 from controlplane.reconcilers.resources.image_release import ReleaseImages
 from shared.model import Operation, OperationState
 from shared.records.images import ImageState
-from tests.worlds.core.commands_images import Library
+from tests.worlds.commands.images import Library
 from tests.worlds.core.term_parts import term_parts
 
 R = TypeVar("R")

@@ -18,9 +18,9 @@ from shared.model import Cluster
 from shared.parts.node_power import NodeLossSettings
 from shared.runtime.codec import pack
 from shared.runtime.executor import inline
-from tests.worlds.core.core_world import BORN, CELL, INVENTORY, LEADER
 from tests.worlds.core.loss_world import DATA, POOLS, LossWorld
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import BORN, CELL, INVENTORY, LEADER
 
 SLOW_S = 8.0
 

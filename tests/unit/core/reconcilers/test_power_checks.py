@@ -20,7 +20,7 @@ from shared.errors import HypervisorError, NodeUnreachable
 from shared.messages.protocol import Query
 from shared.model import Node, NodeState
 from shared.parts.node_power import NodePower
-from tests.worlds.core.core_world import LEADER, USER, CoreWorld
+from tests.worlds.core.world import LEADER, USER, CoreWorld
 from tests.worlds.samples.power import IPMI, heard
 
 pytestmark = pytest.mark.virtual_clock

@@ -43,10 +43,10 @@ from shared.parts.inventory import ForeignLoad, PoolFacts
 from shared.records.history_entries import Event
 from shared.runtime.executor import inline
 from tests.sim.virtual_loop import run_virtual
-from tests.worlds.core.core_world import BORN, INVENTORY, LEADER, HandClock
 from tests.worlds.core.lone_replica import NO_PEERS
 from tests.worlds.core.reconcilers import SETTINGS, Term
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import BORN, INVENTORY, LEADER, HandClock
 
 
 async def test_a_vm_is_placed_then_permitted() -> None:

@@ -15,11 +15,11 @@ from shared.derived.vm_properties import condition
 from shared.errors import StateConflict
 from shared.model import NodeState, VmPhase
 from shared.runtime.executor import inline
-from tests.worlds.core.core_world import USER
 from tests.worlds.core.reconcilers_recovery import DOWN, MOVING, RUNNING, Nodes, Site, play
 from tests.worlds.core.restored_world import EPOCH, RestoredWorld
-from tests.worlds.core.snapshot_cache import Trusting
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import USER
+from tests.worlds.scheduler.snapshot_cache import Trusting
 
 
 def test_a_cluster_that_was_never_restored_asks_nobody() -> None:

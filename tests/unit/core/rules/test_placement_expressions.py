@@ -28,8 +28,8 @@ from shared.model import Node, Vm
 from shared.parts.inventory import CpuFacts, PoolFacts
 from shared.parts.spec_parts import DiskSource
 from shared.records.placement_rules import EXPRESSION_MAX
-from tests.worlds.core.api_world import inventory
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.api.world import inventory
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 POOLS, FLAGS = "node.inventory.pools", "node.inventory.cpu.flags"
 

@@ -24,7 +24,7 @@ from shared.derived.problems import problem
 from shared.derived.states import VmAction
 from shared.model import DiskSpec, Node, ObservedPower, Power
 from shared.parts.inventory import MigrationFacts
-from tests.worlds.core.core_world import INVENTORY, CoreWorld
+from tests.worlds.core.world import INVENTORY, CoreWorld
 
 ABLE = replace(INVENTORY, migration=MigrationFacts(address="a", relay="a:1", tls=True))
 

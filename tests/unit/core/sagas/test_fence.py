@@ -15,8 +15,8 @@ from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.messages.protocol import VmReport
 from shared.model import ObservedPower, OperationState
 from shared.parts.node_power import OffProof
-from tests.worlds.core.core_world import LEADER, USER
 from tests.worlds.core.fence_world import POWER, FenceWorld
+from tests.worlds.core.world import LEADER, USER
 from tests.worlds.samples.power import heard
 
 pytestmark = pytest.mark.virtual_clock

@@ -14,8 +14,8 @@ from controlplane.power.port import NoteSwitched, note_nothing
 from controlplane.sagas.power_trial import POWER_TESTING
 from shared.errors import StateConflict
 from shared.model import Node, Operation, OperationState
-from tests.worlds.core.core_world import USER
 from tests.worlds.core.fence_world import POWER, Devices, FenceWorld
+from tests.worlds.core.world import USER
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -13,7 +13,7 @@ from shared.messages.protocol import (
     SourceCheck,
 )
 from shared.runtime.codec import pack, unpack
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 
 async def test_a_guest_of_an_older_agent_is_judged_by_what_it_runs_under() -> None:

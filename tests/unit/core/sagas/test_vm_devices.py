@@ -17,8 +17,8 @@ from shared.model import DiskSpec, ObservedPower, VmSpec
 from shared.parts.inventory import DeviceFacts, HugePageFacts, MigrationFacts
 from shared.parts.spec_parts import DeviceSpec
 from shared.runtime.clock import SystemClock
-from tests.worlds.core.api_world import World, new_vm
-from tests.worlds.core.core_world import INVENTORY, CoreWorld
+from tests.worlds.api.world import World, new_vm
+from tests.worlds.core.world import INVENTORY, CoreWorld
 
 GPUS = (
     DeviceFacts(name="gpu", count=2),

@@ -28,8 +28,8 @@ from shared.model import Condition, Node, Vm
 from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import MigrationSpec
 from tests.bench.rebalance_empty_node import nearly_full, plain_search, prices_of, score
-from tests.worlds.core.balance import EVEN, destinations, many, move, node, staying, vm
-from tests.worlds.core.balance_cases import (
+from tests.worlds.scheduler.balance import EVEN, destinations, many, move, node, staying, vm
+from tests.worlds.scheduler.balance_cases import (
     NOW,
     cannot_lose,
     carried_out,
@@ -37,7 +37,7 @@ from tests.worlds.core.balance_cases import (
     situation_of,
     with_records,
 )
-from tests.worlds.core.cluster_text import make_vm
+from tests.worlds.scheduler.cluster_text import make_vm
 
 
 def test_a_full_node_gives_half_of_its_vms_to_an_empty_one() -> None:

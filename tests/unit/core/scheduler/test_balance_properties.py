@@ -20,13 +20,13 @@ from controlplane.scheduler.request import memberships_of
 from shared.derived.busy_moments import MOMENTS
 from shared.journals.rebalancing import MovePurpose, PlannedMove, RebalanceOrder
 from shared.model import Node, Vm
-from tests.worlds.core.balance_cases import (
+from tests.worlds.scheduler.balance_cases import (
     cannot_lose,
     carried_out,
     migrating,
     situation_of,
 )
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 RULES = (
     {"labels": "rack:a"},

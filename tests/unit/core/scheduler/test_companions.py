@@ -15,7 +15,7 @@ from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.journals.migration import MigrationClaim, MigrationStage
 from shared.model import Node, Vm
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 SETTINGS = SchedulerSettings(cpu_overcommit=8.0, memory_reserve_mib=0)
 

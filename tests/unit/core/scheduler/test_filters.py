@@ -12,7 +12,7 @@ from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.model import Vm
 from shared.parts.attachments import NatFacts, Port, UsedSubnet
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 SETTINGS = SchedulerSettings(cpu_overcommit=2.0, memory_reserve_mib=96)
 BIG = {"cpus": "8", "memory": "4096"}

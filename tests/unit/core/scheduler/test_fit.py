@@ -16,9 +16,9 @@ from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import PlacementRequest, SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.model import Node, Vm
-from tests.worlds.core.cluster_text import make_node, make_vm
-from tests.worlds.core.scheduler_headroom import cells
-from tests.worlds.core.scheduler_properties import SETTINGS, many_nodes, many_vms
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.headroom import cells
+from tests.worlds.scheduler.properties import SETTINGS, many_nodes, many_vms
 
 
 def placed_one_by_one(planner: Planner, request: PlacementRequest) -> int:

@@ -11,7 +11,7 @@ from controlplane.scheduler.place import plan
 from controlplane.scheduler.planner import place
 from controlplane.scheduler.request import request_of
 from tests.source_tree import ROOT
-from tests.worlds.core.cluster_text import read_cluster
+from tests.worlds.scheduler.cluster_text import read_cluster
 
 FILES = sorted((ROOT / "tests" / "data").glob("*.cluster"))
 

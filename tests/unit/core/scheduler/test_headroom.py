@@ -19,7 +19,7 @@ from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import HaSpec
 from tests.worlds.core import slow_placement
 from tests.worlds.core.lost_node import ended, gone
-from tests.worlds.core.scheduler_headroom import SETTINGS, a_node, a_vm, cells, names
+from tests.worlds.scheduler.headroom import SETTINGS, a_node, a_vm, cells, names
 
 
 def fits(snapshot: Snapshot, vcpus: int, memory_mib: int) -> bool:

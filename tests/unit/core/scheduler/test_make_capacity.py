@@ -19,7 +19,14 @@ from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.scheduler.spare import RULE, SpareRoom
 from shared.model import Power
 from shared.parts.placement_policies import SpareNodes
-from tests.worlds.core.make_capacity import SETTINGS, a_node, a_vm, moves, pinned, situation_for
+from tests.worlds.scheduler.make_capacity import (
+    SETTINGS,
+    a_node,
+    a_vm,
+    moves,
+    pinned,
+    situation_for,
+)
 
 SPARING = replace(SETTINGS, spare_nodes=SpareNodes.REFUSE)
 

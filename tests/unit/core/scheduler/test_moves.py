@@ -12,7 +12,7 @@ from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot, loads_of
 from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import Node, Vm
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 SETTINGS = SchedulerSettings(cpu_overcommit=2.0, memory_reserve_mib=256)
 POOLS = "default:100:100,san:500:500:shared"

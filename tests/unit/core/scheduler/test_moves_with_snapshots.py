@@ -18,8 +18,8 @@ from shared.parts.spec_parts import DiskSource
 from tests.sim.virtual_loop import run_virtual
 from tests.worlds.core.agent_sessions import A_WHILE_S, site
 from tests.worlds.core.agent_sessions_moves import Move, orders, ready, report_of
-from tests.worlds.core.core_world import USER
 from tests.worlds.core.move_world import MoveWorld
+from tests.worlds.core.world import USER
 
 ROOT = DiskSpec(name="root", size_gib=10, source=DiskSource(image="debian"))
 OFFER = FilesOffer(relay="192.0.2.1:8445", tokens={"vm-1.2.0": "a-token"})

@@ -16,8 +16,8 @@ from controlplane.scheduler.snapshot import Snapshot, build_snapshot
 from shared.derived.vm_sizes import SizeCounts, VmSize
 from shared.model import Vm
 from shared.parts.placement_policies import PlacementPolicy
-from tests.worlds.core.api_world import World, new_vm
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.api.world import World, new_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 NODES = [make_node(name, cpus="16", memory="32768") for name in ("n1", "n2", "n3")]
 BUSY = make_vm("busy", on="n2", vcpus="8", memory="16384")

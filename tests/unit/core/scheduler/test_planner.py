@@ -15,8 +15,8 @@ from shared.model import Node, Vm
 from shared.parts.cpu_models import CpuSettings
 from shared.records.identity import Share
 from tests.worlds.core import slow_placement
-from tests.worlds.core.cluster_text import make_node, make_vm
-from tests.worlds.core.scheduler_properties import SETTINGS, _bound, many_nodes, many_vms, nodes
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.properties import SETTINGS, _bound, many_nodes, many_vms, nodes
 
 MASKS = (None, RuleMask(1, {"node-n0": "no"}), RuleMask(2, {"node-n1": "no", "node-n2": "no"}))
 

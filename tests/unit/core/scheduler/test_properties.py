@@ -10,8 +10,8 @@ from controlplane.scheduler.planner import place
 from controlplane.scheduler.request import request_of
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.model import Node, Vm
-from tests.worlds.core.cluster_text import make_vm
-from tests.worlds.core.scheduler_properties import (
+from tests.worlds.scheduler.cluster_text import make_vm
+from tests.worlds.scheduler.properties import (
     SAN_GIB,
     SETTINGS,
     bound,

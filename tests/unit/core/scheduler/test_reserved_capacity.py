@@ -22,11 +22,12 @@ from shared.derived.states import VmAction
 from shared.derived.vm_properties import keeps_reservation
 from shared.model import ObservedPower, Operation
 from shared.runtime.executor import inline
-from tests.worlds.core import balance, balance_cases, cluster_text, unpinned_vms
-from tests.worlds.core.core_world import LEADER
+from tests.worlds.commands import unpinned_vms
 from tests.worlds.core.loss_world import DATA
-from tests.worlds.core.reserved_capacity import run_for
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import LEADER
+from tests.worlds.scheduler import balance, balance_cases, cluster_text
+from tests.worlds.scheduler.reserved_capacity import run_for
 
 GIB = 1024
 

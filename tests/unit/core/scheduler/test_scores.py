@@ -12,7 +12,7 @@ from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.model import Vm
 from shared.parts.taints import Taint, TaintEffect
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 SETTINGS = SchedulerSettings(cpu_overcommit=1.0, memory_reserve_mib=0)
 # 256 MiB and one vCPU need 317 MiB: a tenth of 3170.

@@ -13,7 +13,7 @@ from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
 from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import Node, Vm
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 SETTINGS = SchedulerSettings(memory_reserve_mib=0)
 SHARED, LOCAL = "san:100:100:shared", "san:100:100"

@@ -14,9 +14,9 @@ from controlplane.scheduler.request import PlacementRequest, SchedulerSettings, 
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
 from shared.derived.sharing import pool_id
 from shared.records.identity import Share
-from tests.worlds.core.cluster_text import make_node, make_vm
-from tests.worlds.core.core_world import LEADER
 from tests.worlds.core.reconcilers import Term
+from tests.worlds.core.world import LEADER
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 SETTINGS = SchedulerSettings()
 ROOM = {"cpus": "8", "memory": "8192", "pools": "default:100:100,san:500:500:shared"}

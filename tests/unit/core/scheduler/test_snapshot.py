@@ -14,7 +14,7 @@ from shared.derived.vm_properties import PLACED
 from shared.model import Condition, Vm
 from shared.parts.adoption import Adoption
 from shared.parts.inventory import ForeignLoad
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 SETTINGS = SchedulerSettings(memory_reserve_mib=0)
 NODE = make_node("n1", cpus="8", memory="4096", pools="default:100:80")

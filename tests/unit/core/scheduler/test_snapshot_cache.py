@@ -21,9 +21,9 @@ from shared.model import Node, Record, Vm
 from shared.parts.inventory import ForeignLoad
 from shared.runtime.clock import SystemClock
 from shared.runtime.ids import IdSource
-from tests.worlds.core.cluster_text import EPOCH, make_node, make_vm
-from tests.worlds.core.scheduler_properties import DISKS, SETTINGS, nodes
-from tests.worlds.core.snapshot_cache import Trusting
+from tests.worlds.scheduler.cluster_text import EPOCH, make_node, make_vm
+from tests.worlds.scheduler.properties import DISKS, SETTINGS, nodes
+from tests.worlds.scheduler.snapshot_cache import Trusting
 
 T = TypeVar("T")
 IDS = IdSource("abc123", SystemClock(), random.Random(1))

@@ -21,11 +21,11 @@ from shared.model import Node, ObservedPower, Vm
 from shared.parts.cluster_settings import PlacementLimits
 from shared.parts.cpu_models import CpuSettings
 from shared.parts.placement_policies import SpareNodes
-from tests.worlds.core.cluster_text import make_vm
 from tests.worlds.core.lost_node import bound
 from tests.worlds.core.reconcilers import Term
-from tests.worlds.core.scheduler_headroom import SETTINGS, a_node
 from tests.worlds.samples.library import CLUSTER
+from tests.worlds.scheduler.cluster_text import make_vm
+from tests.worlds.scheduler.headroom import SETTINGS, a_node
 
 SIZES = (("1", "512"), ("2", "1024"), ("1", "3000"))
 

@@ -9,9 +9,9 @@ from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import StayReason
 from controlplane.scheduler.balance.recheck import why_dropped
 from shared.journals.rebalancing import RebalanceOrder
-from tests.worlds.core.balance import destinations, many, move, node, staying
-from tests.worlds.core.balance_cases import situation_of
-from tests.worlds.core.make_capacity import a_node, a_vm, moves, pinned, situation_for
+from tests.worlds.scheduler.balance import destinations, many, move, node, staying
+from tests.worlds.scheduler.balance_cases import situation_of
+from tests.worlds.scheduler.make_capacity import a_node, a_vm, moves, pinned, situation_for
 
 
 def test_rebalancing_moves_no_vm_to_its_copies() -> None:

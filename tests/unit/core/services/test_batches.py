@@ -24,8 +24,8 @@ from shared.records.coordination import Applied
 from shared.records.identity import Role, Tenant
 from shared.runtime.codec import pack
 from tests.contract.store_worlds import model_world
-from tests.worlds.core.api_world import BORN, SYSTEM, World, new_vm
-from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 
 BATCHES = "/api/v1/batches"
 VMS = "/api/v1/vms"

@@ -13,8 +13,8 @@ from controlplane.services.placement.headroom import HEADROOM_KEPT_S
 from shared.model import Node, NodeState, Power, Vm
 from shared.parts.node_power import NodeOff, OffProof
 from shared.parts.spec_parts import HaSpec
-from tests.worlds.core.api_world import BORN, World, new_vm
-from tests.worlds.core.summary import add_vm, world
+from tests.worlds.api.summary import add_vm, world
+from tests.worlds.api.world import BORN, World, new_vm
 
 __all__ = ["world"]
 

@@ -13,14 +13,14 @@ from controlplane.services.placement.capacity_moves import PLANS_MAX
 from shared.model import DEFAULT_TENANT, Cluster
 from shared.parts.inventory import MigrationFacts
 from shared.records.identity import Role
+from tests.worlds.api.summary import POOLS
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import World, new_vm
 from tests.worlds.cli.capacity import CAPACITY
 from tests.worlds.cli.fake_api import Cli, FakeApi, a_vm
 from tests.worlds.cli.fixtures import api, cell, cli
 from tests.worlds.cli.vm import NO_PLAN
-from tests.worlds.core.api_world import World, new_vm
-from tests.worlds.core.reserved_capacity import run_for
-from tests.worlds.core.summary import POOLS
-from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.scheduler.reserved_capacity import run_for
 
 __all__ = ["api", "cell", "cli"]
 

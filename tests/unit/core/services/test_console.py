@@ -14,8 +14,8 @@ from controlplane.services.vm.console import console_log
 from shared.errors import NodeUnreachable
 from shared.messages.protocol import Query, QueryKind
 from shared.model import NodeState, ObservedPower, VmStatus
-from tests.worlds.core.api_world import World
-from tests.worlds.core.core_world import USER, CoreWorld, spec
+from tests.worlds.api.world import World
+from tests.worlds.core.world import USER, CoreWorld, spec
 
 ADMIN = Principal("admin", frozenset(Permission), Scope())
 LOGS = {"a": b"boot\none two ", "b": b"three ", "c": b"four five"}

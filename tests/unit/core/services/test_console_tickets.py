@@ -10,7 +10,7 @@ from controlplane.services.console_tickets import (
     ConsoleTickets,
 )
 from shared.errors import Overloaded, Unauthenticated
-from tests.worlds.core.console_tickets import ALLOWED
+from tests.worlds.api.console_tickets import ALLOWED
 
 
 def test_a_ticket_is_good_once() -> None:

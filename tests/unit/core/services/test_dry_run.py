@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.services.context import ROLES, Principal, Scope
 from controlplane.services.placement.plans import plan_delete
-from tests.worlds.core.api_world import World, new_vm
+from tests.worlds.api.world import World, new_vm
 
 VMS = "/api/v1/vms"
 WEB = f"{VMS}/web-1"

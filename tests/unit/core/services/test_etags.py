@@ -14,7 +14,7 @@ from controlplane.services.history import operations
 from controlplane.services.schemas.views import OperationView
 from shared.errors import Unavailable
 from shared.model import Operation
-from tests.worlds.core.api_world import World, new_vm
+from tests.worlds.api.world import World, new_vm
 
 VMS = "/api/v1/vms"
 WEB = f"{VMS}/web-1"

@@ -16,9 +16,9 @@ from shared.derived.states import VmAction
 from shared.errors import UpgradeUnfinished
 from shared.journals.fencing import Hold
 from shared.model import Cluster, DiskSpec
-from tests.worlds.core.core_world import BORN, CELL, USER
 from tests.worlds.core.fence_world import FenceWorld
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import BORN, CELL, USER
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -32,8 +32,8 @@ from shared.parts.spec_parts import HaSpec
 from shared.records.admission import Admission
 from shared.records.backups import BackupPlan, BackupTarget, Vault
 from shared.version import VERSION
-from tests.worlds.core.api_world import BORN, REPLICA, new_vm
-from tests.worlds.core.findings import LOCKED, MEMBER, POWER, Cell
+from tests.worlds.api.findings import LOCKED, MEMBER, POWER, Cell
+from tests.worlds.api.world import BORN, REPLICA, new_vm
 from tests.worlds.samples.power import heard
 
 WRONG_POWER = heard(*POWER.devices, is_on=False)

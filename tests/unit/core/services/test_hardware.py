@@ -13,10 +13,10 @@ from controlplane.services.spec.vm_copies import copied_spec
 from shared.model import NicSpec
 from shared.parts.hardware import DiskBus, HardwareSpec, NicModel
 from tests.worlds.agent.domain_xml import definition, layout
+from tests.worlds.api.hardware import order
 from tests.worlds.cli.fake_api import Cli, FakeApi, a_vm, an_operation
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.hardware import order
-from tests.worlds.core.vm_changes import VMS, WEB, ResizeWorld, spec, world
+from tests.worlds.commands.vm_changes import VMS, WEB, ResizeWorld, spec, world
 
 __all__ = ["api", "cell", "cli", "world"]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from shared.model import NodeState, Power
-from tests.worlds.core.api_world import new_vm
-from tests.worlds.core.findings import MEMBER, Cell
+from tests.worlds.api.findings import MEMBER, Cell
+from tests.worlds.api.world import new_vm
 
 
 async def detail(cell: Cell, code: str) -> str | None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 
 KEY = {"Idempotency-Key": "8e03978e-40d5-43dd"}
 PUBLIC_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAILyiPIeDaj2i7aWXtWpb98kUXKKcdEUF8bkGyrjeuYv0 ada"

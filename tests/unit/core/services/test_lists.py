@@ -15,7 +15,7 @@ from controlplane.store.history_filter import EntryFilter
 from shared.model import BootSpec, VmSpec
 from shared.records.history_entries import HistoryEntry
 from shared.records.identity import Tenant
-from tests.worlds.core.api_world import BORN, SYSTEM, World
+from tests.worlds.api.world import BORN, SYSTEM, World
 
 
 @pytest.fixture

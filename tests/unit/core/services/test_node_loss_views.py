@@ -10,10 +10,10 @@ from controlplane.commands.vm.attempts import EndAttempt, NotePlacement
 from controlplane.services.schemas.node_loss import node_loss
 from shared.model import NodeState
 from shared.parts.node_power import NodePower, PowerDevice
+from tests.worlds.api.world import SYSTEM, World, new_vm
 from tests.worlds.cli.fake_api import Cli, FakeApi, a_vm, an_operation, listing
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import SYSTEM, World, new_vm
-from tests.worlds.core.core_world import LEADER, CoreWorld
+from tests.worlds.core.world import LEADER, CoreWorld
 
 __all__ = ["api", "cell", "cli"]
 WEB = "/api/v1/vms/web-1"

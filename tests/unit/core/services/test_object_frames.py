@@ -23,11 +23,11 @@ from shared.model import BootSpec, NodeState, ObservedPower, VmSpec
 from shared.records.flavors import Flavor
 from shared.records.identity import Role, Tenant
 from tests.running_vms import running_vm
-from tests.worlds.core.api_world import BORN, SYSTEM, World
-from tests.worlds.core.object_frames import leave, objects
-from tests.worlds.core.object_mirror import FollowingReplica
-from tests.worlds.core.stream_reader import Reader
-from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.api.object_frames import leave, objects
+from tests.worlds.api.object_mirror import FollowingReplica
+from tests.worlds.api.stream_reader import Reader
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import BORN, SYSTEM, World
 
 
 @pytest.fixture

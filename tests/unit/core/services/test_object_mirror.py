@@ -31,9 +31,9 @@ from shared.records.alerts import Silence
 from shared.records.flavors import Flavor
 from shared.records.identity import Role, Tenant
 from shared.records.networks import Network
-from tests.worlds.core.api_world import BORN, SYSTEM, World, inventory
-from tests.worlds.core.object_mirror import Caller, FollowingReplica, Mirror
-from tests.worlds.core.tenant_world import ALERT, make_user, token_of
+from tests.worlds.api.object_mirror import Caller, FollowingReplica, Mirror
+from tests.worlds.api.tenant_world import ALERT, make_user, token_of
+from tests.worlds.api.world import BORN, SYSTEM, World, inventory
 
 STEPS = 150
 KINDS = (

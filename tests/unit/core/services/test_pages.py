@@ -13,7 +13,7 @@ from controlplane import record_history
 from controlplane.record_history import RecordHistory
 from controlplane.state import ClusterState
 from shared.model import ApiKey, Cluster, Vm
-from tests.worlds.core.api_world import BORN, World, new_vm
+from tests.worlds.api.world import BORN, World, new_vm
 
 VMS = "/api/v1/vms"
 LISTS = (VMS, "/api/v1/nodes", "/api/v1/operations", "/api/v1/metrics?kind=vm", "/api/v1/events")

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from controlplane.services.schemas.record_views import view_from
 from shared.records.templates import Template
-from tests.worlds.core.api_world import BORN, World
+from tests.worlds.api.world import BORN, World
 
 
 class KeyRecord(Struct):

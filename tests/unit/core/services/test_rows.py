@@ -19,7 +19,7 @@ from shared.parts.adoption import Adoption, AdoptionStage
 from shared.parts.inventory import ForeignLoad
 from shared.parts.node_power import NodeOff, OffProof
 from tests.running_vms import running_vm
-from tests.worlds.core.api_world import BORN, SYSTEM, World, new_vm
+from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 
 
 @pytest.fixture

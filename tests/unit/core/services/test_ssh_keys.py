@@ -8,8 +8,8 @@ import pytest
 
 from controlplane.services.resources.ssh_keys import parse_public_key
 from shared.errors import ValidationFailed
-from tests.worlds.core.api_world import World, new_vm
-from tests.worlds.core.ssh_keys import FINGERPRINT, PUBLIC_KEY
+from tests.worlds.api.ssh_keys import FINGERPRINT, PUBLIC_KEY
+from tests.worlds.api.world import World, new_vm
 
 TYPE, BLOB, COMMENT = PUBLIC_KEY.split()
 # Made by ssh-keygen too, in the format of RFC 4716 (ssh-keygen -e).

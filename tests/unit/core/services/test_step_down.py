@@ -12,9 +12,9 @@ from controlplane.election import SteppedDown
 from controlplane.services.context import Leadership
 from shared.errors import LeadershipLost, NoLeader, StateConflict
 from shared.records.history_entries import AuditRecord, Event, HistoryEntry
-from tests.worlds.core.api_world import World
-from tests.worlds.core.core_world import USER
+from tests.worlds.api.world import World
 from tests.worlds.core.leader import LIMIT_S, Replica, replica
+from tests.worlds.core.world import USER
 
 PATH = "/api/v1/cluster/actions/step-down"
 

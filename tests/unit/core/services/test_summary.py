@@ -14,8 +14,8 @@ from controlplane.services.placement import headroom
 from shared.errors import Unavailable
 from shared.model import Node, NodeState, Power
 from shared.parts.node_power import NodeOff, OffProof
-from tests.worlds.core.api_world import BORN, World, new_vm
-from tests.worlds.core.summary import add_vm, world
+from tests.worlds.api.summary import add_vm, world
+from tests.worlds.api.world import BORN, World, new_vm
 
 __all__ = ["world"]
 

@@ -12,7 +12,7 @@ import yaml
 from controlplane.services.schemas.requests import USER_DATA_MAX, CloudInit
 from controlplane.services.spec.user_data import as_guest_reads, cloud_init_faults
 from controlplane.services.spec.yaml_errors import YamlFault, check_yaml
-from tests.worlds.core.api_world import World, new_vm
+from tests.worlds.api.world import World, new_vm
 
 CONFIG = "#cloud-config\nusers:\n  - name: ada\n    gecos: Ada Müller\n"
 

@@ -9,7 +9,7 @@ from controlplane.services.vm import view_cache
 from controlplane.services.vm.view_cache import view_of
 from shared.model import NodeState
 from tests.running_vms import running_vm
-from tests.worlds.core.api_world import BORN, SYSTEM, World
+from tests.worlds.api.world import BORN, SYSTEM, World
 
 
 def test_a_view_is_kept_until_a_record_changes() -> None:

@@ -45,7 +45,7 @@ from shared.model import Cluster, NodeState, ObservedPower, Term
 from shared.parts.restores import Restored
 from tests.sim.virtual_loop import run_virtual
 from tests.worlds.core.agent_sessions import A_WHILE_S, a_hello, a_report, greeted, site
-from tests.worlds.core.core_world import BORN, CELL, INVENTORY, LEADER, USER
+from tests.worlds.core.world import BORN, CELL, INVENTORY, LEADER, USER
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -10,7 +10,7 @@ from shared.parts.attachments import DiskOrigin
 from shared.records.images import Image, ImageFormat, ImageState
 from tests.worlds.agent.pipes import PipeEnd
 from tests.worlds.core.agent_sessions import Site, site
-from tests.worlds.core.core_world import BORN
+from tests.worlds.core.world import BORN
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -13,8 +13,8 @@ from shared.messages.protocol import InSync, Stopping
 from shared.model import Cluster, NodeState
 from tests.worlds.agent.pipes import PipeEnd
 from tests.worlds.core.agent_sessions import Site, site
-from tests.worlds.core.core_world import BORN, CELL
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import BORN, CELL
 
 pytestmark = pytest.mark.virtual_clock
 

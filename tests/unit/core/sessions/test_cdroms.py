@@ -18,8 +18,8 @@ from shared.parts.spec_parts import Cdrom
 from shared.records.images import Image, ImageFormat
 from tests.image_replicas import IMAGE
 from tests.worlds.agent.agent_world import VM, node
-from tests.worlds.core.api_world import World, new_vm
-from tests.worlds.core.core_world import USER, CoreWorld, ready_image, spec
+from tests.worlds.api.world import World, new_vm
+from tests.worlds.core.world import USER, CoreWorld, ready_image, spec
 
 ROOT = DiskSpec(name="root", size_gib=10)
 

@@ -20,7 +20,7 @@ from shared.runtime.codec import unpack
 from shared.transport.tls import Identity, ProcessRole
 from tests.sim.virtual_loop import run_virtual
 from tests.worlds.agent.pipes import PipeEnd, pipe
-from tests.worlds.core.api_world import CELL, World
+from tests.worlds.api.world import CELL, World
 from tests.worlds.samples.records import VM
 
 

@@ -34,9 +34,9 @@ from shared.records import coordination
 from shared.runtime.codec import pack
 from shared.runtime.executor import inline
 from shared.version import VERSION
-from tests.worlds.core.cluster_text import make_vm
-from tests.worlds.core.core_world import BORN
 from tests.worlds.core.peers import Replica
+from tests.worlds.core.world import BORN
+from tests.worlds.scheduler.cluster_text import make_vm
 
 FIRST = int(BORN.timestamp()) // QUARTER_S
 NODE_CPUS = 10

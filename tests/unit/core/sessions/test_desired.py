@@ -10,7 +10,7 @@ from controlplane.sessions.desired import desired_of
 from shared.derived.states import VmAction
 from shared.messages.protocol import Desired, Intent
 from shared.model import ObservedPower, Power, Term
-from tests.worlds.core.core_world import USER, CoreWorld
+from tests.worlds.core.world import USER, CoreWorld
 
 TERM = Term(1, 7)
 

@@ -13,8 +13,8 @@ from shared.model import DiskSpec, ObservedPower, Vm
 from shared.parts.spec_parts import DiskSource
 from shared.records.images import Image
 from tests.worlds.core.agent_sessions import A_WHILE_S, greeted, site
-from tests.worlds.core.core_world import CoreWorld
 from tests.worlds.core.move_world import MoveWorld
+from tests.worlds.core.world import CoreWorld
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -25,7 +25,7 @@ from shared.records.images import (
 from shared.runtime.executor import inline
 from shared.text.units import MIB
 from tests.sim.image_disk import ImageDisk
-from tests.worlds.core.core_world import CoreWorld
+from tests.worlds.core.world import CoreWorld
 
 ORIGINS = (
     DiskOrigin(disk="root", image="image-1"),

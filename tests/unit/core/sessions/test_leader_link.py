@@ -40,7 +40,7 @@ from shared.errors import (
 from shared.messages.protocol import Query, QueryKind
 from shared.model import ApiKey
 from shared.runtime.codec import pack, unpack
-from tests.worlds.core.core_world import USER, spec
+from tests.worlds.core.world import USER, spec
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -34,9 +34,9 @@ from shared.errors import (
 )
 from shared.messages.samples import Sample
 from shared.transport.tls import Identity, ProcessRole
-from tests.worlds.core.console_tickets import ALLOWED
-from tests.worlds.core.core_world import BORN, CELL, USER
+from tests.worlds.api.console_tickets import ALLOWED
 from tests.worlds.core.peers import Replica, event
+from tests.worlds.core.world import BORN, CELL, USER
 
 R2 = Identity(CELL, ProcessRole.REPLICA, "r2")
 CORDON = SetCordon(node_id="node-1", cordoned=True, reason="", by=USER)

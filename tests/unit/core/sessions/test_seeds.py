@@ -25,9 +25,9 @@ from shared.parts.attachments import Port
 from shared.records.cloud_init import Seed, owner_of
 from shared.runtime.codec import pack
 from tests.worlds.agent.agent_world import VM, node
-from tests.worlds.core.api_world import SYSTEM, World, new_vm
-from tests.worlds.core.core_world import spec
+from tests.worlds.api.world import SYSTEM, World, new_vm
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import spec
 
 CANARY = "hunter2-canary"
 SEED = Seed(hostname="web", user_data=f"#cloud-config\npassword: {CANARY}\n")

@@ -14,7 +14,7 @@ from shared.messages.protocol import Batch, BatchSeen, TelemetryHello, Telemetry
 from shared.messages.samples import Sample
 from shared.transport.tls import Identity, ProcessRole
 from tests.worlds.agent.pipes import PipeEnd, pipe
-from tests.worlds.core.core_world import CoreWorld
+from tests.worlds.core.world import CoreWorld
 
 IDENTITY = Identity(role=ProcessRole.AGENT, name="n1", cell="abc123")
 

@@ -29,8 +29,8 @@ from shared.errors import (
 from shared.model import ApiKey
 from shared.records.coordination import Applied
 from shared.runtime.codec import pack, unpack
-from tests.worlds.core.applier import PutKeys, writer
-from tests.worlds.core.core_world import BORN, LEADER
+from tests.worlds.core.world import BORN, LEADER
+from tests.worlds.store.applier import PutKeys, writer
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -21,9 +21,9 @@ from shared.model import Cluster
 from shared.parts.cluster_settings import AuditSettings
 from shared.records.history_entries import AuditRecord, HistoryEntry
 from shared.runtime.executor import inline
-from tests.worlds.core.audit_chain import chain
-from tests.worlds.core.core_world import BORN, CELL, HandClock
-from tests.worlds.core.history import event
+from tests.worlds.commands.audit_chain import chain
+from tests.worlds.core.world import BORN, CELL, HandClock
+from tests.worlds.store.history import event
 
 LATER = BORN + timedelta(days=31)
 EVERYTHING = EntryFilter(type=EntryType.AUDIT, owners=Owners(None, cell=True), limit=1000)

@@ -15,7 +15,7 @@ from controlplane.store.reading import Reading
 from shared.model import ApiKey
 from shared.runtime.codec import pack
 from tests.sim.virtual_loop import run_virtual
-from tests.worlds.core.informer_world import (
+from tests.worlds.store.informer_world import (
     A_WHILE_S,
     CLUSTER,
     REPLICA,

@@ -25,8 +25,8 @@ from shared.derived.event_kinds import kind_matches
 from shared.records.history_entries import AuditRecord
 from shared.runtime.codec import pack
 from shared.runtime.executor import inline
-from tests.worlds.core.core_world import BORN
-from tests.worlds.core.history import DEFAULT, event, finished
+from tests.worlds.core.world import BORN
+from tests.worlds.store.history import DEFAULT, event, finished
 
 TWO = Owners(("default",), cell=True)
 EVERYONE = Owners(None, cell=True)

@@ -21,9 +21,9 @@ from controlplane.store.history_filter import EntryFilter
 from shared.errors import Unavailable
 from shared.runtime.executor import inline
 from tests.integration.replica_process import ROOT, Cell, ReplicaProcess, replica_command
-from tests.worlds.core.api_world import World
-from tests.worlds.core.history import DEFAULT, event
+from tests.worlds.api.world import World
 from tests.worlds.core.lone_replica import NO_PEERS
+from tests.worlds.store.history import DEFAULT, event
 
 EVERYTHING = EntryFilter(owners=DEFAULT)
 NOT_SQLITE = b"this was a file of history" * 1000

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from controlplane.store.history import History
 from controlplane.store.history_filter import EntryFilter, EntryType, OperationFilter, Owners
 from shared.runtime.executor import inline
-from tests.worlds.core.api_world import World, new_vm
-from tests.worlds.core.core_world import BORN
-from tests.worlds.core.history import event, finished
+from tests.worlds.api.world import World, new_vm
+from tests.worlds.core.world import BORN
+from tests.worlds.store.history import event, finished
 
 EVERYONE = Owners(None, cell=True)
 OTHER = Owners(("other",))

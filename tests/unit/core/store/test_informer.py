@@ -20,8 +20,8 @@ from controlplane.store.port import (
 from shared.model import ApiKey, Cluster
 from shared.runtime.codec import pack
 from tests.contract.store_worlds import model_world
-from tests.worlds.core.core_world import BORN
-from tests.worlds.core.informer_world import (
+from tests.worlds.core.world import BORN
+from tests.worlds.store.informer_world import (
     A_WHILE_S,
     REPLICA,
     api_key,

@@ -19,8 +19,8 @@ from shared.model import ApiKey
 from shared.records.idempotency import IdempotencyRecord
 from shared.runtime.codec import pack
 from tests.sim.virtual_loop import run_virtual
-from tests.worlds.core.core_world import BORN
-from tests.worlds.core.informer_world import (
+from tests.worlds.core.world import BORN
+from tests.worlds.store.informer_world import (
     A_WHILE_S,
     CLUSTER,
     Following,

@@ -15,11 +15,11 @@ from controlplane.store.space import SCARCE_SHARE, StoreSpace
 from shared.errors import StateConflict, StoreCorrupt, StoreFull, StoreUnavailable
 from shared.records.history_entries import AuditRecord, Event
 from tests.contract.store_worlds import ModelCluster, World, model_world
+from tests.worlds.api.world import World as ApiWorld
+from tests.worlds.api.world import new_vm
 from tests.worlds.cli.fake_api import Cli, FakeApi, problem
 from tests.worlds.cli.fixtures import api, cell, cli
 from tests.worlds.cli.views import CLUSTER
-from tests.worlds.core.api_world import World as ApiWorld
-from tests.worlds.core.api_world import new_vm
 
 __all__ = ["api", "cell", "cli"]
 

@@ -28,8 +28,8 @@ from shared.parts.virtualization import EMULATION, KVM
 from shared.records.admission import Admission
 from shared.records.coordination import Replica
 from shared.text.units import GIB
-from tests.worlds.core.core_world import BORN, CELL, INVENTORY, LEADER
 from tests.worlds.core.move_world import MoveWorld
+from tests.worlds.core.world import BORN, CELL, INVENTORY, LEADER
 from tests.worlds.samples.power import heard
 
 DEVICE = PowerDevice(agent="fence_ipmilan", address="192.0.2.9")

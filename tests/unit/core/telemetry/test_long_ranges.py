@@ -16,7 +16,7 @@ from controlplane.telemetry.prometheus_query import PrometheusQuery, PrometheusS
 from shared.errors import Unavailable
 from shared.messages.samples import Sample
 from standalone.ports import free_ports
-from tests.worlds.core.api_world import BORN, World, new_vm
+from tests.worlds.api.world import BORN, World, new_vm
 
 DAY_MIN = 24 * 60
 BORN_MIN = int(BORN.timestamp()) // MINUTE_S

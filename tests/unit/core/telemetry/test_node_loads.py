@@ -13,7 +13,7 @@ from controlplane.telemetry.node_loads import PASSES_KEPT, NodeLoads
 from controlplane.telemetry.windows import Windows
 from shared.messages.samples import Sample
 from shared.parts.placement_policies import PlacementPolicy
-from tests.worlds.core.cluster_text import make_node, make_vm
+from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
 
 async def test_the_largest_of_cpu_and_pressure_counts() -> None:

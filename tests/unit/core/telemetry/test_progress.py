@@ -6,7 +6,7 @@ import pytest
 
 from controlplane.telemetry import progress
 from controlplane.telemetry.progress import ProgressBoard
-from tests.worlds.core.api_world import SteppedClock
+from tests.worlds.api.world import SteppedClock
 
 
 @pytest.fixture

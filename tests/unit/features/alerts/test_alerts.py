@@ -15,7 +15,7 @@ from controlplane.features.alerts.reconcilers.alerts import (
 from controlplane.features.alerts.rules import HOUR_S, MINUTE_S
 from shared.records.alerts import ALERTS_OF_RULE_MAX, GIVEN_UP, AlertRoute, Silence, alert_id
 from shared.records.history_entries import Event
-from tests.worlds.core.core_world import BORN, CELL, USER, CoreWorld
+from tests.worlds.core.world import BORN, CELL, USER, CoreWorld
 from tests.worlds.features.alerts import LOOK_S, Leader, Replica, world
 
 __all__ = ["world"]

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from controlplane.features.alerts.commands.alerts import FireAlerts
 from shared.records.alerts import SILENCES_MAX, Alert, Severity
-from tests.worlds.core.api_world import BORN, SYSTEM, World
-from tests.worlds.core.tenant_world import ALERT
+from tests.worlds.api.tenant_world import ALERT
+from tests.worlds.api.world import BORN, SYSTEM, World
 
 PRESSED = replace(
     ALERT,

@@ -16,8 +16,8 @@ from controlplane.registry import SECRETS
 from shared.records.alerts import Alert, AlertRoute, Severity
 from shared.records.idempotency import IdempotencyRecord
 from shared.runtime.codec import to_json
-from tests.worlds.core.core_world import BORN
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import BORN
 from tests.worlds.features.alert_receivers import hook
 from tests.worlds.features.alert_routes import ROUTES, world_with
 

@@ -27,7 +27,7 @@ from controlplane.http_client import is_usable
 from shared.errors import ConfigInvalid
 from shared.records.alerts import Alert, AlertRoute, Severity
 from tests.closed_port import closed_port
-from tests.worlds.core.api_world import BORN, SteppedClock
+from tests.worlds.api.world import BORN, SteppedClock
 from tests.worlds.features.alert_receivers import certificates, hook, mailbox
 
 __all__ = ["closed_port"]

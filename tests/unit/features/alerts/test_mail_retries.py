@@ -15,7 +15,7 @@ from controlplane.features.alerts.messages import Message
 from controlplane.features.alerts.port import DeliveredInPart, DeliveryFailed
 from controlplane.features.alerts.settings import MailSettings
 from shared.records.alerts import AlertRoute
-from tests.worlds.core.api_world import BORN, SYSTEM
+from tests.worlds.api.world import BORN, SYSTEM
 from tests.worlds.features.alert_notifications import SOON_S, Alerts, Term
 from tests.worlds.features.alert_receivers import HandReceivers, certificates, mailbox
 

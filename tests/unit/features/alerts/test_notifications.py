@@ -14,7 +14,7 @@ from controlplane.features.alerts.port import DeliveryFailed
 from controlplane.features.alerts.reconcilers.alert_sending import RecordedNews
 from controlplane.store.applier import Applier
 from shared.records.alerts import Alert, Severity
-from tests.worlds.core.api_world import BORN, SYSTEM
+from tests.worlds.api.world import BORN, SYSTEM
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.features.alert_notifications import SOON_S, Alerts, Term
 from tests.worlds.features.alert_receivers import HandReceivers

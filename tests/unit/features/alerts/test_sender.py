@@ -17,7 +17,7 @@ from controlplane.features.alerts.port import DeliveryFailed
 from controlplane.features.alerts.sender import GROUP_S, LOOK_S, Sender
 from shared.errors import StoreUnavailable
 from shared.records.alerts import Alert, AlertRoute, Severity
-from tests.worlds.core.core_world import BORN, HandClock
+from tests.worlds.core.world import BORN, HandClock
 from tests.worlds.features.alert_receivers import HandReceivers
 
 pytestmark = pytest.mark.virtual_clock

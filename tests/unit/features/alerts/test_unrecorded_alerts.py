@@ -16,7 +16,7 @@ from controlplane.features.alerts.reconcilers.unrecorded_alerts import AlertsWit
 from controlplane.features.alerts.rules import Subject
 from controlplane.features.alerts.sender import Sender
 from shared.records.alerts import AlertRoute, Silence
-from tests.worlds.core.core_world import BORN, CELL, CoreWorld
+from tests.worlds.core.world import BORN, CELL, CoreWorld
 from tests.worlds.features.alert_receivers import HandReceivers
 
 pytestmark = pytest.mark.virtual_clock

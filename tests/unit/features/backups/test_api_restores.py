@@ -22,7 +22,7 @@ from shared.parts.spec_parts import Cdrom, DeviceSpec
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Verification
 from shared.records.cloud_init import SealedSeed
 from shared.records.volumes import Volume
-from tests.worlds.core.api_world import BORN, SYSTEM, new_vm
+from tests.worlds.api.world import BORN, SYSTEM, new_vm
 from tests.worlds.core.archived import TARGET, VAULT
 from tests.worlds.features.api_restores import DISKS, V1, Cell, faults
 

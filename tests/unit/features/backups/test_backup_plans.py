@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shared.parts import schedules
-from tests.worlds.core.api_world import World, new_vm
+from tests.worlds.api.world import World, new_vm
 from tests.worlds.features.backup_world import world_with_vault
 
 PLANS = "/api/v1/backup-plans"

@@ -19,7 +19,7 @@ from shared.errors import StateConflict
 from shared.model import Cluster, ObservedPower, OperationState
 from shared.parts.cluster_settings import BackupSlots
 from shared.records.backups import BackupMode, checkpoint_name
-from tests.worlds.core.core_world import BORN, CELL, USER
+from tests.worlds.core.world import BORN, CELL, USER
 from tests.worlds.features.backup_saga_world import OTHER_TARGET, ROOT, TARGET, BackupWorld
 
 pytestmark = pytest.mark.virtual_clock

@@ -22,7 +22,7 @@ from shared.records.backups import (
 )
 from shared.records.identity import Tenant
 from tests.running_vms import running_vm
-from tests.worlds.core.api_world import BORN, World
+from tests.worlds.api.world import BORN, World
 
 TARGET = BackupTarget(id="backup-target-1", name="nightly", created_at=BORN, vault="v", url="/b")
 PLAN = BackupPlan(

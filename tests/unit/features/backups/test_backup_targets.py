@@ -15,7 +15,7 @@ from controlplane.features.backups.services.backup_adoption import AdoptedBackup
 from shared.messages.vault import AdoptTarget, ForgetTarget, FoundSeries, MakeTarget
 from shared.model import DEFAULT_TENANT
 from shared.records.backups import Backup, BackupMode, BackupSeries, BackupTarget, Verification
-from tests.worlds.core.api_world import BORN
+from tests.worlds.api.world import BORN
 from tests.worlds.features.backup_world import PASSPHRASE, is_away, world_with_vault
 
 TARGETS = "/api/v1/backup-targets"

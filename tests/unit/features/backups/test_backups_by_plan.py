@@ -22,8 +22,8 @@ from shared.model import Operation
 from shared.parts.schedules import Schedule
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Keep, Vault, Verification
 from shared.runtime.ids import IdSource
-from tests.worlds.core.core_world import CELL
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import CELL
 from tests.worlds.features.backup_saga_world import OTHER_TARGET, ROOT, TARGET, BackupWorld
 
 R = TypeVar("R")

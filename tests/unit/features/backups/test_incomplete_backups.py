@@ -14,7 +14,7 @@ from shared.derived.backup_coverage import newest_good
 from shared.derived.vm_properties import AS_RECORDED
 from shared.model import Cluster, Condition, OperationState
 from shared.records.backups import Backup, BackupMode, BackupPlan, BackupSeries, Keep
-from tests.worlds.core.core_world import BORN, CELL
+from tests.worlds.core.world import BORN, CELL
 from tests.worlds.features.backup_saga_world import BackupWorld
 from tests.worlds.samples.backups import BACKUPS
 

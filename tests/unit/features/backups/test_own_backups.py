@@ -17,7 +17,7 @@ from shared.messages.vault import KeepFile
 from shared.model import Cluster
 from shared.records.backups import BackupTarget
 from shared.runtime.executor import inline
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.features.backup_world import ScriptedVault, is_away, world_with_vault
 

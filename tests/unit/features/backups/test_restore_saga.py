@@ -20,7 +20,7 @@ from shared.model import ObservedPower, Operation, OperationState, Power, Vm, Vm
 from shared.records.backups import Backup, BackupMode, BackupSeries
 from shared.records.volumes import Volume
 from tests.worlds.core.archived import VAULT
-from tests.worlds.core.core_world import BORN, LEADER, USER
+from tests.worlds.core.world import BORN, LEADER, USER
 from tests.worlds.features.restore_world import RestoreWorld
 
 pytestmark = pytest.mark.virtual_clock

@@ -13,7 +13,7 @@ from agent.enrolment.certificate_request import make_request
 from controlplane import pki
 from controlplane.commands.upgrade import IMAGES_LEVEL
 from shared.records.backups import Vault
-from tests.worlds.core.api_world import CELL, World, an_issuer
+from tests.worlds.api.world import CELL, World, an_issuer
 
 TOKENS = "/api/v1/join-tokens"
 JOIN = "/api/v1/vault-enrolments"

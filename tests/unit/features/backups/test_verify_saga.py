@@ -10,7 +10,7 @@ from shared.derived.problems import problem
 from shared.model import OperationState, Problem
 from shared.records.backups import Backup, BackupSeries, Verification
 from tests.worlds.core.archived import TARGET, VAULT
-from tests.worlds.core.core_world import USER
+from tests.worlds.core.world import USER
 from tests.worlds.features.restore_world import RestoreWorld
 
 pytestmark = pytest.mark.virtual_clock

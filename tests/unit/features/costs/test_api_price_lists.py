@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from shared.parts.inventory import DeviceFacts, PoolFacts
 from shared.records.ledger_head import LedgerHead
-from tests.worlds.core.access_warnings import Team
-from tests.worlds.core.api_world import World, new_vm
+from tests.worlds.api.access_warnings import Team
+from tests.worlds.api.world import World, new_vm
 
 LISTS = "/api/v1/price-lists"
 NEW = {"name": "2027", "first_month": "2026-11", "currency": "EUR", "vcpu_hour": "0.01"}

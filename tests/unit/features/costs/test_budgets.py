@@ -18,8 +18,8 @@ from shared.errors import Unavailable
 from shared.model import Cluster
 from shared.records.identity import Tenant
 from shared.records.ledger import Day, Gap, Holding, Line, days_from, start_of
-from tests.worlds.core.access_warnings import Team
-from tests.worlds.core.core_world import BORN, CELL, CoreWorld
+from tests.worlds.api.access_warnings import Team
+from tests.worlds.core.world import BORN, CELL, CoreWorld
 from tests.worlds.features.alerts import Leader
 from tests.worlds.features.ledger_days import GivenLedger, whole_day
 from tests.worlds.features.prices import a_list

@@ -19,11 +19,11 @@ from controlplane.telemetry.points import FIGURES, PEAKS, Points
 from shared.errors import Unavailable
 from shared.records.alerts import Alert, Severity
 from shared.records.ledger import ONE_DAY, NodeRoom, PoolRoom, Room
+from tests.worlds.api.world import BORN, World
 from tests.worlds.cli.fake_api import Cli, problem
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import BORN, World
-from tests.worlds.core.cluster_settings import PATH as SETTINGS
-from tests.worlds.core.cluster_settings import limits
+from tests.worlds.commands.cluster_settings import PATH as SETTINGS
+from tests.worlds.commands.cluster_settings import limits
 from tests.worlds.features.ledger_days import GivenLedger, whole_day
 
 __all__ = ["api", "cell", "cli"]

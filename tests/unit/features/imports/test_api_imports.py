@@ -19,7 +19,7 @@ from shared.parts.hardware import DiskBus
 from shared.parts.spec_parts import Firmware
 from shared.records.backups import BackupSeries
 from shared.records.imports import Import
-from tests.worlds.core.api_world import SYSTEM, new_vm
+from tests.worlds.api.world import SYSTEM, new_vm
 from tests.worlds.core.archived import archive
 from tests.worlds.features.import_world import ImportWorld
 from tests.worlds.samples.imports import COPIED, FOUND

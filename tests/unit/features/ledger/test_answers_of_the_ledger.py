@@ -15,8 +15,8 @@ from controlplane.services.context import Permission, Principal, Scope
 from controlplane.telemetry.vm_days import day_rows
 from shared.messages.vm_day_rows import GatheredRows, GatherRows
 from shared.model import Power
-from tests.worlds.core.api_world import World
-from tests.worlds.core.core_world import USER
+from tests.worlds.api.world import World
+from tests.worlds.core.world import USER
 from tests.worlds.features.advised_world import quarters
 from tests.worlds.features.ledger_world import LedgerWorld, day
 

@@ -19,7 +19,7 @@ from shared.records.history_entries import AuditRecord
 from shared.records.ledger import DAY_S, LedgerEntry
 from shared.records.ledger_head import LedgerHead
 from tests.source_tree import ROOT
-from tests.worlds.core.core_world import LEADER, USER
+from tests.worlds.core.world import LEADER, USER
 from tests.worlds.features.ledger_world import HOUR, LedgerWorld, at, day
 
 STORED = ROOT / "tests" / "data" / "stored" / "ledger"

@@ -17,7 +17,7 @@ from shared.parts.cluster_settings import LedgerSettings
 from shared.parts.restores import Restored
 from shared.records.history_entries import Event
 from shared.records.ledger import moment_of
-from tests.worlds.core.core_world import BORN
+from tests.worlds.core.world import BORN
 from tests.worlds.features.ledger_world import HOUR, LedgerWorld, Replica, at, day
 
 

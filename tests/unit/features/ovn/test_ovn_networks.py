@@ -20,10 +20,10 @@ from shared.errors import StateConflict, UpgradeUnfinished, ValidationFailed
 from shared.model import NicSpec
 from shared.parts.attachments import UsedSubnet
 from shared.records.identity import WHOLE_CLUSTER, Role
-from tests.worlds.core.api_world import SYSTEM, inventory, new_vm
-from tests.worlds.core.object_frames import leave, objects
-from tests.worlds.core.stream_reader import Reader
-from tests.worlds.core.tenant_world import OVN, key_id_of, make_user, token_of
+from tests.worlds.api.object_frames import leave, objects
+from tests.worlds.api.stream_reader import Reader
+from tests.worlds.api.tenant_world import OVN, key_id_of, make_user, token_of
+from tests.worlds.api.world import SYSTEM, inventory, new_vm
 from tests.worlds.features.ovn_api_world import OvnApiWorld
 
 APP = {"name": "app", "overlay": True}

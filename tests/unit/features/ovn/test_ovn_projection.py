@@ -26,7 +26,7 @@ from shared.parts.ovn import OvnFacts, OvnState, is_older
 from shared.parts.restores import Unproven
 from shared.records.admission import Admission
 from shared.records.coordination import Replica
-from tests.worlds.core.core_world import BORN, CELL, INVENTORY, USER, CoreWorld
+from tests.worlds.core.world import BORN, CELL, INVENTORY, USER, CoreWorld
 
 OVN = OvnFacts(release="23.03.1", address="192.0.2.1", mtu=1442)
 

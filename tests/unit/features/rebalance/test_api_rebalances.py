@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL
-from tests.worlds.core.api_moves import V1, Cell
-from tests.worlds.core.api_world import new_vm
-from tests.worlds.core.authorization_matrix import cluster
+from tests.worlds.api.authorization_matrix import cluster
+from tests.worlds.api.moves import V1, Cell
+from tests.worlds.api.world import new_vm
 
 RUNS = f"{V1}/rebalances"
 

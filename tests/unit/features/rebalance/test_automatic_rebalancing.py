@@ -17,7 +17,7 @@ from shared.parts.rebalance_settings import RebalanceMode, Relief
 from shared.parts.restores import Restored
 from shared.parts.schedules import Weekday
 from shared.parts.spec_parts import MigrationSpec
-from tests.worlds.core.api_world import BORN, SYSTEM
+from tests.worlds.api.world import BORN, SYSTEM
 from tests.worlds.features.balancer_world import BalancerWorld
 
 NIGHTLY = RebalanceOrder(automatic=True)

@@ -18,7 +18,7 @@ from shared.derived.states import OperationEvent
 from shared.journals.rebalancing import RebalanceOrder
 from shared.parts.rebalance_settings import RebalanceMode
 from shared.parts.spec_parts import MigrationSpec, PlacementSpec
-from tests.worlds.core.api_world import BORN, SYSTEM
+from tests.worlds.api.world import BORN, SYSTEM
 from tests.worlds.features.balancer_world import BalancerWorld
 
 PINNED = MigrationSpec(rebalance=False)

@@ -32,9 +32,9 @@ from shared.journals.rebalancing import (
 from shared.model import Cluster
 from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings
 from shared.records.history_entries import FinishedOperation
-from tests.worlds.core.core_world import USER
 from tests.worlds.core.move_world import MoveWorld
 from tests.worlds.core.restoration import history_of, items_of, made
+from tests.worlds.core.world import USER
 
 MOVING, DONE = MoveState.MOVING, MoveState.DONE
 NIGHT = datetime(2026, 3, 1, 1, tzinfo=UTC)

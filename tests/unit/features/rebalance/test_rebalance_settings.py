@@ -9,10 +9,10 @@ from controlplane.commands.upgrade import STORAGE_LEVEL
 from shared.model import Cluster
 from shared.parts.rebalance_settings import RebalanceSettings
 from shared.parts.schedules import Schedule, Weekday
+from tests.worlds.api.world import World
 from tests.worlds.cli.fake_api import Cli, FakeApi
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import World
-from tests.worlds.core.cluster_settings import PATH, limits
+from tests.worlds.commands.cluster_settings import PATH, limits
 
 __all__ = ["api", "cell", "cli"]
 

@@ -22,8 +22,8 @@ from shared.parts.spec_parts import DeviceSpec
 from shared.records.history_entries import AuditRecord
 from shared.records.identity import Role, Tenant
 from shared.records.recommendations import Dismissals, RecommendationKind, premise_of
-from tests.worlds.core.api_world import BORN, SYSTEM, World
-from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import BORN, SYSTEM, World
 from tests.worlds.features.advised_world import NOW, Advised
 
 API = "/api/v1"

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.selftest.services import plan
 from shared.records.images import Image
-from tests.worlds.core.api_moves import V1, Cell, cell
+from tests.worlds.api.moves import V1, Cell, cell
 
 __all__ = ["cell"]
 

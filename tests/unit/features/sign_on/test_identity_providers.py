@@ -15,8 +15,8 @@ from controlplane.registry import SECRETS
 from shared.records.sign_on import IdentityProvider
 from shared.runtime.codec import pack
 from tests.sign_on.own_provider import CLIENT_SECRET, COMPANY, ISSUER, OFFICE
-from tests.worlds.core.api_world import CELL
-from tests.worlds.core.logins import PASSWORD
+from tests.worlds.api.logins import PASSWORD
+from tests.worlds.api.world import CELL
 from tests.worlds.features.sign_on_world import PROVIDER, Company, refusal
 
 MOVE = {"issuer": "https://sso.example.test", "same_subjects": True, "client_secret": CLIENT_SECRET}

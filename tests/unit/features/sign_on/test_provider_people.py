@@ -7,7 +7,7 @@ import pytest
 from shared.model import ApiKey
 from shared.records.identity import Session
 from shared.records.sign_on import LogOut
-from tests.worlds.core.logins import PASSWORD
+from tests.worlds.api.logins import PASSWORD
 from tests.worlds.features.sign_on_world import PROVIDER, Company, refusal, secret_in
 
 REVOKE = {"group": "ops", "tenant": "default"}

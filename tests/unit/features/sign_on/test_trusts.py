@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from controlplane.features.sign_on.commands import programs
 from shared.records.identity import ServiceAccount, Session
 from tests.sign_on.own_provider import ISSUER
-from tests.worlds.core.api_world import CELL
+from tests.worlds.api.world import CELL
 from tests.worlds.features.sign_on_world import Company, refusal
 
 CI = "/service-accounts/ci"

@@ -19,7 +19,7 @@ from shared.journals.standby_starts import StandbyJournal
 from shared.parts.node_power import NodeLoss, NodePower, PowerDevice
 from shared.records.identity import Tenant
 from shared.text.standby_text import span, stamp
-from tests.worlds.core.api_world import BORN, SYSTEM, World, new_vm
+from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.features.api_standbys import GOLD, START, call, member, world_with
 from tests.worlds.features.standby_copies import (
     add_standby,

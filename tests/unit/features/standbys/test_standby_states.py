@@ -22,7 +22,7 @@ from shared.parts.node_power import NodeLoss
 from shared.parts.taints import Taint
 from shared.records.identity import Tenant
 from shared.records.placement_rules import PlacementRule
-from tests.worlds.core.api_world import BORN, SYSTEM, World, inventory, new_vm
+from tests.worlds.api.world import BORN, SYSTEM, World, inventory, new_vm
 from tests.worlds.features.api_standbys import GOLD, START, call, member, world_with
 from tests.worlds.features.standby_copies import (
     add_standby,

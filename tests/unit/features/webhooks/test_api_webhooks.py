@@ -32,8 +32,8 @@ from shared.records.webhooks import (
     Webhook,
 )
 from shared.runtime.codec import pack
-from tests.worlds.core.api_world import BORN
-from tests.worlds.core.tenant_world import add_webhook
+from tests.worlds.api.tenant_world import add_webhook
+from tests.worlds.api.world import BORN
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.features.api_webhooks import URL, Cell
 

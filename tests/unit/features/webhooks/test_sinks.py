@@ -22,7 +22,7 @@ from controlplane.registry import SECRETS
 from shared.records.event_sinks import SINKS_MAX, EventSink, SinkType
 from shared.records.webhooks import Position, Trouble
 from shared.runtime.codec import pack, unpack
-from tests.worlds.core.api_world import BORN, World
+from tests.worlds.api.world import BORN, World
 
 SINKS = "/api/v1/event-sinks"
 HOSTS = ("logs.example.com:6514", "nats.example.com:4222", "[::1]:514")

@@ -10,10 +10,10 @@ from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.webhooks.webhook_client import hosts_for
 from shared.errors import UpgradeUnfinished
 from shared.parts.cluster_settings import WebhookSettingsPatch
+from tests.worlds.api.world import SYSTEM, World
 from tests.worlds.cli.fake_api import Cli, FakeApi
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import SYSTEM, World
-from tests.worlds.core.upgrade import of_level
+from tests.worlds.commands.upgrade import of_level
 
 __all__ = ["api", "cell", "cli"]
 

@@ -20,7 +20,7 @@ from shared.records.webhooks import (
     Positions,
     Webhook,
 )
-from tests.worlds.core.core_world import BORN
+from tests.worlds.core.world import BORN
 from tests.worlds.features.webhook_sender import AWAY, HOOK, Do, World, status
 
 pytestmark = pytest.mark.virtual_clock

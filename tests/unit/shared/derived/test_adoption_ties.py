@@ -16,8 +16,8 @@ from shared.derived.adoption_ties import data_ties
 from shared.model import DiskSpec
 from shared.text.units import GIB
 from tests.worlds.agent.pci_files import add_device
-from tests.worlds.core.commands_adoption import managed
-from tests.worlds.core.core_world import USER, CoreWorld
+from tests.worlds.commands.adoption_commands import managed
+from tests.worlds.core.world import USER, CoreWorld
 
 IMAGES = "/var/lib/libvirt/images"
 NVME, GPU = "0000:3b:00.0", "0000:3c:00.0"

@@ -34,7 +34,7 @@ from shared.model import (
     VmPhase,
     VmStatus,
 )
-from tests.worlds.core.core_world import spec
+from tests.worlds.core.world import spec
 
 NOW = datetime(2026, 11, 1, tzinfo=UTC)
 OPEN = [OperationState.PENDING, OperationState.RUNNING, OperationState.CANCELLING]

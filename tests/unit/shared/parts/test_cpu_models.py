@@ -28,7 +28,7 @@ from shared.parts.cpu_models import (
 from shared.parts.inventory import CpuFacts
 from shared.parts.virtualization import EMULATION, KVM
 from tests.worlds.agent.domain_xml import definition, layout
-from tests.worlds.core.core_world import BORN, USER, CoreWorld
+from tests.worlds.core.world import BORN, USER, CoreWorld
 
 V2, V3, V4 = "x86-64-v2-aes", "x86-64-v3", "x86-64-v4"
 NEW = ("EPYC-Milan", *LEVELS)

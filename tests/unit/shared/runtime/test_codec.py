@@ -15,7 +15,7 @@ from shared.messages.protocol import AgentMessage, LeaderMessage, VmReport
 from shared.model import Node, ObservedPower, Operation, Power, Term, Vm
 from shared.records.history_entries import HistoryEntry
 from shared.runtime.codec import pack, to_json, unpack
-from tests.worlds.core.core_world import CoreWorld, desired
+from tests.worlds.core.world import CoreWorld, desired
 
 
 def records() -> list[tuple[Any, Any]]:

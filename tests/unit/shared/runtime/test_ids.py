@@ -16,7 +16,7 @@ from shared.runtime.ids import (
     mac_address,
     new_cell,
 )
-from tests.worlds.core.core_world import HandClock
+from tests.worlds.core.world import HandClock
 
 
 def source(seed: int = 1) -> tuple[IdSource, HandClock]:

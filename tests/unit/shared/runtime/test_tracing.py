@@ -17,9 +17,9 @@ from shared.runtime.executor import ThreadOffload
 from shared.runtime.tracing import bound, derived_trace, log_fields, trace, trace_in
 from tests.log_lines import collected
 from tests.worlds.agent.agent_world import VM, node
-from tests.worlds.core.api_world import World, new_vm
-from tests.worlds.core.applier import writer
-from tests.worlds.core.core_world import CoreWorld
+from tests.worlds.api.world import World, new_vm
+from tests.worlds.core.world import CoreWorld
+from tests.worlds.store.applier import writer
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 PARENT = "00f067aa0ba902b7"

@@ -20,8 +20,8 @@ from controlplane.commands.node.admission import (
 from controlplane.commands.node.nodes import RemoveNode
 from shared.errors import Conflict, Forbidden, NotFound, StateConflict, Unauthenticated
 from shared.records.admission import Admission
-from tests.worlds.core.admission import MINUTES_15, UNTIL, made, world
-from tests.worlds.core.core_world import USER, CoreWorld
+from tests.worlds.commands.admission import MINUTES_15, UNTIL, made, world
+from tests.worlds.core.world import USER, CoreWorld
 
 __all__ = ["world"]
 

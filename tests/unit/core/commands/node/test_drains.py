@@ -26,8 +26,8 @@ from shared.derived.states import VmAction
 from shared.errors import NotFound, StateConflict
 from shared.journals.migration import Leftover, VmLeft
 from shared.model import DiskSpec, ObservedPower, OperationState
-from tests.worlds.core.core_world import USER
 from tests.worlds.core.move_world import MoveWorld
+from tests.worlds.core.world import USER
 
 DISK = (DiskSpec(name="root", size_gib=1),)
 

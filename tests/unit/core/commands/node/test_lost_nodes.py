@@ -20,8 +20,8 @@ from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import HaSpec
 from shared.records.history_entries import Event
 from shared.records.volumes import Volume
-from tests.worlds.core.core_world import BORN, LEADER, USER
 from tests.worlds.core.loss_world import DATA, ROOT, LossWorld
+from tests.worlds.core.world import BORN, LEADER, USER
 
 WAITS = HaSpec(on_node_loss=NodeLoss.WAIT)
 

@@ -11,7 +11,7 @@ from shared.errors import StateConflict
 from shared.journals.migration import Leftover
 from shared.model import AttemptState, NodeState, ObservedPower
 from shared.parts.node_power import OffProof
-from tests.worlds.core.core_world import LEADER, USER, CoreWorld, no_check
+from tests.worlds.core.world import LEADER, USER, CoreWorld, no_check
 
 
 def lost_world() -> tuple[CoreWorld, str, str]:

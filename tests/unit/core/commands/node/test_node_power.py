@@ -18,7 +18,7 @@ from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from shared.model import Cluster, Node
 from shared.parts.node_power import NodePower
-from tests.worlds.core.api_world import BORN, World
+from tests.worlds.api.world import BORN, World
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.samples.power import heard
 

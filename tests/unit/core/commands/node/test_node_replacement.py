@@ -14,8 +14,8 @@ from shared.journals.migration import Leftover
 from shared.model import Cluster, NodeState, ObservedPower
 from shared.parts.restores import Restored, Unproven
 from shared.runtime.executor import inline
-from tests.worlds.core.admission import UNTIL, made
-from tests.worlds.core.core_world import BORN, LEADER, USER, CoreWorld
+from tests.worlds.commands.admission import UNTIL, made
+from tests.worlds.core.world import BORN, LEADER, USER, CoreWorld
 
 
 @pytest.fixture

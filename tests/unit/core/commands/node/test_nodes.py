@@ -12,7 +12,7 @@ from shared.errors import NotFound, StateConflict
 from shared.model import ApiKey, Cluster, NodeState
 from shared.parts.node_faults import NodeFaultKind, ReportedFault
 from shared.parts.taints import TAINTS_MAX, Taint
-from tests.worlds.core.core_world import BORN, INVENTORY, LEADER, USER, CoreWorld
+from tests.worlds.core.world import BORN, INVENTORY, LEADER, USER, CoreWorld
 
 
 def test_a_node_keeps_its_id_and_its_boots_are_told() -> None:

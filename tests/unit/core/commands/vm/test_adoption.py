@@ -11,10 +11,10 @@ from controlplane.commands.vm.attempts import ObserveVm
 from shared.messages.protocol import VmReport
 from shared.model import DEFAULT_TENANT, NodeState, ObservedPower
 from shared.records.identity import Role
-from tests.worlds.core.adoption import ODD, WEB
-from tests.worlds.core.api_world import SYSTEM, World, inventory
-from tests.worlds.core.commands_adoption import domain
-from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import SYSTEM, World, inventory
+from tests.worlds.commands.adoption import ODD, WEB
+from tests.worlds.commands.adoption_commands import domain
 
 TIED = domain(name="db", uuid="db", ties=("its disk vdb is of type block",), nics=())
 

@@ -34,7 +34,7 @@ from shared.model import (
 )
 from shared.parts.spec_parts import HaSpec
 from shared.parts.virtualization import EMULATION
-from tests.worlds.core.core_world import LEADER, USER, CoreWorld, no_check
+from tests.worlds.core.world import LEADER, USER, CoreWorld, no_check
 
 
 def bound(world: CoreWorld, name: str = "web-1") -> str:

@@ -19,7 +19,7 @@ from shared.parts.adoption import Adoption, AdoptionStage
 from shared.parts.attachments import DiskOrigin
 from shared.parts.quota_limits import Quota
 from shared.records.identity import default_tenant
-from tests.worlds.core.api_world import BORN
+from tests.worlds.api.world import BORN
 from tests.worlds.features.api_restores import V1, Cell, faults
 
 VM = f"{V1}/vms/web-1"

@@ -30,7 +30,7 @@ from shared.model import (
 )
 from shared.parts.adoption import AdoptionStage
 from shared.records.networks import Network
-from tests.worlds.core.commands_adoption import (
+from tests.worlds.commands.adoption_commands import (
     RUNNING,
     STOPPED,
     UUID,
@@ -39,7 +39,7 @@ from tests.worlds.core.commands_adoption import (
     managed,
     stage,
 )
-from tests.worlds.core.core_world import BORN, LEADER, USER, CoreWorld, spec
+from tests.worlds.core.world import BORN, LEADER, USER, CoreWorld, spec
 
 
 def test_a_console_of_a_guest_that_is_only_watched_is_refused_with_what_to_do() -> None:

@@ -11,10 +11,10 @@ from controlplane.commands.vm.disks import DeleteSnapshot
 from shared.derived.states import VmAction
 from shared.errors import NotFound, UpgradeUnfinished
 from shared.model import Cluster, DiskSpec, ObservedPower, OperationState, Power
+from tests.worlds.api.world import BORN
 from tests.worlds.cli.fake_api import Cli, FakeApi, an_operation
 from tests.worlds.cli.fixtures import api, cell, cli
-from tests.worlds.core.api_world import BORN
-from tests.worlds.core.commands_disks import (
+from tests.worlds.commands.disks import (
     FULL,
     ROOT,
     attach,
@@ -25,7 +25,7 @@ from tests.worlds.core.commands_disks import (
     make_volume,
     snapshot,
 )
-from tests.worlds.core.core_world import CELL, USER, CoreWorld
+from tests.worlds.core.world import CELL, USER, CoreWorld
 
 __all__ = ["api", "cell", "cli"]
 

@@ -21,7 +21,7 @@ from controlplane.commands.vm.vms import DeleteVm
 from shared.errors import NameTaken, NotFound, StateConflict, ValidationFailed
 from shared.model import ObservedPower, OperationState
 from shared.parts.attachments import PoolFile
-from tests.worlds.core.commands_disks import (
+from tests.worlds.commands.disks import (
     FULL,
     ROOT,
     attach,
@@ -35,7 +35,7 @@ from tests.worlds.core.commands_disks import (
     volume,
     world,
 )
-from tests.worlds.core.core_world import USER, CoreWorld
+from tests.worlds.core.world import USER, CoreWorld
 
 __all__ = ["vm_id", "world"]
 

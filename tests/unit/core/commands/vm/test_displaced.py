@@ -15,7 +15,7 @@ from shared.journals.migration import Leftover
 from shared.messages.protocol import VmReport
 from shared.model import AttemptState, Cluster, NodeState, ObservedPower, Power, VmPhase
 from shared.parts.adoption import Adoption, AdoptionStage
-from tests.worlds.core.core_world import BORN, LEADER, USER, CoreWorld, no_check
+from tests.worlds.core.world import BORN, LEADER, USER, CoreWorld, no_check
 
 RUNNING, PAUSED = ObservedPower.RUNNING, ObservedPower.PAUSED
 

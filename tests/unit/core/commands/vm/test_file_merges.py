@@ -15,7 +15,7 @@ from shared.derived.states import VmAction
 from shared.errors import DiskElsewhere, FieldError
 from shared.model import DiskSpec, ObservedPower, OperationState
 from shared.parts.guest_requests import RequestKind
-from tests.worlds.core.core_world import INVENTORY, USER, CoreWorld
+from tests.worlds.core.world import INVENTORY, USER, CoreWorld
 
 RUNNING = ObservedPower.RUNNING
 ELSEWHERE = (FieldError("vda", DiskElsewhere.code, "disk 'root' is in /images/root.bak"),)

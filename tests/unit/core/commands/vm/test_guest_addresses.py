@@ -8,7 +8,7 @@ from shared.derived.vm_properties import addresses_of
 from shared.model import ObservedPower
 from shared.parts.attachments import Port
 from shared.parts.guests import ADDRESSES_MAX, outer_addresses
-from tests.worlds.core.core_world import CoreWorld
+from tests.worlds.core.world import CoreWorld
 
 RUNNING = ObservedPower.RUNNING
 

@@ -13,8 +13,8 @@ from shared.journals.migration import Leftover
 from shared.messages.protocol import Desired
 from shared.model import NodeState, ObservedPower, OperationState, Vm
 from tests.worlds.agent.agent_world import node
-from tests.worlds.core.core_world import LEADER, USER, no_check
 from tests.worlds.core.loss_world import DATA, ROOT, LossWorld
+from tests.worlds.core.world import LEADER, USER, no_check
 
 
 def test_the_deletion_ends_at_once_and_says_what_is_left() -> None:

@@ -9,8 +9,8 @@ import pytest
 from controlplane.commands.upgrade import HARDWARE_LEVEL
 from shared.model import NicSpec
 from shared.runtime.codec import pack, unpack
-from tests.worlds.core.api_world import World, new_vm
-from tests.worlds.core.upgrade import of_level
+from tests.worlds.api.world import World, new_vm
+from tests.worlds.commands.upgrade import of_level
 
 PROXMOX = "bc:24:11:63:9d:58"
 

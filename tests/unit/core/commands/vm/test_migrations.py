@@ -29,8 +29,8 @@ from shared.messages.protocol import VmReport
 from shared.model import AttemptState, DiskSpec, ObservedPower, OperationState, Power, Vm
 from shared.parts.attachments import DiskFiles
 from shared.parts.spec_parts import DiskSource, HaSpec
-from tests.worlds.core.core_world import LEADER, USER, no_check
 from tests.worlds.core.move_world import MoveWorld
+from tests.worlds.core.world import LEADER, USER, no_check
 
 FULL = MigrationLimits(cluster=3, out_of_node=2, into_node=2)
 

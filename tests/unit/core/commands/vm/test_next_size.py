@@ -26,10 +26,10 @@ from shared.parts.adoption import Adoption, AdoptionStage
 from shared.parts.next_size import NextSize, Postponed
 from shared.parts.quota_limits import Quota
 from shared.records.identity import Role
-from tests.worlds.core.api_world import SYSTEM, new_vm
-from tests.worlds.core.next_size import FAILED, RUNNING, STOPPED, SizeWorld, world
-from tests.worlds.core.tenant_world import make_user, token_of
-from tests.worlds.core.vm_changes import VMS, WEB
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import SYSTEM, new_vm
+from tests.worlds.commands.next_size import FAILED, RUNNING, STOPPED, SizeWorld, world
+from tests.worlds.commands.vm_changes import VMS, WEB
 
 __all__ = ["world"]
 

@@ -8,8 +8,8 @@ from shared.derived.problems import problem
 from shared.derived.vm_properties import AS_RECORDED, condition
 from shared.errors import FieldError
 from shared.model import DiskSpec, ObservedPower, OperationState
-from tests.worlds.core.commands_disks import attach, files, made, make_volume, snapshot, volume
-from tests.worlds.core.core_world import CoreWorld
+from tests.worlds.commands.disks import attach, files, made, make_volume, snapshot, volume
+from tests.worlds.core.world import CoreWorld
 
 RUNNING = ObservedPower.RUNNING
 ADDED = FieldError("vdc", "disk_added", "somebody has attached vdc")

@@ -14,9 +14,9 @@ from shared.messages.protocol import OtherDomain
 from shared.model import ObservedPower, Vm, VmPhase
 from shared.parts.adoption import AdoptionStage
 from shared.parts.next_size import NextSize
-from tests.worlds.core.core_world import LEADER, USER
 from tests.worlds.core.reconcilers_recovery import Site, play
 from tests.worlds.core.restored_world import DOWN, RUNNING, RestoredWorld
+from tests.worlds.core.world import LEADER, USER
 
 ON, OFF = ObservedPower.RUNNING, ObservedPower.STOPPED
 

@@ -30,8 +30,8 @@ from shared.model import (
 from shared.parts.attachments import DiskFiles
 from shared.records.networks import Network
 from shared.records.volumes import Volume
-from tests.worlds.core.commands_disks import attach, id_of, made, make_volume, snapshot, volume
-from tests.worlds.core.core_world import BORN, INVENTORY, LEADER, USER, CoreWorld
+from tests.worlds.commands.disks import attach, id_of, made, make_volume, snapshot, volume
+from tests.worlds.core.world import BORN, INVENTORY, LEADER, USER, CoreWorld
 
 RUNNING, STOPPED = ObservedPower.RUNNING, ObservedPower.STOPPED
 DISK = DiskSpec(name="root", size_gib=1)

@@ -33,9 +33,9 @@ from shared.parts.attachments import DiskState
 from shared.parts.node_faults import NodeFault, NodeFaultKind
 from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import Firmware, HaSpec
-from tests.worlds.core.core_world import BORN, INVENTORY, LEADER, USER, no_check
+from tests.worlds.commands.unpinned_vms import World
 from tests.worlds.core.loss_world import DATA, POOLS, ROOT
-from tests.worlds.core.unpinned_vms import World
+from tests.worlds.core.world import BORN, INVENTORY, LEADER, USER, no_check
 
 LOCKED = problem(DiskLocked.code, "another guest holds the disk")
 

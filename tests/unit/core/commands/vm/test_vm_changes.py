@@ -12,9 +12,9 @@ from shared.model import DEFAULT_TENANT, Cluster
 from shared.parts.adoption import Adoption, AdoptionStage
 from shared.parts.quota_limits import Quota
 from shared.records.identity import Role
-from tests.worlds.core.api_world import SYSTEM, new_vm
-from tests.worlds.core.tenant_world import make_user, token_of
-from tests.worlds.core.vm_changes import VMS, WEB, ResizeWorld, spec, world
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import SYSTEM, new_vm
+from tests.worlds.commands.vm_changes import VMS, WEB, ResizeWorld, spec, world
 
 __all__ = ["world"]
 

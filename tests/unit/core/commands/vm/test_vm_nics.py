@@ -14,9 +14,9 @@ from shared.model import ObservedPower, Term, Vm
 from shared.parts.attachments import BridgeFacts
 from shared.parts.nic_places import NicPlaces
 from shared.runtime.ids import mac_address
-from tests.worlds.core.api_world import SYSTEM, new_vm
+from tests.worlds.api.world import SYSTEM, new_vm
+from tests.worlds.commands.adoption_commands import domain
 from tests.worlds.core.archived import TARGET, VAULT, archive
-from tests.worlds.core.commands_adoption import domain
 from tests.worlds.features.import_world import add_source
 from tests.worlds.features.ovn_api_world import OvnApiWorld
 

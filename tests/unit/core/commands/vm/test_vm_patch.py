@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from shared.journals.migration import MigrationClaim, MigrationStage
 from shared.parts.spec_parts import HaSpec, MigrationSpec, PlacementSpec
 from shared.records.spec_patch import HaPatch, MigrationPatch, PlacementPatch
-from tests.worlds.core.api_world import World, new_vm
+from tests.worlds.api.world import World, new_vm
 
 WEB = "/api/v1/vms/web-1"
 SPEC: dict[str, Any] = {

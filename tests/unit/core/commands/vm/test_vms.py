@@ -13,7 +13,7 @@ from shared.errors import NameTaken, NotFound, StateConflict
 from shared.messages.protocol import VmReport
 from shared.model import ObservedPower, OperationState, Power, StepState, VmPhase
 from shared.parts.guest_requests import RequestKind
-from tests.worlds.core.core_world import LEADER, USER, CoreWorld, no_check, spec
+from tests.worlds.core.world import LEADER, USER, CoreWorld, no_check, spec
 
 
 def test_a_name_is_taken_once_per_tenant_until_its_vm_is_gone() -> None:

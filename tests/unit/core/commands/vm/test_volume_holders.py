@@ -15,7 +15,7 @@ from shared.derived.vm_properties import disks_change
 from shared.errors import StateConflict
 from shared.model import ObservedPower
 from shared.parts.inventory import PoolFacts
-from tests.worlds.core.commands_disks import (
+from tests.worlds.commands.disks import (
     ROOT,
     attach,
     files,
@@ -27,7 +27,7 @@ from tests.worlds.core.commands_disks import (
     volume,
     world,
 )
-from tests.worlds.core.core_world import INVENTORY, USER, CoreWorld
+from tests.worlds.core.world import INVENTORY, USER, CoreWorld
 
 __all__ = ["vm_id", "world"]
 

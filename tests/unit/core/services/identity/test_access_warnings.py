@@ -11,9 +11,9 @@ from controlplane.features.sign_on.providers import Providers
 from controlplane.features.sign_on.reconcilers import CheckProviders
 from shared.model import ApiKey
 from shared.records.identity import User
-from tests.worlds.core.access_warnings import PROVIDER, Team, day
-from tests.worlds.core.api_world import SYSTEM
-from tests.worlds.core.tenant_world import key_id_of
+from tests.worlds.api.access_warnings import PROVIDER, Team, day
+from tests.worlds.api.tenant_world import key_id_of
+from tests.worlds.api.world import SYSTEM
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.identity import accounts
 from shared.records.identity import Session
-from tests.worlds.core.logins import PASSWORD
+from tests.worlds.api.logins import PASSWORD
 from tests.worlds.features.sign_on_world import Company, refusal, secret_in
 
 ADA = "/users/ada"

@@ -10,8 +10,8 @@ import pytest
 
 from controlplane.services.authentication import still_allows
 from controlplane.services.context import EVERY_TENANT, Permission
-from tests.worlds.core.logins import API, PASSWORD
-from tests.worlds.core.tenant_world import key_id_of, token_of
+from tests.worlds.api.logins import API, PASSWORD
+from tests.worlds.api.tenant_world import key_id_of, token_of
 from tests.worlds.features.sign_on_world import Company
 
 

@@ -16,9 +16,9 @@ from controlplane.tokens import Token
 from shared.model import ApiKey
 from shared.records.history_entries import AuditRecord
 from shared.records.identity import LoginLink, Role, Session
-from tests.worlds.core.api_world import World
-from tests.worlds.core.logins import API, PAGE, Logins
-from tests.worlds.core.tenant_world import key_id_of, make_user, token_of
+from tests.worlds.api.logins import API, PAGE, Logins
+from tests.worlds.api.tenant_world import key_id_of, make_user, token_of
+from tests.worlds.api.world import World
 from tests.worlds.core.term_parts import term_parts
 
 URL = "https://r1:8443/login#link="

@@ -20,8 +20,8 @@ from shared.model import ApiKey
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import Session, SigningKey, User
 from shared.runtime.executor import inline
-from tests.worlds.core.api_world import CELL, SteppedClock
-from tests.worlds.core.logins import API, PAGE, PASSWORD, Logins
+from tests.worlds.api.logins import API, PAGE, PASSWORD, Logins
+from tests.worlds.api.world import CELL, SteppedClock
 from tests.worlds.core.term_parts import term_parts
 
 

@@ -6,8 +6,8 @@ import pytest
 
 from controlplane.commands.identity.accounts import SetRole
 from shared.records.identity import Role, User
-from tests.worlds.core.api_world import SYSTEM
-from tests.worlds.core.tenant_world import Cluster
+from tests.worlds.api.tenant_world import Cluster
+from tests.worlds.api.world import SYSTEM
 
 HINT = "in this tenant, but tenant blue has one (--tenant blue)"
 

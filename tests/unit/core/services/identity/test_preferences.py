@@ -11,8 +11,8 @@ from controlplane.services.identity.preferences import BYTES_MAX
 from controlplane.store.applier import Applier
 from shared.records.history_entries import AuditRecord
 from shared.records.identity import Preferences, Role
-from tests.worlds.core.api_world import World
-from tests.worlds.core.tenant_world import make_user, token_of
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import World
 from tests.worlds.core.term_parts import term_parts
 
 PATH = "/api/v1/me/preferences"

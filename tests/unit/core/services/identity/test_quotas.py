@@ -29,10 +29,10 @@ from shared.model import DEFAULT_TENANT, ApiKey, DiskSpec, NicSpec, ObservedPowe
 from shared.parts.quota_limits import Quota
 from shared.records.identity import default_tenant
 from shared.records.networks import Network
-from tests.worlds.core.api_world import World, new_vm
-from tests.worlds.core.commands_adoption import adopt
-from tests.worlds.core.commands_disks import FULL, id_of, made
-from tests.worlds.core.core_world import BORN, LEADER, USER, CoreWorld, spec
+from tests.worlds.api.world import World, new_vm
+from tests.worlds.commands.adoption_commands import adopt
+from tests.worlds.commands.disks import FULL, id_of, made
+from tests.worlds.core.world import BORN, LEADER, USER, CoreWorld, spec
 
 ROOT = DiskSpec(name="root", size_gib=10)
 LAN = Network(

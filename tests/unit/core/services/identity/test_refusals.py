@@ -16,8 +16,8 @@ from shared.errors import NovacronError, StoreFull, Unavailable
 from shared.model import Cluster
 from shared.records.history_entries import AuditRecord
 from shared.records.identity import Role, Tenant, User
-from tests.worlds.core.api_world import BORN, SECRET, SYSTEM, World
-from tests.worlds.core.core_world import spec
+from tests.worlds.api.world import BORN, SECRET, SYSTEM, World
+from tests.worlds.core.world import spec
 
 VMS = "GET /api/v1/vms"
 

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from controlplane.commands.identity.logins import ForgetLogins
 from tests.sign_on.own_provider import COMPANY, OFFICE
-from tests.worlds.core.logins import API, PASSWORD, Logins
-from tests.worlds.core.tenant_world import key_id_of
+from tests.worlds.api.logins import API, PASSWORD, Logins
+from tests.worlds.api.tenant_world import key_id_of
 
 
 class Company(Logins):

@@ -20,8 +20,8 @@ from controlplane.store.applier import Applier
 from shared.errors import Unauthenticated
 from shared.records.identity import Session, SigningKey, User
 from shared.runtime.codec import pack
-from tests.worlds.core.api_world import SYSTEM
-from tests.worlds.core.logins import API, PASSWORD, Logins
+from tests.worlds.api.logins import API, PASSWORD, Logins
+from tests.worlds.api.world import SYSTEM
 from tests.worlds.core.term_parts import term_parts
 
 

@@ -14,8 +14,8 @@ from shared.records.flavors import Flavor
 from shared.records.identity import WHOLE_CLUSTER, Role, Share, Tenant, User
 from shared.records.images import Image
 from shared.records.networks import Network
-from tests.worlds.core.api_world import BORN, SECRET, World, new_vm
-from tests.worlds.core.core_world import ready_image
+from tests.worlds.api.world import BORN, SECRET, World, new_vm
+from tests.worlds.core.world import ready_image
 
 API = "/api/v1"
 WEB, DB = "tenant-web", "tenant-db"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.worlds.core.api_world import World
+from tests.worlds.api.world import World
 
 MEMBERS = "/api/v1/tenants/web/members"
 

@@ -1,0 +1,10 @@
+"""Provides the fixtures and builders of ``tests/unit/core/commands/vm/test_adoption.py`` to other
+tests.
+"""
+
+from __future__ import annotations
+
+from tests.worlds.commands.adoption_commands import domain
+
+WEB = domain(name="web")
+ODD = domain(name="odd", uuid="odd", spec=None, refused="it is transient")
