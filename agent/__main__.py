@@ -25,7 +25,7 @@ from agent.enrolment.identity_files import IdentityFiles
 from agent.enrolment.renewal import CertificateRenewal
 from agent.enrolment.request_spawn import request_in_a_process
 from agent.inventory import NodeFacts
-from agent.kvm.state import keep_finding
+from agent.kvm.state import store_and_reprobe
 from agent.relay.files import BOOT_ID_FILE
 from agent.relay.node import NodeRelays, relay_settings
 from agent.relay.reach import reach
@@ -151,7 +151,7 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
     relays.start(*host_and_port(listening_at(config.relay.listen, config.address)))
     log.info("serving", extra={"node": node.name, "boot": node.boot_id})
     probe_asked = asyncio.Event()
-    finding = keep_finding(hypervisor, config.state_dir, node.boot_id, probe_asked)
+    finding = store_and_reprobe(hypervisor, config.state_dir, node.boot_id, probe_asked)
     probing = asyncio.ensure_future(finding)
     try:
         await run_until_asked_to_stop(

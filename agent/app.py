@@ -18,7 +18,7 @@ from agent.fence import Fence
 from agent.files.fetcher import FileFetcher
 from agent.files.offers import FileOffers
 from agent.files.orders import FileOrders
-from agent.files.stopped_vms import RestingVms
+from agent.files.stopped_vms import StoppedVmFiles
 from agent.guest.console_streams import ConsoleStreams, DialConsole
 from agent.guest.monitor import GuestMonitor
 from agent.guest.uefi_variables import UefiKeeper
@@ -137,7 +137,7 @@ def build_vm_management(
     files = FileFetches(ports.hypervisor, ports.disks, copies, fetcher, queue.add, report_progress)
     offers = FileOffers(ports.relays, node.relay_address)
     # The reconciler is built last, since it needs the migrations.
-    resting = RestingVms(
+    resting = StoppedVmFiles(
         ports.hypervisor,
         ports.disks,
         changes,

@@ -253,11 +253,11 @@ class Fence:
 
         await self._change(vm_id, ended)
 
-    def resting_vms(self) -> list[VmFacts]:
+    def stopped_vms(self) -> list[VmFacts]:
         """Return the VMs that came here while they were stopped, and have not left since."""
         return [facts for facts in self._vms.values() if facts.rests]
 
-    async def record_rest(self, vm_id: str, generation: int) -> None:
+    async def record_stopped(self, vm_id: str, generation: int) -> None:
         """Persist that a stopped VM has come with its files: no domain tells that."""
         await self._change(vm_id, lambda facts: replace(facts, rests=max(generation, facts.rests)))
 

@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 # update, which restarts it, is no fault of the node. A libvirtd that hangs counts as silent only
 # after another 20 s, by the connection's keepalive.
 SILENT_AFTER_S = 15.0 * TIMEOUT_FACTOR
-LOOK_PERIOD_S = 1.0
+POLL_PERIOD_S = 1.0
 # A test takes a third of a second of one CPU. VMs that fail again and again cause no more of them,
 # and a node that was mended gets VMs again within this time.
 TEST_PERIOD_S = 30.0
@@ -75,7 +75,7 @@ class NodeHealth:
 
     async def _watch_ovn(self) -> None:
         while await self.read_ovn() is not None:  # noqa: ASYNC110 - nothing announces a change
-            await asyncio.sleep(LOOK_PERIOD_S)
+            await asyncio.sleep(POLL_PERIOD_S)
 
     async def _listen(self) -> None:
         loop = asyncio.get_running_loop()
@@ -85,7 +85,7 @@ class NodeHealth:
                 heard_s = loop.time()
             self._is_silent = loop.time() - heard_s >= SILENT_AFTER_S
             self._update()
-            await asyncio.sleep(LOOK_PERIOD_S)
+            await asyncio.sleep(POLL_PERIOD_S)
 
     async def _test(self) -> None:
         while True:

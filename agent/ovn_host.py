@@ -135,7 +135,7 @@ class _Progress:
 
     def __init__(self) -> None:
         self._used: tuple[int, int] | None = None
-        self._looked_s = 0.0
+        self._checked_s = 0.0
         self._idle_s = 0.0
         # It has not been seen to run at the last look, nor to hang.
         self.is_in_doubt = False
@@ -144,10 +144,10 @@ class _Progress:
         now_s, used = time.monotonic(), _cpu_time(pid)
         is_idle = used is not None and used == self._used
         # A longer gap between two looks counts no more: the whole machine may have been frozen.
-        self._idle_s = self._idle_s + min(now_s - self._looked_s, _GAP_MAX_S) if is_idle else 0.0
+        self._idle_s = self._idle_s + min(now_s - self._checked_s, _GAP_MAX_S) if is_idle else 0.0
         hangs, is_first = self._idle_s >= HANGS_AFTER_S, used is not None and self._used is None
         self.is_in_doubt = (is_idle or is_first) and not hangs
-        self._used, self._looked_s = used, now_s
+        self._used, self._checked_s = used, now_s
         return hangs
 
 

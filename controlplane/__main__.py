@@ -26,10 +26,10 @@ from controlplane.features.backups.tls_calls import TlsVaults
 from controlplane.features.ledger.files import LedgerFolder, LedgerStorage
 from controlplane.features.ovn.databases import OvnDatabases
 from controlplane.features.ovn.port import Databases
-from controlplane.features.sign_on.network import NetworkWire
-from controlplane.features.sign_on.port import Wire
-from controlplane.features.webhooks.port import WebhookWire
-from controlplane.features.webhooks.sink_port import SinkWire
+from controlplane.features.sign_on.network import NetworkTransport
+from controlplane.features.sign_on.port import ProviderTransport
+from controlplane.features.webhooks.port import WebhookTransport
+from controlplane.features.webhooks.sink_port import SinkTransport
 from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from controlplane.images.download import fetcher
@@ -187,10 +187,10 @@ def _adapters(
     """Return the real implementations of the features' ports."""
     ports = Ports()
     ports[Receivers] = ConfiguredReceivers(config.alerts, encryptor, clock)
-    ports[WebhookWire] = HttpWebhooks(config.alerts, clock)
-    ports[SinkWire] = NetworkSinks(config.alerts)
+    ports[WebhookTransport] = HttpWebhooks(config.alerts, clock)
+    ports[SinkTransport] = NetworkSinks(config.alerts)
     ports[Databases] = _ovn(config, agents_ca, clock)
-    ports[Wire] = NetworkWire()
+    ports[ProviderTransport] = NetworkTransport()
     ledger_files = LedgerFolder(ledger_directory(config.data_dir))
     ports[LedgerStorage] = LedgerStorage(ledger_files, ledger_thread)
     return ports

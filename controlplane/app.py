@@ -34,7 +34,7 @@ from controlplane.services.node import admission
 from controlplane.services.passwords import Passwords
 from controlplane.services.refusals import Refusals
 from controlplane.services.snapshot_cache import Snapshots
-from controlplane.services.vm.consoles import ask_serial, take_picture
+from controlplane.services.vm.consoles import ask_serial, take_screenshot
 from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.sessions.console_streams import ConsoleStreams
 from controlplane.sessions.follower_sync import Following
@@ -257,7 +257,7 @@ class ControlPlane:
             rng=ports.rng,
             loads=lambda: self._loads.all,
             replica=self._features,
-            picture=lambda vm: take_picture(self.consoles.open, vm),
+            picture=lambda vm: take_screenshot(self.consoles.open, vm),
             serial=lambda vm, typed, answer: ask_serial(self.consoles.open, vm, typed, answer),
             vaults=ports.vaults,
             cpu_use=self._cpu_use,

@@ -61,7 +61,7 @@ from controlplane.reconcilers.node.lost_vms import RestartLostVms
 from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
 from controlplane.reconcilers.node.node_reboots import EndLostAttempts
 from controlplane.reconcilers.placement.capacity import Capacity
-from controlplane.reconcilers.placement.cooldowns import EndRests
+from controlplane.reconcilers.placement.cooldowns import EndCooldowns
 from controlplane.reconcilers.placement.own_reboots import ArmReboots
 from controlplane.reconcilers.placement.placement import PlaceVms
 from controlplane.reconcilers.placement.starts import PermitStarts
@@ -74,10 +74,10 @@ from controlplane.registry import SAGAS, SECRETS
 from controlplane.replica_ports import Bootstrap
 from controlplane.sagas.context import (
     OvnConnections,
-    Picture,
     SagaDependencies,
+    Screenshot,
     Serial,
-    no_picture,
+    no_screenshot,
     no_serial,
 )
 from controlplane.sagas.engine import SagaEngine
@@ -131,7 +131,7 @@ class LeaderDependencies(Struct, frozen=True):
     power: PowerSwitch = NoPowerDevices()
     boot_id: str = ""
     loads: Callable[[], Mapping[str, float]] = dict
-    picture: Picture = no_picture
+    picture: Screenshot = no_screenshot
     serial: Serial = no_serial
     vaults: VaultCalls = no_vaults
     cpu_use: CpuUse = NoCpuUse()
@@ -342,7 +342,7 @@ class Leader:
             TrimCopiedHistory(term, parts.copied),
             CompactStore(parts.store, parts.state),
             ForgetOldKeys(term),
-            EndRests(term),
+            EndCooldowns(term),
             ArmReboots(term, capacity),
             Recover(term),
             DeleteVolumes(term),

@@ -11,7 +11,7 @@ from controlplane.images.files import ImageFiles
 from controlplane.images.settings import ImageSettings
 from controlplane.images.sources import Fetch, ImageSources
 from controlplane.reconcilers.resources.image_imports import ImageImports
-from controlplane.reconcilers.resources.image_sync import KeepImages
+from controlplane.reconcilers.resources.image_sync import SyncImages
 from controlplane.services.context import Execute
 from controlplane.sessions.image_streams import ImageStreams
 from controlplane.sessions.leader_link import PeerCall
@@ -64,7 +64,7 @@ class ReplicaImages:
         self.contents = ImageContents(ports.files, ports.offload, settings)
         self.sources = ImageSources(settings, ports.fetch)
         self.streams = ImageStreams(dependencies.state, self.contents)
-        self._keeping = KeepImages(
+        self._sync = SyncImages(
             dependencies.replica,
             dependencies.state,
             self.contents,
@@ -84,7 +84,7 @@ class ReplicaImages:
 
     async def run(self) -> None:
         """Keep this replica's images complete, until cancelled."""
-        await self._keeping.run()
+        await self._sync.run()
 
     def progress(self) -> tuple[ProgressFrame, ...]:
         """Return the progress of the imports on this replica."""

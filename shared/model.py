@@ -111,7 +111,7 @@ class ObservedPower(OpenEnum):
 
 
 class VmPhase(OpenEnum):
-    """The phase shown to users; ``shared.derived.states.vm_phase`` derives it from the record."""
+    """The phase shown to users; it is derived from the record."""
 
     PENDING = "Pending"
     STARTING = "Starting"

@@ -30,14 +30,14 @@ UNITS = Path(standalone.__file__).parent / "units"
 PORT_OFFSETS = (0, 10_000, 20_000)
 
 
-class Wishes(Struct, frozen=True, kw_only=True):
+class CellOptions(Struct, frozen=True, kw_only=True):
     """The user's options for the cell; later runs keep them."""
 
     address: str = ""
     api_port: int = 0
 
 
-def prepare(layout: Layout, wishes: Wishes, warn: Callable[[str], None]) -> Record:
+def prepare(layout: Layout, wishes: CellOptions, warn: Callable[[str], None]) -> Record:
     """Create or update the cell's files. Raises CliError with all problems."""
     before = read_record(layout)
     _refuse_others(layout, before)
@@ -103,7 +103,7 @@ def _refuse_newer(before: Record | None) -> None:
         )
 
 
-def _new_record(before: Record | None, wishes: Wishes) -> Record:
+def _new_record(before: Record | None, wishes: CellOptions) -> Record:
     """Return the cell's new record: the previous one, updated for the machine and the options."""
     address = wishes.address
     if not address and before is not None and before.address in _addresses():

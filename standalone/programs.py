@@ -101,7 +101,7 @@ class Programs:
                 raise self._failure(f"{name} is not ready after {limit_s:.0f} s", name)
             time.sleep(POLL_S)
 
-    def look_after(self) -> None:
+    def supervise(self) -> None:
         """Restart programs that have ended, and rotate large logs."""
         now_s = time.monotonic()
         for name, (program, process) in self._running.items():

@@ -42,7 +42,7 @@ USEFUL_PACKAGES = {
 PROXMOX_PACKAGES = ("proxmox-ve", "pve-qemu-kvm")
 _REMOVED = ("not-installed", "config-files")
 # etcd preallocates 64 MB for its log, twice; the rest is for history and images.
-ROOM_MIB = 1024
+FREE_SPACE_MIB = 1024
 CONNECT_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 
 
@@ -128,8 +128,8 @@ def room(directories: Iterable[Path]) -> Iterator[Finding]:
     """Report file systems without enough free space."""
     for directory in dict.fromkeys(map(_existing, directories)):
         free_mib = shutil.disk_usage(directory).free // MIB
-        if free_mib < ROOM_MIB:
-            detail = f"{directory} has {free_mib} MiB of free space and needs {ROOM_MIB} MiB"
+        if free_mib < FREE_SPACE_MIB:
+            detail = f"{directory} has {free_mib} MiB of free space and needs {FREE_SPACE_MIB} MiB"
             yield failed(
                 "disk",
                 detail,

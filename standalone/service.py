@@ -19,7 +19,7 @@ from standalone.cell import Record
 from standalone.joining import admit
 from standalone.layout import SERVICES, SYSTEM, Layout, is_installed, unit_file
 from standalone.parts import member_settings
-from standalone.preparation import UNITS, Wishes, prepare, refuse_proxmox
+from standalone.preparation import UNITS, CellOptions, prepare, refuse_proxmox
 from standalone.programs import POLL_S
 from standalone.python_env import PLACE, own_environment
 from standalone.welcome import READY_LIMIT_S, connected, greet, is_connected
@@ -33,7 +33,7 @@ SETTINGS = SYSTEM.member_tls_dir / "settings"
 START_LIMIT_S = 300
 
 
-def install(terminal: Terminal, environ: Mapping[str, str], wishes: Wishes) -> None:
+def install(terminal: Terminal, environ: Mapping[str, str], wishes: CellOptions) -> None:
     """Install and start the cell's services with this version. Raises CliError."""
     _require_systemd()
     refuse_proxmox(SYSTEM)

@@ -33,8 +33,8 @@ from controlplane.features.backups.commands.vaults import EnrolVault
 from controlplane.features.backups.simulated import SimulatedVaults
 from controlplane.features.ovn.port import Databases
 from controlplane.features.ovn.simulated import SimulatedOvn
-from controlplane.features.webhooks.port import WebhookWire
-from controlplane.features.webhooks.sink_port import SinkWire
+from controlplane.features.webhooks.port import WebhookTransport
+from controlplane.features.webhooks.sink_port import SinkTransport
 from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from controlplane.images.download import fetcher
@@ -286,7 +286,7 @@ def _leave_memory() -> None:
 def _adapters(encryptor: Encryptor | None, ovn: Databases) -> Ports:
     ports = Ports()
     ports[Receivers] = ConfiguredReceivers(AlertSettings(), encryptor, SystemClock())
-    ports[WebhookWire] = HttpWebhooks(AlertSettings(), SystemClock())
-    ports[SinkWire] = NetworkSinks(AlertSettings())
+    ports[WebhookTransport] = HttpWebhooks(AlertSettings(), SystemClock())
+    ports[SinkTransport] = NetworkSinks(AlertSettings())
     ports[Databases] = ovn
     return ports

@@ -22,15 +22,15 @@ from standalone.cell import Record, read_record
 from standalone.joining import admit
 from standalone.layout import Layout, is_installed, layout_for
 from standalone.ports import taken
-from standalone.preparation import Wishes, prepare, refuse_proxmox
+from standalone.preparation import CellOptions, prepare, refuse_proxmox
 from standalone.programs import Programs
 from standalone.python_env import readable_environment
 from standalone.welcome import READY_LIMIT_S, connected, greet, is_connected
 
-LOOK_S = 1.0
+POLL_S = 1.0
 
 
-def run(terminal: Terminal, environ: Mapping[str, str], wishes: Wishes) -> None:
+def run(terminal: Terminal, environ: Mapping[str, str], wishes: CellOptions) -> None:
     """Run the cell until it is asked to stop. Raises CliError with all problems found."""
     layout = layout_for(environ)
     refuse_proxmox(layout)
@@ -59,8 +59,8 @@ def run(terminal: Terminal, environ: Mapping[str, str], wishes: Wishes) -> None:
             )
             with contextlib.suppress(KeyboardInterrupt):
                 while True:
-                    time.sleep(LOOK_S)
-                    programs.look_after()
+                    time.sleep(POLL_S)
+                    programs.supervise()
         finally:
             # Ignore further signals, so that all programs are stopped in order.
             for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):

@@ -141,14 +141,14 @@ class Engines:
         self._failed: set[str] = set()
         self._free_again_s: dict[str, float] = {}
         self._running: set[Engine] = set()
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
 
     def start(self, order: Order, report: Report, *descriptors: int) -> Engine:
         """Start an engine. Raises Overloaded, Unavailable.
 
         One that only frees space gives way to any other work there.
         """
-        with self._turn:
+        with self._lock:
             if len(self._running) >= ENGINES_MAX:
                 raise Overloaded(f"the vault does {ENGINES_MAX} things at once already: try again")
             repository = _repository(order)
@@ -166,7 +166,7 @@ class Engines:
             engine = Engine(order, self._settings, descriptors, report)
         except (OSError, subprocess.SubprocessError) as error:
             raise Unavailable(f"the vault cannot start a process: {error}") from error
-        with self._turn:
+        with self._lock:
             self._running.add(engine)
         engine.follow(lambda: self._forget(engine))
         return engine
@@ -184,7 +184,7 @@ class Engines:
 
     def is_saving(self, url: str, vm: str) -> bool:
         """Return whether a backup of a VM is being made, which takes long."""
-        with self._turn:
+        with self._lock:
             return any(
                 each.saves and each.repository == (url, vm) and not each.result.done()
                 for each in self._running
@@ -196,7 +196,7 @@ class Engines:
         ``passphrase_of`` returns that of a target by its URL, None for one that was forgotten. One
         that cannot be used now is tried again after a while.
         """
-        with self._turn:
+        with self._lock:
             at_work = {each.repository for each in self._running}
             busy = {each.repository[0] for each in self._running if each.gives_way}
             failed, self._failed = self._failed, set()
@@ -223,14 +223,14 @@ class Engines:
         def note_failure(result: Future[Mapping[str, Any]]) -> None:
             if (fault := result.exception()) is not None:
                 log.info("what a backup has left stays for now: %s", fault)
-                with self._turn:
+                with self._lock:
                     self._failed.add(left.url)
 
         engine.result.add_done_callback(note_failure)
 
     def stop(self) -> None:
         """End all engines."""
-        with self._turn:
+        with self._lock:
             self._is_stopping = True
             running = tuple(self._running)
         for engine in running:
@@ -240,7 +240,7 @@ class Engines:
 
     def _forget(self, engine: Engine) -> None:
         """Forget an engine whose process has ended, and free what it has left."""
-        with self._turn:
+        with self._lock:
             self._running.discard(engine)
             is_stopping = self._is_stopping
         left = unfinished.Unfinished(*engine.repository)

@@ -39,7 +39,7 @@ log = logging.getLogger("vault.works")
 # A node connects within seconds; freezing a guest first takes up to a minute.
 CONNECT_LIMIT_S = 600.0 * TIMEOUT_FACTOR
 # The leader asks each second.
-FINISHED_KEPT_S = 3600.0
+FINISHED_TTL_S = 3600.0
 # The leader ends each restore. One that nobody knows any more, after the control plane was restored
 # itself, ends when no node has read from it for so long.
 UNUSED_LIMIT_S = 7 * 86400.0
@@ -79,7 +79,7 @@ class _Work:
         return isinstance(self.request, OfferDisks)
 
 
-class Works:
+class Jobs:
     """All work of a vault, by id; safe to use from several threads."""
 
     def __init__(
@@ -98,18 +98,18 @@ class Works:
         self._clock = clock
         self._order_of = order_of
         # Engines report from threads of their own, one of which may be starting another engine.
-        self._turn = threading.RLock()
-        self._works: dict[str, _Work] = {}
+        self._lock = threading.RLock()
+        self._jobs: dict[str, _Work] = {}
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in directory.glob(f"*{_SUFFIX}"):
             self._restore(path)
 
     def look(self, work_id: str, request: WorkRequest) -> WorkState:
         """Return the state of the work, and begin it if it is new. Raises NovacronError."""
-        with self._turn:
-            work = self._works.get(work_id)
+        with self._lock:
+            work = self._jobs.get(work_id)
             if work is None:
-                work = self._works[work_id] = _Work(request, _new_tokens(request))
+                work = self._jobs[work_id] = _Work(request, _new_tokens(request))
             problem = work.state.problem
             if work.is_offer and problem is not None and problem.retryable:
                 work.opened.clear()
@@ -117,17 +117,17 @@ class Works:
             if work.engine is None and not work.opened.is_set():
                 self._start(work_id, work)
         work.opened.wait(ANSWER_LIMIT_S)
-        with self._turn:
+        with self._lock:
             if work.state.base_missing:
                 self._forget(work_id)
             return work.state
 
     def read_now(self, target: str, vm: str) -> set[str]:
         """Return the backups of a VM that a restore or a verification reads."""
-        with self._turn:
+        with self._lock:
             return {
                 work.request.backup
-                for work in self._works.values()
+                for work in self._jobs.values()
                 if not isinstance(work.request, SaveDisks | CopyDisks)
                 and (work.request.target, work.request.vm) == (target, vm)
                 and work.state.stage is not Stage.DONE
@@ -135,7 +135,7 @@ class Works:
 
     def end(self, work_id: str) -> None:
         """End the work if there is any; an unfinished backup is discarded."""
-        with self._turn:
+        with self._lock:
             work = self._forget(work_id)
             engine = None if work is None else work.engine
             if work is not None:
@@ -149,7 +149,7 @@ class Works:
 
         Raises PermissionError for any other token, OSError and NovacronError if no engine works.
         """
-        with self._turn:
+        with self._lock:
             work_id, work, disk = self._holder(token.hex())
             if not work.is_offer:
                 del work.tokens[disk]
@@ -163,8 +163,8 @@ class Works:
     def tidy(self) -> None:
         """End what nobody comes for, and forget what ended long ago."""
         now_s = self._clock.boottime_s()
-        with self._turn:
-            works = tuple(self._works.items())
+        with self._lock:
+            works = tuple(self._jobs.items())
         for work_id, work in works:
             idle_s = now_s - work.changed_s
             stage = work.state.stage
@@ -173,7 +173,7 @@ class Works:
                     log.warning("a restore has ended: nobody reads it", extra={"work": work_id})
                     self.end(work_id)
             elif stage in (Stage.DONE, Stage.FAILED):
-                if idle_s > FINISHED_KEPT_S:
+                if idle_s > FINISHED_TTL_S:
                     self.end(work_id)
             elif stage is Stage.WAITING and work.state.tokens and idle_s > CONNECT_LIMIT_S:
                 self._fail(work, Disconnected("no node has connected for this backup"))
@@ -181,7 +181,7 @@ class Works:
                     work.engine.kill()
 
     def _holder(self, token: str) -> tuple[str, _Work, str]:
-        for work_id, work in self._works.items():
+        for work_id, work in self._jobs.items():
             for disk, each in work.tokens.items():
                 if secrets.compare_digest(each, token):
                     return work_id, work, disk
@@ -224,9 +224,9 @@ class Works:
             return
         is_waiting = fields["event"] == "ready" and not isinstance(work.request, VerifyBackup)
         if work.is_offer and not work.was_open:
-            with self._turn:
+            with self._lock:
                 work.was_open = True
-                if self._works.get(work_id) is work:
+                if self._jobs.get(work_id) is work:
                     try:
                         self._keep(work_id, work)
                     except OSError as error:
@@ -240,7 +240,7 @@ class Works:
         )
 
     def _finish(self, work: _Work, engine: Engine, result: Future[Mapping[str, Any]]) -> None:
-        with self._turn:
+        with self._lock:
             if work.engine is not engine or work.state.stage is Stage.FAILED:
                 return
             fault = result.exception()
@@ -273,14 +273,14 @@ class Works:
         self._update(work, stage=Stage.FAILED, tokens={}, problem=problem_of(error))
 
     def _update(self, work: _Work, **changes: Any) -> None:
-        with self._turn:
+        with self._lock:
             work.state = replace(work.state, **changes)
             work.changed_s = self._clock.boottime_s()
         work.opened.set()
 
     def _forget(self, work_id: str) -> _Work | None:
         self._path(work_id).unlink(missing_ok=True)
-        return self._works.pop(work_id, None)
+        return self._jobs.pop(work_id, None)
 
     def _restore(self, path: Path) -> None:
         """Take up the restores of an earlier process; of a backup, only the file tells that it was
@@ -295,7 +295,7 @@ class Works:
             request = kept.request
             if kept.was_open is None:  # a guest may run on these disks
                 request = replace(request, allow_damaged=True)
-            work = self._works[path.stem] = _Work(request, kept.tokens)
+            work = self._jobs[path.stem] = _Work(request, kept.tokens)
             work.was_open = kept.was_open is not False
             work.changed_s = self._clock.boottime_s()
         elif self._clock.now().timestamp() - path.stat().st_mtime > UNUSED_LIMIT_S:

@@ -63,7 +63,7 @@ from shared.version import VERSION
 from vault.engine.order_types import Access, CopyOrder, Order, WorkOrder
 from vault.engines import ANSWER_LIMIT_S, Engines
 from vault.faults import EngineFault, error_of_input, error_of_work
-from vault.jobs import WorkRequest, Works
+from vault.jobs import Jobs, WorkRequest
 from vault.locations import check_disks, check_file, check_ids, checked_url
 from vault.source_routes import SourceRoutes
 from vault.sources import Sources
@@ -104,7 +104,7 @@ class VaultService:
         self._clock = clock
         self._targets = TargetFiles(state_dir / "targets")
         self.watch = TargetWatch(self._targets, engines, clock)
-        self.works = Works(engines, state_dir / "works", clock, self._order_of)
+        self.works = Jobs(engines, state_dir / "works", clock, self._order_of)
         self._routes = SourceRoutes(state_dir / ".ssh")
         self.sources = Sources(self._routes, state_dir / "sources", clock)
         # By URL: when a target was searched for leftovers.
@@ -117,8 +117,8 @@ class VaultService:
             AdoptTarget: self._adopt_target,
             ForgetTarget: self._forget_target,
             SaveDisks: self._save,
-            OfferDisks: lambda asked: self._look(asked.work, asked),
-            VerifyBackup: lambda asked: self._look(asked.work, asked),
+            OfferDisks: lambda asked: self._check(asked.work, asked),
+            VerifyBackup: lambda asked: self._check(asked.work, asked),
             EndWork: self._end_work,
             ReadRecord: self._read_record,
             DeleteBackups: self._delete,
@@ -238,19 +238,19 @@ class VaultService:
     def _save(self, asked: SaveDisks) -> VaultAnswer:
         if not asked.sizes_bytes:
             raise ValidationFailed((FieldError("/sizes_bytes", "missing", "names no disk"),))
-        return self._look_at_backup(asked)
+        return self._backup_status(asked)
 
     def _copy(self, asked: CopyDisks) -> VaultAnswer:
         check_disks(asked.disks)
-        return self._look_at_backup(asked)
+        return self._backup_status(asked)
 
-    def _look_at_backup(self, asked: SaveDisks | CopyDisks) -> VaultAnswer:
+    def _backup_status(self, asked: SaveDisks | CopyDisks) -> VaultAnswer:
         known = self._targets.get(asked.target)
         if not known.is_used:
             self._targets.put(replace(known, is_used=True))
-        return self._look(asked.backup, asked)
+        return self._check(asked.backup, asked)
 
-    def _look(self, work: str, asked: WorkRequest) -> VaultAnswer:
+    def _check(self, work: str, asked: WorkRequest) -> VaultAnswer:
         check_ids(work=work, vm=asked.vm, backup=asked.backup)
         return self.works.look(work, asked)
 

@@ -41,7 +41,7 @@ from shared.messages.source_vms import OldGuest, OldPower
 from shared.runtime.clock import Clock
 from vault.engine.faults import Fault
 from vault.engine.order_types import Route
-from vault.engine.source_connection import UNREACHABLE, Visit, printable
+from vault.engine.source_connection import UNREACHABLE, SourceConnection, printable
 from vault.engines import ANSWER_LIMIT_S
 from vault.importer import frames
 from vault.source_answers import decode_guests, decode_vms
@@ -54,10 +54,10 @@ JOBS_MAX = 64
 # Longer than a visitor waits for its turn, and then for a guest to start.
 JOB_LIMIT_S = 180.0
 # A caller asks again at once. An answer that is older says too little about the present.
-RESULT_KEPT_S = 15.0
+RESULT_TTL_S = 15.0
 
-VisitRequest = ListVms | LookAtGuests | ShutDownGuest | LockGuest | ReleaseGuest
-JobRequest = ReadHostKey | VisitRequest
+SourceRequest = ListVms | LookAtGuests | ShutDownGuest | LockGuest | ReleaseGuest
+JobRequest = ReadHostKey | SourceRequest
 
 
 class _Job:
@@ -69,7 +69,7 @@ class _Job:
         self.decided: Decided | None = getattr(request, "decided", None)
         self.keys = _keys(request) if self.decided is not None else ()
         self.result: Future[SourceAnswer] = Future()
-        self.visit: Visit | None = None
+        self.visit: SourceConnection | None = None
         self.ended_s: float | None = None
 
 
@@ -80,35 +80,35 @@ class Sources:
         self._routes = routes
         self._files = SourceFiles(directory)
         self._clock = clock
-        self._turn = threading.RLock()
+        self._lock = threading.RLock()
         self._jobs: dict[JobRequest, _Job] = {}
 
     def answer(self, request: JobRequest) -> SourceAnswer:
         """Answer a request; a repeated one joins the job of the first. Raises NovacronError."""
         route = None if isinstance(request, ReadHostKey) else self._routes.find(request.place)
-        with self._turn:
+        with self._lock:
             self.tidy()
             job = self._jobs.get(request) or self._begin(_Job(request), route)
         try:
             job.result.exception(ANSWER_LIMIT_S)
         except NoResultYet:
             raise Unavailable(f"the vault still waits for {_url(request)}: ask again") from None
-        with self._turn:
+        with self._lock:
             if self._jobs.get(request) is job:
                 del self._jobs[request]
         return job.result.result()
 
     def tidy(self) -> None:
         """Drop the results that nobody has fetched."""
-        before_s = self._clock.boottime_s() - RESULT_KEPT_S
-        with self._turn:
+        before_s = self._clock.boottime_s() - RESULT_TTL_S
+        with self._lock:
             for request, job in tuple(self._jobs.items()):
                 if job.ended_s is not None and job.ended_s < before_s:
                     del self._jobs[request]
 
     def stop(self) -> None:
         """End all jobs."""
-        with self._turn:
+        with self._lock:
             for job in self._jobs.values():
                 self._end(job, Unavailable("the vault is stopping"))
 
@@ -152,7 +152,7 @@ class Sources:
             if route is None:
                 self._end(job, self._routes.read_host_key(url))
             else:
-                self._visit(job, route)
+                self._connect(job, route)
         except Fault as fault:
             kind = SourceUnreachable if fault.code == UNREACHABLE else SourceFailed
             self._end(job, kind(fault.detail))
@@ -166,10 +166,10 @@ class Sources:
         finally:
             limit.cancel()
 
-    def _visit(self, job: _Job, route: Route) -> None:
-        visit = Visit(route, _order(job.request))
+    def _connect(self, job: _Job, route: Route) -> None:
+        visit = SourceConnection(route, _order(job.request))
         try:
-            with self._turn:
+            with self._lock:
                 if job.result.done():
                     return
                 job.visit = visit
@@ -177,13 +177,13 @@ class Sources:
             for _ in job.keys:
                 if kind != frames.MAY_I:
                     raise visit.nonsense("it has not waited for its turn")
-                with self._turn:
+                with self._lock:
                     if job.result.done():
                         return
                     visit.send(frames.GO)
                 kind, body = visit.receive()
             answer = _decode(visit, job.request, kind, body)
-            with self._turn:
+            with self._lock:
                 if not job.result.done():
                     self._end(job, self._with_stamps(job.source, answer))
         finally:
@@ -191,7 +191,7 @@ class Sources:
 
     def _end(self, job: _Job, outcome: SourceAnswer | NovacronError) -> None:
         """End a job and its connection; the first outcome counts."""
-        with self._turn:
+        with self._lock:
             if job.result.done():
                 return
             job.ended_s = self._clock.boottime_s()
@@ -250,7 +250,9 @@ def _order(request: JobRequest) -> dict[str, Any]:
     return {"do": "release", "key": request.key, **wishes}
 
 
-def _decode(visit: Visit, request: JobRequest, kind: bytes, body: bytes) -> VmsFound | GuestsSeen:
+def _decode(
+    visit: SourceConnection, request: JobRequest, kind: bytes, body: bytes
+) -> VmsFound | GuestsSeen:
     """Return the answer in a visitor's last frame. Raises Fault."""
     try:
         if kind != frames.RESULT:

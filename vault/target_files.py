@@ -43,7 +43,7 @@ class TargetFiles:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         self._known: dict[str, KnownTarget] = {}
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in sorted(directory.glob(f"*{_SUFFIX}")):
@@ -55,11 +55,11 @@ class TargetFiles:
                 self._known[found.target] = found
 
     def all(self) -> tuple[KnownTarget, ...]:
-        with self._turn:
+        with self._lock:
             return tuple(self._known.values())
 
     def find(self, target: str) -> KnownTarget | None:
-        with self._turn:
+        with self._lock:
             return self._known.get(target)
 
     def get(self, target: str) -> KnownTarget:
@@ -73,7 +73,7 @@ class TargetFiles:
 
     def put(self, known: KnownTarget) -> None:
         """Store a target; another one with its URL is replaced. Raises OSError."""
-        with self._turn:
+        with self._lock:
             path = self._path(known.target)
             durable_files.replace(path, msgspec.json.encode(known), SECRET_MODE)
             self._known[known.target] = known
@@ -84,14 +84,14 @@ class TargetFiles:
 
     def forget(self, target: str) -> None:
         """Forget a target; its file stays for people, under another name."""
-        with self._turn:
+        with self._lock:
             if self._known.pop(target, None) is not None:
                 path = self._path(target)
                 path.replace(path.with_suffix(_FORGOTTEN))
 
     def drop(self, target: str) -> None:
         """Remove a target that could not be made."""
-        with self._turn:
+        with self._lock:
             self._known.pop(target, None)
             self._path(target).unlink(missing_ok=True)
 

@@ -30,7 +30,7 @@ class TargetWatch:
         self._targets = targets
         self._engines = engines
         self._clock = clock
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         self._states: dict[str, TargetState] = {}
         # When the present or last check began.
         self._began_s: dict[str, float] = {}
@@ -51,7 +51,7 @@ class TargetWatch:
     def check_now(self, target: str) -> None:
         """Begin to check a target, unless a check of it is under way."""
         known = self._targets.find(target)
-        with self._turn:
+        with self._lock:
             if known is None or target in self._checking:
                 return
             self._checking.add(target)
@@ -70,12 +70,12 @@ class TargetWatch:
         state = TargetState(
             target=known.target, url=known.url, free_bytes=free_bytes, problem=problem
         )
-        with self._turn:
+        with self._lock:
             self._states[known.target] = state
             self._checking.discard(known.target)
 
     def _state(self, known: KnownTarget) -> TargetState:
-        with self._turn:
+        with self._lock:
             state = self._states.get(known.target)
             is_checking = known.target in self._checking
             silent_s = self._clock.boottime_s() - self._began_s.get(known.target, 0.0)

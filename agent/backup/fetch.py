@@ -15,7 +15,7 @@ from functools import partial
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.restores import DiskRestores, Export, short_name
 from agent.relay.port import VaultExports
-from agent.storage.disk_copy import check_room, copy_disk
+from agent.storage.disk_copy import check_capacity, copy_disk
 from agent.storage.disk_following import DiskFollowing
 from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, HypervisorUnavailable, NovacronError, StateConflict
@@ -30,7 +30,7 @@ from shared.text.units import GIB
 log = logging.getLogger(__name__)
 
 # The leader asks for the state of work until it has learned its end, so older work is forgotten.
-FETCHES_KEPT_MAX = 64
+FETCHES_RETAINED_MAX = 64
 
 
 class _Fetch:
@@ -160,7 +160,7 @@ class DiskFetches:
         source = Export(socket, disk.disk)
         try:
             if order.lazily:
-                await check_room(self._restores, disk.pool)
+                await check_capacity(self._restores, disk.pool)
                 await self._restores.create_overlay(source, file, disk.size_gib)
                 return
             note = partial(_note, fetch, disk)
@@ -193,7 +193,7 @@ class DiskFetches:
             for work, each in self._fetches.items()
             if each.task is not None and each.task.done()
         ]
-        for work in ended[: max(0, len(self._fetches) - FETCHES_KEPT_MAX)]:
+        for work in ended[: max(0, len(self._fetches) - FETCHES_RETAINED_MAX)]:
             del self._fetches[work]
 
 

@@ -16,7 +16,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from agent.disk_precedence import Precedence
-from agent.drift.guard import check_at_rest, unrecorded_disks
+from agent.drift.guard import check_stopped, unrecorded_disks
 from agent.hypervisor.backups import BackupSource, GuestBackups, OpenDisks
 from agent.hypervisor.disk_plan import wanted_disks
 from agent.hypervisor.disks import GuestDisks
@@ -172,7 +172,7 @@ class DiskSendings:
         await self._precedence.interrupt(order.vm, "the VM is backed up")
         adopted = order.domain_name != order.vm
         if not source.generation:
-            await check_at_rest(self._disks, source.name, source.disks, adopted=adopted)
+            await check_stopped(self._disks, source.name, source.disks, adopted=adopted)
         try:
             async with asyncio.timeout(MERGES_LIMIT_S):
                 opened = await self._begin(order.vm, source)

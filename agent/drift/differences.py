@@ -22,7 +22,7 @@ from shared.parts.attachments import Port
 # Keeps reports small, however many changes a domain has.
 DIFFERENCES_MAX = 16
 # These only affect the next start, on any node.
-KEPT_OUT_OF_MOVES = frozenset({"definition_edited", "undefined"})
+EXCLUDED_FROM_MOVES = frozenset({"definition_edited", "undefined"})
 # For an adopted VM, whose definition exists nowhere else.
 REDEFINED = (
     "another tool has undefined its running domain, which would have been gone after its next "

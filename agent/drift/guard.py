@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from agent.drift.comparison import foreign_files, is_former_disk, recovery_advice, volume_above
 from agent.drift.differences import (
     DIFFERENCES_MAX,
-    KEPT_OUT_OF_MOVES,
+    EXCLUDED_FROM_MOVES,
     added_disks,
     defined_below,
     differences,
@@ -69,7 +69,7 @@ class DriftGuard:
         start would give the guest outdated data. ``known`` are the disks that were in files of
         other tools at the last comparison.
         """
-        wanted, seen = await self._look(desired)
+        wanted, seen = await self._check(desired)
         if seen.persistent is not None:
             found = _foreign_files(desired, wanted, seen, runs=False)
             check(desired, tuple(each for each in found if each.file is None), runs=False)
@@ -89,7 +89,7 @@ class DriftGuard:
 
         Its guest last wrote to a lower file, so the recorded one is outdated.
         """
-        wanted, seen = await self._look(desired)
+        wanted, seen = await self._check(desired)
         return await self._merged(desired, wanted, seen.persistent)
 
     async def unconfirmed_disks(self, desired: Desired) -> tuple[WantedDisk, ...]:
@@ -97,7 +97,7 @@ class DriftGuard:
 
         A definition confirms this for volumes only if no other VM can have written to them since.
         """
-        wanted, seen = await self._look(desired)
+        wanted, seen = await self._check(desired)
         here = seen.live or seen.persistent or Definition()
         written = {disk.layers[-1].file for disk in here.disks if disk.layers}
         return tuple(
@@ -109,12 +109,12 @@ class DriftGuard:
 
     async def foreign_files(self, desired: Desired, *, runs: bool) -> tuple[ForeignFile, ...]:
         """Return the VM's disks that are in files of other tools."""
-        wanted, seen = await self._look(desired)
+        wanted, seen = await self._check(desired)
         return _foreign_files(desired, wanted, seen, runs=runs)
 
     async def compare(self, desired: Desired) -> Drift:
         """Return all differences from the VM's record, whether the VM runs or not."""
-        wanted, seen = await self._look(desired)
+        wanted, seen = await self._check(desired)
         found = _foreign_files(desired, wanted, seen, runs=seen.live is not None)
         ports = ports_of(desired.vm_id, desired.spec, desired.ports)
         listed = differences(desired.domain_name, desired.spec, ports, wanted, seen, found)
@@ -138,7 +138,7 @@ class DriftGuard:
         """Return the changes by other tools that a migration of the running domain would lose, or
         that libvirt refuses.
         """
-        wanted, seen = await self._look(desired)
+        wanted, seen = await self._check(desired)
         pools = await self._contents({disk.pool for disk in wanted})
         resized = resized_disks(desired, wanted, pools, shared_pools)
         if desired.adopted:
@@ -147,9 +147,9 @@ class DriftGuard:
             name, spec = desired.domain_name, desired.spec
             return (*changes_since_adoption(name, spec, ports, wanted, seen, found), *resized)
         listed = (await self.compare(desired)).differences or ()
-        return (*(each for each in listed if each.code not in KEPT_OUT_OF_MOVES), *resized)
+        return (*(each for each in listed if each.code not in EXCLUDED_FROM_MOVES), *resized)
 
-    async def _look(self, desired: Desired) -> tuple[tuple[WantedDisk, ...], Definitions]:
+    async def _check(self, desired: Desired) -> tuple[tuple[WantedDisk, ...], Definitions]:
         wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
         seen = await self._disks.definitions(desired.domain_name, wanted)
         if seen.live is not None or seen.persistent is None:
@@ -303,7 +303,7 @@ async def unrecorded_disks(
     return tuple(f"{target} ({file})" for target, file in named.items())[:DIFFERENCES_MAX]
 
 
-async def check_at_rest(
+async def check_stopped(
     disks: GuestDisks, name: str, wanted: tuple[WantedDisk, ...], *, adopted: bool
 ) -> None:
     """Raise DiskElsewhere if the latest data of a stopped domain is in files of other tools."""

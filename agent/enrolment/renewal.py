@@ -31,7 +31,7 @@ REST = 0.25
 # Share of a certificate's time after which a failed renewal is logged as an error.
 WORRY_AT = 0.75
 # The clock may be set, so it is read this often. That sends no request.
-LOOK_S = 60.0
+POLL_S = 60.0
 # Between attempts, doubling; the last half of a seven-day certificate has room for 80 of the
 # longest pauses.
 RETRY_S, RETRY_MAX_S = 10.0, 3600.0
@@ -109,7 +109,7 @@ class CertificateRenewal:
             left_s = max(left_s, not_before_s - loop.time())
             if left_s <= 0:
                 break
-            await self._pause(min(left_s, LOOK_S))
+            await self._pause(min(left_s, POLL_S))
         self._now.clear()
 
     async def _until_renewed(self, validity: Validity) -> None:

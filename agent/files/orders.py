@@ -17,7 +17,7 @@ from agent.disk_precedence import Precedence
 from agent.fence import Fence
 from agent.files.fetcher import FileFetch, FileFetcher
 from agent.files.offers import FileOffers
-from agent.files.stopped_vms import RestingVms
+from agent.files.stopped_vms import StoppedVmFiles
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.restores import DiskRestores
 from agent.storage.image_cache import ImageCopies
@@ -50,7 +50,7 @@ IMAGES_PERIOD_S = 0.5
 # Keeps the copies of images from being deleted as unused while the files above them arrive.
 IMAGES_USED_PERIOD_S = 60.0
 # An order that was overtaken by the end of its work arrives within seconds.
-ENDED_KEPT_MAX = 256
+ENDED_RETAINED_MAX = 256
 # How often, and with which pause, a fetch waits for a libvirtd that is away before it begins.
 PREPARE_ATTEMPTS = 6
 PREPARE_PAUSE_S = 5.0
@@ -86,7 +86,7 @@ class FileOrders:
         offers: FileOffers,
         fetcher: FileFetcher,
         images: ImageCopies,
-        resting: RestingVms,
+        resting: StoppedVmFiles,
         may_use: Callable[[str, PoolFile], bool],
         precedence: Precedence,
     ) -> None:
@@ -99,9 +99,9 @@ class FileOrders:
         self._offers = offers
         self._fetcher = fetcher
         self._images = images
-        self._resting = resting
+        self._stopped = resting
         self._may_use = may_use
-        self._works: dict[str, _Work] = {}
+        self._jobs: dict[str, _Work] = {}
         self._ended: dict[str, None] = {}
 
     async def answer(self, query: Query) -> bytes:
@@ -126,14 +126,14 @@ class FileOrders:
 
     async def close(self) -> None:
         """Stop working; no copy outlives this."""
-        tasks = [each.task for each in self._works.values()]
+        tasks = [each.task for each in self._jobs.values()]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _reads_files_of(self, vm_id: str) -> bool:
         """Return whether this node or another may be reading files of a VM here."""
-        orders = (each.fetch.order for each in self._works.values() if not each.task.done())
+        orders = (each.fetch.order for each in self._jobs.values() if not each.task.done())
         return any(order.vm == vm_id and order.offer is None for order in orders) or any(
             vm == vm_id and self._offers.known(work) for work, vm in self._offered.items()
         )
@@ -142,10 +142,10 @@ class FileOrders:
         if order.work in self._ended:
             ended = StateConflict("the copying of these files was ended")
             return FileWork(stage=Stage.FAILED, problem=problem_of(ended))
-        work = self._works.get(order.work)
+        work = self._jobs.get(order.work)
         if work is None:
             clear = partial(self._delete, order.vm, [each.copy for each in order.files])
-            work = self._works[order.work] = _Work(FileFetch(order, clear))
+            work = self._jobs[order.work] = _Work(FileFetch(order, clear))
             work.task = asyncio.create_task(self._run(work))
         work.fetch.order = order
         await asyncio.wait({work.task}, timeout=ANSWER_WITHIN_S)
@@ -165,7 +165,7 @@ class FileOrders:
         if order.for_move:
             await self._precedence.interrupt(order.vm, _COPIED)
         try:
-            return FileWork(stage=Stage.DONE, resting=await self._resting.inspect(order))
+            return FileWork(stage=Stage.DONE, resting=await self._stopped.inspect(order))
         except HypervisorUnavailable:
             raise
         except NovacronError as error:
@@ -174,23 +174,23 @@ class FileOrders:
     async def end(self, order: EndFileFetch) -> FileWork:
         """Carry out this order; WORKING until nothing is written any more."""
         self._ended[order.work] = None
-        if len(self._ended) > ENDED_KEPT_MAX:
+        if len(self._ended) > ENDED_RETAINED_MAX:
             del self._ended[next(iter(self._ended))]
-        work = self._works.get(order.work)
+        work = self._jobs.get(order.work)
         if work is not None:
             if not work.task.cancelling():  # a second time would end its wait for the last write
                 work.task.cancel()
             await asyncio.wait({work.task}, timeout=ANSWER_WITHIN_S)
             if not work.task.done():
                 return FileWork(stage=Stage.WORKING)
-            self._works.pop(order.work, None)
+            self._jobs.pop(order.work, None)
         if self._fence.has_begun_fetch(order.work):
             try:
                 await self._delete(order.vm, order.delete)
             except StateConflict as error:
                 return FileWork(stage=Stage.FAILED, problem=problem_of(error))
             if order.generation:
-                await self._fence.record_rest(order.vm, order.generation)
+                await self._fence.record_stopped(order.vm, order.generation)
             await self._fence.end_fetch(order.work)
         return FileWork(stage=Stage.DONE)
 

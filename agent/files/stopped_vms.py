@@ -11,7 +11,7 @@ import hashlib
 import zlib
 from collections.abc import Callable, Iterator, Mapping
 
-from agent.drift.guard import DriftGuard, check_at_rest
+from agent.drift.guard import DriftGuard, check_stopped
 from agent.fence import Fence
 from agent.guest.uefi_variables import PACKED_BYTES_MAX
 from agent.hypervisor.disk_plan import PoolVolumes, wanted_disks
@@ -38,7 +38,7 @@ from shared.parts.spec_parts import Firmware
 from shared.runtime.codec import pack
 
 
-class RestingVms:
+class StoppedVmFiles:
     """``desired`` returns the desired states of the node's VMs by id."""
 
     def __init__(
@@ -88,7 +88,7 @@ class RestingVms:
     async def _check_newest(self, desired: Desired) -> None:
         """Raise HypervisorError unless the recorded files have the VM's newest data."""
         wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
-        await check_at_rest(self._disks, desired.domain_name, wanted, adopted=False)
+        await check_stopped(self._disks, desired.domain_name, wanted, adopted=False)
         await self._guard.check_start(desired, self._fence.facts(desired.vm_id).foreign_files)
         if files := await self._guard.merged(desired):
             raise DiskElsewhere(merged_by_others(files))

@@ -91,7 +91,7 @@ class ConsoleStreams:
         if order.kind is ConsoleKind.VNC:
             return await self._consoles.open_graphics(name, order.generation)
         if order.kind is ConsoleKind.SCREENSHOT:
-            return _Picture(await self._consoles.screenshot(name, order.generation))
+            return _Screenshot(await self._consoles.screenshot(name, order.generation))
         raise HypervisorError("this agent does not support the requested kind of console")
 
     async def _take_serial(self, name: str, generation: int) -> ConsoleEnd:
@@ -134,7 +134,7 @@ class _Stream:
         self.taken_over = False
 
 
-class _Picture:
+class _Screenshot:
     """A screenshot as a console that shows it once; implements ``ConsoleEnd``."""
 
     def __init__(self, picture: bytes) -> None:

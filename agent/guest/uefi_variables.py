@@ -51,7 +51,7 @@ class UefiKeeper:
         """Look for changes until cancelled."""
         while True:
             try:
-                await self._look()
+                await self._check()
             except NovacronError as error:
                 log.warning("cannot read the guests' UEFI variables: %s", error)
             await asyncio.sleep(PERIOD_S)
@@ -68,7 +68,7 @@ class UefiKeeper:
             return report
         return replace(report, uefi_variables=packed)
 
-    async def _look(self) -> None:
+    async def _check(self) -> None:
         guests = {
             desired.domain_name: vm_id
             for vm_id, desired in self._desired().items()

@@ -17,9 +17,9 @@ from shared.records.images import ImageFormat
 from shared.text.units import GIB
 
 # The pool usually shares its file system with guests' disks, and guests pause when it is full.
-KEPT_FREE_BYTES = 2 * GIB
+RESERVE_BYTES = 2 * GIB
 # A fast disk fills less than the space that is kept free in this time.
-ROOM_PERIOD_S = 2.0
+SPACE_CHECK_PERIOD_S = 2.0
 COPY_SUFFIX = ".img"
 
 
@@ -35,8 +35,8 @@ class PoolContent(Struct, frozen=True):
     free_bytes: int
 
     def has_room(self, size_bytes: int) -> bool:
-        """Return whether a copy fits, and leaves KEPT_FREE_BYTES for the guests' disks."""
-        return self.free_bytes - KEPT_FREE_BYTES >= size_bytes
+        """Return whether a copy fits, and leaves RESERVE_BYTES for the guests' disks."""
+        return self.free_bytes - RESERVE_BYTES >= size_bytes
 
 
 class ImageDisk(Struct, frozen=True, kw_only=True):

@@ -83,7 +83,7 @@ def known_finding(config: HypervisorConfig, path: Path, boot_id: str) -> KvmFind
     return None if found is None or found.cause is KvmCause.SET else found
 
 
-async def keep_finding(
+async def store_and_reprobe(
     driver: ProbesKvm, state_dir: Path, boot_id: str, asked: asyncio.Event
 ) -> None:
     """Store the driver's result. While KVM does not work, probe again periodically and when

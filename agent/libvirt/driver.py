@@ -90,7 +90,7 @@ SAMPLES_TIMEOUT_S = 2.0 * TIMEOUT_FACTOR
 # A QEMU that has just hung may block the first call; libvirt leaves it out of later ones.
 SAMPLES_ATTEMPTS = 2
 # Statistics are read right after a migration, and a node migrates two guests out at a time.
-FIGURES_KEPT_MAX = 64
+FIGURES_CACHED_MAX = 64
 # libvirt sends them on another connection than the call's result: milliseconds before or after it,
 # and later on a busy node.
 FIGURES_WAIT_S = 5.0
@@ -541,7 +541,7 @@ class LibvirtDriver:
             return
         self._figures.pop(name, None)
         self._figures[name] = live.figures_of(figures)
-        while len(self._figures) > FIGURES_KEPT_MAX:
+        while len(self._figures) > FIGURES_CACHED_MAX:
             self._figures.pop(next(iter(self._figures)))
         self._figures_came.set()
 

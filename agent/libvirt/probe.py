@@ -42,7 +42,7 @@ TIME_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 # A guest that used this much CPU time hangs, or is emulated. On a busy node it only waits; with
 # nested KVM its BIOS needs up to a second. QEMU's own start does not count.
 CPU_LIMIT_S = 5.0 * TIMEOUT_FACTOR
-_LOOK_PERIOD_S = 0.1
+_POLL_PERIOD_S = 0.1
 # libvirt refuses to change a pool while it creates another volume there.
 _POOL_ATTEMPTS = 20
 _MEMORY_MIB = 32
@@ -206,7 +206,7 @@ def _resume_and_wait(
         over = took_s > time_limit_s or cpu_s > cpu_limit_s
         if stage is Stage.DONE or ended or over:
             return ProbeRun(stage, took_s, cpu_s, ended)
-        time.sleep(_LOOK_PERIOD_S)
+        time.sleep(_POLL_PERIOD_S)
 
 
 def _put_disk(connection: libvirt.virConnect, pool: str) -> None:
@@ -219,7 +219,7 @@ def _put_disk(connection: libvirt.virConnect, pool: str) -> None:
         except PoolAtWork:
             if attempt == _POOL_ATTEMPTS - 1:
                 raise
-            time.sleep(_LOOK_PERIOD_S)
+            time.sleep(_POLL_PERIOD_S)
 
 
 def _destroy_leftover(connection: libvirt.virConnect) -> None:

@@ -22,7 +22,7 @@ from shared.model import Problem
 log = logging.getLogger(__name__)
 
 # QEMU takes 5 to 100 ms for its figures, sometimes seconds: asking more often would disturb it.
-LOOK_PERIOD_S = 0.5
+POLL_PERIOD_S = 0.5
 
 ReportProgress = Callable[[MigrationProgress], None]
 MigrationCall = Callable[[], Awaitable[None]]
@@ -69,7 +69,7 @@ async def monitor(
 
 async def _until_no_job(hypervisor: Hypervisor, name: str) -> None:
     while True:
-        await asyncio.sleep(LOOK_PERIOD_S)
+        await asyncio.sleep(POLL_PERIOD_S)
         with contextlib.suppress(HypervisorUnavailable):
             end = await hypervisor.migration_end(name)
             if end is None or end.state is not EndState.MOVING:
@@ -93,7 +93,7 @@ async def _watch(
     )
     allowed_ms = 0
     while True:
-        await asyncio.sleep(LOOK_PERIOD_S)
+        await asyncio.sleep(POLL_PERIOD_S)
         try:
             transfer = await hypervisor.transfer(name)
             if transfer is None:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 BOOT_ID_FILE = Path("/proc/sys/kernel/random/boot_id")
 # Far longer than any process that has a list with the token may run.
-USED_KEPT_S = 3600.0
+USED_TTL_S = 3600.0
 
 _KINDS = ("dial", "used", "draft", "export")
 # The files that belong to a process's own.
@@ -116,7 +116,7 @@ def sweep(directory: Path) -> None:
     """Remove the files of processes that ended long ago."""
     for path in (each for kind in _KINDS for each in directory.glob(f"*.{kind}")):
         with contextlib.suppress(FileNotFoundError):
-            old = time.time() - path.stat().st_mtime > USED_KEPT_S
+            old = time.time() - path.stat().st_mtime > USED_TTL_S
             if not old or lives(holder(path) or NOBODY):
                 continue
             for suffix in _BESIDE.get(path.suffix, ()):

@@ -398,14 +398,14 @@ class Session:
         bind(trace=query.trace, vm=query.vm_id)  # in a task of its own
         other = self._others.get(query.kind)
         try:
-            data = await (self._in_turn(query) if other is None else other(query))
+            data = await (self._serialized(query) if other is None else other(query))
             answer = Answer(query_id=query.id, data=data)
         except NovacronError as error:
             answer = Answer(query_id=query.id, problem=problem_of(error))
         with contextlib.suppress(Disconnected):  # the receiver notices it too, and reports it
             await channel.send(answer)
 
-    async def _in_turn(self, query: Query) -> bytes:
+    async def _serialized(self, query: Query) -> bytes:
         async with self._queries:
             return await self._query(query)
 

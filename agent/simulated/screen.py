@@ -28,7 +28,7 @@ NAME = b"simulated"
 _SET_ENCODINGS, _UPDATE_REQUEST, _CUT_TEXT = 2, 3, 6
 _LENGTHS = {0: 20, _SET_ENCODINGS: 4, _UPDATE_REQUEST: 10, 4: 8, 5: 6, _CUT_TEXT: 8}
 # The period of checks whether the guest still runs.
-LOOK_S = 0.2
+POLL_S = 0.2
 
 
 class SimulatedScreen:
@@ -46,7 +46,7 @@ class SimulatedScreen:
     async def read(self) -> bytes:
         while self._is_running() and not self._closed:
             try:
-                async with asyncio.timeout(LOOK_S):
+                async with asyncio.timeout(POLL_S):
                     return await self._answers.get()
             except TimeoutError:
                 continue

@@ -24,7 +24,7 @@ from agent.fence import Fence
 from agent.files.offers import FileOffers
 from agent.hypervisor.disk_plan import newer_file, wanted_disks
 from agent.hypervisor.disks import GuestDisks
-from agent.hypervisor.image_pool import KEPT_FREE_BYTES
+from agent.hypervisor.image_pool import RESERVE_BYTES
 from agent.hypervisor.port import Hypervisor
 from agent.hypervisor.standbys import CAPTURE_PREFIX, CaptureSource, DiskNeed, StandbyDisks
 from agent.standby.jobs import ANSWER_WITHIN_S, failure
@@ -277,14 +277,14 @@ class Captures:
         for disk in source.disks:
             need = needs[disk.name]
             pools = [disk.pool, *local] if disk.pool in local else [*local, disk.pool]
-            pool = await self._find_room(disk.name, need, list(dict.fromkeys(pools)), promised)
+            pool = await self._find_space(disk.name, need, list(dict.fromkeys(pools)), promised)
             promised[pool] += need.needed_bytes
             name = f"{self._prefix}{vm_id}.{disk.name}.{source.copy}{need.suffix}"
             file = PoolFile(pool=pool, name=name)
             files.append(CapturedDisk(disk=disk.name, file=file, why_whole=need.why_whole))
         return tuple(files)
 
-    async def _find_room(
+    async def _find_space(
         self, disk: str, need: DiskNeed, pools: list[str], promised: Mapping[str, int]
     ) -> str:
         found = []
@@ -294,13 +294,13 @@ class Captures:
             except HypervisorError as error:
                 found.append(f"{pool!r} cannot be used: {error}")
                 continue
-            if free_bytes - KEPT_FREE_BYTES >= need.needed_bytes:
+            if free_bytes - RESERVE_BYTES >= need.needed_bytes:
                 return pool
             found.append(f"{pool!r} has {free_bytes / GIB:.1f} GiB")
         raise HypervisorError(
-            f"no pool of the VM's node has {(need.needed_bytes + KEPT_FREE_BYTES) / GIB:.1f} GiB "
+            f"no pool of the VM's node has {(need.needed_bytes + RESERVE_BYTES) / GIB:.1f} GiB "
             f"free: disk {disk!r} takes {need.needed_bytes / GIB:.1f} there on its way to the "
-            f"standby, and {KEPT_FREE_BYTES / GIB:g} must stay free for guests ({'; '.join(found)})"
+            f"standby, and {RESERVE_BYTES / GIB:g} must stay free for guests ({'; '.join(found)})"
         )
 
     async def _watch(self, capture: _Capture, source: CaptureSource) -> None:
@@ -316,10 +316,10 @@ class Captures:
             if progress.is_complete:
                 return
             for pool in sorted({each.file.pool for each in capture.files}):
-                if await self._port.free_bytes(pool) < KEPT_FREE_BYTES:
+                if await self._port.free_bytes(pool) < RESERVE_BYTES:
                     raise HypervisorError(
                         f"pool {pool!r} of the VM's node ran short of room while its disks were "
-                        f"written there on their way to the standby: {KEPT_FREE_BYTES / GIB:g} GiB "
+                        f"written there on their way to the standby: {RESERVE_BYTES / GIB:g} GiB "
                         "must stay free for guests"
                     )
             await asyncio.sleep(period_s)

@@ -28,14 +28,14 @@ class Work:
         self.state = StandbyWork(stage=Stage.WORKING)
 
 
-class Works:
+class Jobs:
     """Has at most one work for each key, such as a series."""
 
     def __init__(self) -> None:
-        self._works: dict[str, Work] = {}
+        self._jobs: dict[str, Work] = {}
 
     def get(self, key: str) -> Work | None:
-        return self._works.get(key)
+        return self._jobs.get(key)
 
     async def answer(
         self,
@@ -50,22 +50,22 @@ class Works:
         Its result is given once, and the order is carried out again if it is repeated after that;
         with ``once``, the result is repeated.
         """
-        work = self._works.get(key)
+        work = self._jobs.get(key)
         if work is None or work.order != order:
             earlier, work = work, Work(order)
-            self._works[key] = work
+            self._jobs[key] = work
             if earlier is not None and not earlier.task.cancelling():
                 earlier.task.cancel()
             work.task = asyncio.create_task(_run(work, earlier, do))
         await asyncio.wait({work.task}, timeout=ANSWER_WITHIN_S)
         if not work.task.done() or work.task.cancelled():
             return work.state
-        if not once and self._works.get(key) is work:
-            del self._works[key]
+        if not once and self._jobs.get(key) is work:
+            del self._jobs[key]
         return work.task.result()
 
     async def close(self) -> None:
-        tasks = [each.task for each in self._works.values()]
+        tasks = [each.task for each in self._jobs.values()]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, cast
 
 from agent.standby.captures import Captures
-from agent.standby.jobs import Works
+from agent.standby.jobs import Jobs
 from agent.standby.salvage import Salvages
 from agent.standby.series import SeriesKeeper
 from shared.messages.protocol import Query
@@ -28,7 +28,7 @@ class StandbyOrders:
         self._captures = captures
         self._series = series
         self._salvages = salvages
-        self._works = Works()
+        self._jobs = Jobs()
 
     async def run(self) -> None:
         """Clean up after an earlier agent; orders wait for that."""
@@ -37,7 +37,7 @@ class StandbyOrders:
     async def close(self) -> None:
         await self._captures.close()
         await self._series.close()
-        await self._works.close()
+        await self._jobs.close()
 
     async def answer(self, query: Query) -> bytes:
         """Answer a query of the kind ``STANDBY``. Raises NovacronError."""
@@ -51,9 +51,7 @@ class StandbyOrders:
             case CaptureDisks():
                 return await self._captures.capture(order)
             case EndCapture():
-                return await self._works.answer(
-                    order.vm, order, lambda _: self._captures.end(order)
-                )
+                return await self._jobs.answer(order.vm, order, lambda _: self._captures.end(order))
             case ReceiveCopy():
                 return await self._series.receive(order)
             case KeepCopies():
@@ -61,6 +59,6 @@ class StandbyOrders:
             case ConfirmCopy():
                 return await self._series.confirm(order)
             case SalvageDisk():
-                return await self._works.answer(
+                return await self._jobs.answer(
                     order.file.name, order, lambda _: self._salvages.salvage(order)
                 )

@@ -19,7 +19,7 @@ from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.standbys import StandbyDisks
-from agent.standby.jobs import Work, Works, failure
+from agent.standby.jobs import Jobs, Work, failure
 from agent.standby.series_files import (
     bottom_file,
     chain_of_copy,
@@ -49,7 +49,7 @@ from shared.text.units import GIB
 
 log = logging.getLogger(__name__)
 
-ROOM_PERIOD_S = 0.4
+SPACE_CHECK_PERIOD_S = 0.4
 
 
 class SeriesKeeper:
@@ -70,34 +70,34 @@ class SeriesKeeper:
         self._fetcher = fetcher
         self._fence = fence
         self._desired = desired
-        self._works = Works()
+        self._jobs = Jobs()
         # The epoch and revision of each series' last confirmation. Orders end with their session,
         # so that none from before reaches the next agent.
         self._confirmed: dict[str, tuple[int, int]] = {}
 
     async def close(self) -> None:
-        await self._works.close()
+        await self._jobs.close()
 
     async def receive(self, order: ReceiveCopy) -> StandbyWork:
-        known = self._works.get(order.series)
+        known = self._jobs.get(order.series)
         if known is not None and isinstance(known.order, ReceiveCopy):
             if known.order.copy == order.copy:
                 order = known.order  # its offer may have changed
         elif known is not None and not known.task.done():
             return StandbyWork(stage=Stage.WAITING)
         receive = partial(self._receive, order)
-        return await self._works.answer(order.series, order, receive, once=True)
+        return await self._jobs.answer(order.series, order, receive, once=True)
 
     async def keep(self, order: KeepCopies) -> StandbyWork:
         if (self._fence.term.epoch, order.revision) <= self._confirmed.get(order.series, (-1, 0)):
             return failure(StaleRevision("its VM is to start from one of these copies by now"))
         self._confirmed.pop(order.series, None)
-        return await self._works.answer(order.series, order, lambda _: self._keep(order))
+        return await self._jobs.answer(order.series, order, lambda _: self._keep(order))
 
     async def confirm(self, order: ConfirmCopy) -> StandbyWork:
         known = self._confirmed.get(order.series, (-1, 0))
         self._confirmed[order.series] = max(known, (self._fence.term.epoch, order.revision))
-        return await self._works.answer(order.series, order, lambda _: self._confirm(order))
+        return await self._jobs.answer(order.series, order, lambda _: self._confirm(order))
 
     async def _receive(self, order: ReceiveCopy, work: Work) -> StandbyWork:
         captured = {each.disk: each for each in order.captured}
@@ -189,13 +189,13 @@ class SeriesKeeper:
             return False
         for pool, merge in merges:
             merging = self._port.merge(pool, merge.lower, merge.upper, merge.over)
-            await until_one_ends(merging, self._watch_room(pool))
+            await until_one_ends(merging, self._watch_space(pool))
         return bool(merges)
 
-    async def _watch_room(self, pool: str) -> None:
+    async def _watch_space(self, pool: str) -> None:
         """Raise HypervisorError before a merge fills its pool."""
         while True:
-            await asyncio.sleep(ROOM_PERIOD_S)
+            await asyncio.sleep(SPACE_CHECK_PERIOD_S)
             if (free_bytes := await self._port.free_bytes(pool)) < MERGE_FREE_BYTES:
                 raise HypervisorError(
                     f"pool {pool!r} of the standby's node has {free_bytes / GIB:.1f} GiB free, too "

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 
 from agent.hypervisor.disks import OnProgress
-from agent.hypervisor.image_pool import KEPT_FREE_BYTES, ROOM_PERIOD_S
+from agent.hypervisor.image_pool import RESERVE_BYTES, SPACE_CHECK_PERIOD_S
 from agent.hypervisor.restores import DiskRestores, Export
 from shared.errors import HypervisorError
 from shared.parts.attachments import PoolFile
 from shared.text.units import GIB
 
 # A merge takes space for a while and frees it in the end, so it may take more than a copy.
-MERGE_FREE_BYTES = KEPT_FREE_BYTES // 2
+MERGE_FREE_BYTES = RESERVE_BYTES // 2
 MERGE_SPACE_PERIOD_S = 0.4
 
 
@@ -28,27 +28,27 @@ async def copy_disk(
 
     A failed or cancelled copy leaves a partial volume.
     """
-    await check_room(restores, file.pool)
+    await check_capacity(restores, file.pool)
     copying = asyncio.ensure_future(restores.copy(source, file, size_gib, on_progress, mib_per_s))
     try:
         while not copying.done():
-            await asyncio.wait({copying}, timeout=ROOM_PERIOD_S)
+            await asyncio.wait({copying}, timeout=SPACE_CHECK_PERIOD_S)
             if not copying.done():
-                await check_room(restores, file.pool)
+                await check_capacity(restores, file.pool)
         copying.result()
     finally:
         copying.cancel()
         await asyncio.wait({copying})
 
 
-async def check_room(restores: DiskRestores, pool: str) -> None:
+async def check_capacity(restores: DiskRestores, pool: str) -> None:
     """Raise HypervisorError if a copy must not take more space: guests pause when a pool is
     full.
     """
     free_bytes = await restores.free_bytes(pool)
-    if free_bytes < KEPT_FREE_BYTES:
+    if free_bytes < RESERVE_BYTES:
         raise HypervisorError(
-            f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and {KEPT_FREE_BYTES / GIB:g} "
+            f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and {RESERVE_BYTES / GIB:g} "
             "GiB must stay free for guests: free some space there, or choose another pool"
         )
 

@@ -25,7 +25,7 @@ from agent.hypervisor.disks import CopyNeedsStop, GuestDisks
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.restores import DiskRestores, short_name
 from agent.relay.port import VaultExports
-from agent.storage.disk_copy import check_room, copy_disk
+from agent.storage.disk_copy import check_capacity, copy_disk
 from shared.derived.problems import problem_of
 from shared.derived.vm_properties import change_of_file, disk_of_file, own_files, written_files
 from shared.errors import HypervisorError, HypervisorUnavailable
@@ -144,7 +144,7 @@ class DiskFollowing:
         Returns False while there is more to do. Raises HypervisorError for what has to be tried
         again.
         """
-        follow = self._follow_running if runs else self._follow_at_rest
+        follow = self._follow_running if runs else self._follow_offline
         try:
             for each in self._left(desired):
                 if not await follow(desired, each):
@@ -205,7 +205,7 @@ class DiskFollowing:
                     f"the copy of disk {here.target} has ended early, and begins again soon: check "
                     "whether the vault of the VM's backup can be reached, and read QEMU's log"
                 )
-            await self._make_room(each.new)
+            await self._free_space(each.new)
             self._begun_s[each.new] = now_s
             log.info("%s: disk %s is copied while the guest runs", desired.name, here.target)
             try:
@@ -219,7 +219,7 @@ class DiskFollowing:
         self._note(vm_id, each, copy.done_bytes, copy.total_bytes)
         if not copy.has_all or copy.total_bytes - copy.done_bytes > SWITCH_BYTES_MAX:
             try:
-                await check_room(self._restores, each.new.pool)
+                await check_capacity(self._restores, each.new.pool)
             except HypervisorUnavailable:
                 raise
             except HypervisorError:
@@ -254,7 +254,7 @@ class DiskFollowing:
         if runs:
             await self._hypervisor.resume(name, generation)
 
-    async def _follow_at_rest(self, desired: Desired, each: FollowedDisk) -> bool:
+    async def _follow_offline(self, desired: Desired, each: FollowedDisk) -> bool:
         """Copy a disk that no guest uses, in the background."""
         vm_id = desired.vm_id
         copying = self._at_rest.get(vm_id)
@@ -267,7 +267,7 @@ class DiskFollowing:
             await self._fence.record_complete_file(vm_id, each.new.name)
             return True
         if self._exports.is_open(short_name(each.old)):
-            self._at_rest[vm_id] = asyncio.create_task(self._copy_at_rest(vm_id, each))
+            self._at_rest[vm_id] = asyncio.create_task(self._copy_offline(vm_id, each))
         return False
 
     async def was_switched(self, desired: Desired, each: FollowedDisk) -> bool:
@@ -279,10 +279,10 @@ class DiskFollowing:
         disks = () if seen.persistent is None else seen.persistent.disks
         return any(disk.layers and disk.layers[-1].file == each.new for disk in disks)
 
-    async def _copy_at_rest(self, vm_id: str, each: FollowedDisk) -> None:
+    async def _copy_offline(self, vm_id: str, each: FollowedDisk) -> None:
         try:
             await self._restores.end_leftover(each.new)
-            await self._make_room(each.new)
+            await self._free_space(each.new)
             note = partial(self._note, vm_id, each)
             await copy_disk(self._restores, each.old, each.new, each.disk.size_gib, note)
             await self._fence.record_complete_file(vm_id, each.new.name)
@@ -290,9 +290,9 @@ class DiskFollowing:
         finally:
             self._wake(vm_id)
 
-    async def _make_room(self, new: PoolFile) -> None:
+    async def _free_space(self, new: PoolFile) -> None:
         """Delete what an earlier attempt has left of the new file; no guest has written to it."""
-        await check_room(self._restores, new.pool)
+        await check_capacity(self._restores, new.pool)
         kept = await self._hypervisor.delete_unused((new,), Caution.KNOWN)
         if kept:
             raise HypervisorError(f"a partial copy is in use: {kept[0]}")

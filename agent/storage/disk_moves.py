@@ -225,7 +225,7 @@ class DiskMoves:
             if runs:
                 await self._switch_running(desired, move)
             elif await following.was_switched(desired, moved) or (
-                copying is not None and copying.is_ready_at_rest(self._starts(desired))
+                copying is not None and copying.is_ready_offline(self._starts(desired))
             ):
                 await self._fence.record_complete_file(desired.vm_id, moved.new.name)
         if copying is not None:
@@ -291,8 +291,8 @@ class DiskMoves:
             return False
         if not await self._have_lower_files(desired, copying):
             return True
-        await self._check_at_rest(desired)
-        copying.begin_at_rest(starts)
+        await self._check_stopped(desired)
+        copying.begin_offline(starts)
         return True
 
     async def _have_lower_files(self, desired: Desired, copying: MoveCopying) -> bool:
@@ -307,7 +307,7 @@ class DiskMoves:
             copying.plan = plan_copies(desired, move, source)
         return copying.have_lower_files()
 
-    async def _check_at_rest(self, desired: Desired) -> None:
+    async def _check_stopped(self, desired: Desired) -> None:
         """Raise HypervisorError unless the recorded files of a stopped VM have its latest data."""
         check(desired, await self._guard.foreign_files(desired, runs=False), runs=False)
         if files := await self._guard.merged(desired):

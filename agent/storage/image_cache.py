@@ -143,7 +143,7 @@ class ImageCopies:
     async def _download(self, image: str, pending: PendingFetch) -> None:
         try:
             async with self._places:
-                await self._make_room(image, pending.fetch.order.size_bytes)
+                await self._free_space(image, pending.fetch.order.size_bytes)
                 log.info("%s: download started", image)
                 await pending.fetch.run()
             log.info("%s: download complete", image)
@@ -202,7 +202,7 @@ class ImageCopies:
             if self._states.get(state.image) is state:
                 await self._write(replace(state, kept=True))
 
-    async def _make_room(self, image: str, size_bytes: int) -> None:
+    async def _free_space(self, image: str, size_bytes: int) -> None:
         """Delete unused copies if an image would not fit otherwise."""
         async with self._deleting:
             pass  # this may delete the image itself

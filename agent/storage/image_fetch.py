@@ -16,7 +16,7 @@ from typing import Protocol, TypeVar
 
 from msgspec import Struct
 
-from agent.hypervisor.image_pool import KEPT_FREE_BYTES, ImagePool
+from agent.hypervisor.image_pool import RESERVE_BYTES, ImagePool
 from agent.storage.image_state import (
     DIGEST_BYTES,
     DownloadState,
@@ -189,7 +189,7 @@ class Fetch:
             if not content.has_room(order.size_bytes + self._promised()):
                 raise ImageMissing(
                     f"{order.id} needs {order.size_bytes // MIB} MiB, and the pool for images has "
-                    f"{content.free_bytes // MIB} MiB free, of which {KEPT_FREE_BYTES // MIB} are "
+                    f"{content.free_bytes // MIB} MiB free, of which {RESERVE_BYTES // MIB} are "
                     "reserved: free some space there"
                 )
             await pool.make_copy(order.id, order.size_bytes)

@@ -12,9 +12,9 @@ from functools import partial
 
 from agent.hypervisor.disk_plan import CopyMode, DiskCopy
 from agent.hypervisor.disks import GuestDisks, OnProgress
-from agent.hypervisor.image_pool import ROOM_PERIOD_S
+from agent.hypervisor.image_pool import SPACE_CHECK_PERIOD_S
 from agent.hypervisor.restores import DiskRestores
-from agent.storage.disk_copy import check_room, copy_disk
+from agent.storage.disk_copy import check_capacity, copy_disk
 from agent.storage.disk_following import SWITCH_BYTES_MAX
 from agent.storage.move_plan import PlannedCopy
 from shared.derived.problems import problem, problem_of
@@ -29,7 +29,7 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
-LOOK_PERIOD_S = 0.2
+POLL_PERIOD_S = 0.2
 # A guest outruns the copy if no less is left after this time.
 OUTRUN_PERIOD_S = 10.0
 # The flush of a node with much memory takes a minute; a pool that takes longer hangs.
@@ -148,10 +148,10 @@ class MoveCopying:
         """Return whether the last file is being copied at rest, or has been, since a start."""
         return self._starts == starts and (self._is_busy() or self.has_news.is_set())
 
-    def is_ready_at_rest(self, starts: int) -> bool:
+    def is_ready_offline(self, starts: int) -> bool:
         return self._starts == starts and self.has_news.is_set() and not self.has_failed
 
-    def begin_at_rest(self, starts: int) -> None:
+    def begin_offline(self, starts: int) -> None:
         self._starts = starts
         self._run(self._copy_last_file(starts))
 
@@ -174,7 +174,7 @@ class MoveCopying:
             synchronous=self._is_synchronous,
         )
         await self._delete((last.file.copy,))
-        await check_room(self._restores, self.move.pool)
+        await check_capacity(self._restores, self.move.pool)
         log.info("%s: disk %s is copied while the guest runs", self._vm_id, self.move.disk)
         await self._disks.begin_copy(self._domain, generation, target, last.file.copy, mode)
         return await self.watch(generation, target)
@@ -193,7 +193,7 @@ class MoveCopying:
         earlier: DiskCopy | None = None
         compared_s = room_s = loop.time()
         try:
-            while (copy := await self._look(generation, target)) is not None:
+            while (copy := await self._poll(generation, target)) is not None:
                 left_bytes = copy.total_bytes - copy.done_bytes
                 self._note(self.move.files[-1].copy, copy.done_bytes, copy.total_bytes)
                 self._set_ready(copy.has_all and left_bytes <= SWITCH_BYTES_MAX)
@@ -204,14 +204,14 @@ class MoveCopying:
                         self.is_outrun = True
                         return
                     earlier, compared_s = copy, loop.time()
-                if loop.time() - room_s >= ROOM_PERIOD_S:
-                    await check_room(self._restores, self.move.pool)
+                if loop.time() - room_s >= SPACE_CHECK_PERIOD_S:
+                    await check_capacity(self._restores, self.move.pool)
                     room_s = loop.time()
-                await asyncio.sleep(LOOK_PERIOD_S)
+                await asyncio.sleep(POLL_PERIOD_S)
         finally:
             self._set_ready(False)
 
-    async def _look(self, generation: int, target: str) -> DiskCopy | None:
+    async def _poll(self, generation: int, target: str) -> DiskCopy | None:
         try:
             return await self._disks.copy_of(self._domain, generation, target)
         except HypervisorError as error:
@@ -220,14 +220,14 @@ class MoveCopying:
 
     async def _copy_lower_files(self) -> None:
         await self._delete((self.plan[-1].file.copy,))  # an earlier agent's lies over them
-        await self._copy_at_rest(self.plan[:-1])
+        await self._copy_offline(self.plan[:-1])
         self.has_lower_files = True
 
     async def _copy_last_file(self, starts: int) -> None:
-        await self._copy_at_rest(self.plan[-1:])
+        await self._copy_offline(self.plan[-1:])
         self._set_ready(self._starts == starts)
 
-    async def _copy_at_rest(self, planned: tuple[PlannedCopy, ...]) -> None:
+    async def _copy_offline(self, planned: tuple[PlannedCopy, ...]) -> None:
         """Copy files that no guest writes to; returns once they are on disk."""
         await self._delete(tuple(each.file.copy for each in planned))
         speed = self.move.mib_per_s

@@ -38,11 +38,11 @@ async def describe_domains(
             report = replace(report, disks=files, size=domain.size)
         reports += [] if report is None else [report]
     defined = {report.vm_id for report in reports}
-    reports += [_resting(facts) for facts in fence.resting_vms() if facts.vm_id not in defined]
+    reports += [_stopped(facts) for facts in fence.stopped_vms() if facts.vm_id not in defined]
     return tuple(reports), tuple(others)
 
 
-def _resting(facts: VmFacts) -> Sighting:
+def _stopped(facts: VmFacts) -> Sighting:
     """Return the report on a VM that has its files here, and a domain only from its next start."""
     return Sighting(
         vm_id=facts.vm_id, generation=facts.rests, end=EndState.DOWN, power=ObservedPower.STOPPED

@@ -63,7 +63,7 @@ RESUME_PERIOD_S = 10.0
 # Events can be lost, so every VM is looked at this often anyway.
 RESYNC_PERIOD_S = 30.0
 # A look takes a few milliseconds; all at once would take a thread and a connection for each worker.
-LOOK_GAP_S = 0.01
+POLL_GAP_S = 0.01
 # Running work ends within this, or libvirt hangs: the leader asks again.
 DOMAIN_REPORT_LIMIT_S = 8.0 * TIMEOUT_FACTOR
 
@@ -263,7 +263,7 @@ class VmReconciler:
             self._migrations.domain_changed("")
             for vm_id in sorted(self._desired):
                 self._queue.add(vm_id)
-                await asyncio.sleep(LOOK_GAP_S)
+                await asyncio.sleep(POLL_GAP_S)
             await asyncio.sleep(next_s - loop.time())
 
     def _domain_changed(self, name: str) -> None:

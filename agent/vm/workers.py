@@ -21,7 +21,7 @@ WORKERS = 5
 # removes, also when the guest ends by itself. The remaining workers are left to the other VMs.
 OVN_WORKERS_MAX = 3
 # While libvirtd is away it is retried soon: guests may have ended meanwhile.
-LOOK_AGAIN_BACKOFF = Backoff(first_s=0.5, cap_s=5.0)
+RETRY_BACKOFF = Backoff(first_s=0.5, cap_s=5.0)
 
 
 class VmWorkers:
@@ -71,6 +71,6 @@ class VmWorkers:
     def _try_again(self, vm_id: str, error: NovacronError) -> None:
         delays = self._retries.get(vm_id)
         if delays is None:
-            delays = self._retries.setdefault(vm_id, LOOK_AGAIN_BACKOFF.delays(self._rng))
+            delays = self._retries.setdefault(vm_id, RETRY_BACKOFF.delays(self._rng))
         log.warning("%s: will be tried again: %s", vm_id, error)
         self._queue.add_after(vm_id, next(delays))

@@ -18,7 +18,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from controlplane.api.answer import EXCHANGE, Exchange, Response, send_answer
 from controlplane.api.client_address import client_address, resolve_client
 from controlplane.api.problems import answer_to_error
-from controlplane.api.rate_limits import Pacer
+from controlplane.api.rate_limits import RateLimiter
 from controlplane.services.authentication import TENANT_HEADER
 from controlplane.services.context import Context
 from controlplane.services.refusals import Sender, is_refusal
@@ -76,10 +76,16 @@ class AccessLayer:
     """Wraps the application. Raises only errors that occur after an answer has begun."""
 
     def __init__(
-        self, app: ASGIApp, *, context: Context, metrics: Metrics, pacer: Pacer, id_prefix: str
+        self,
+        app: ASGIApp,
+        *,
+        context: Context,
+        metrics: Metrics,
+        pacer: RateLimiter,
+        id_prefix: str,
     ) -> None:
         self._app = app
-        self._pacer = pacer
+        self._limiter = pacer
         self._context = context
         self._metrics = metrics
         self._ids = (f"{id_prefix}-{number}" for number in itertools.count(1))
@@ -140,7 +146,7 @@ class AccessLayer:
         # A replica that cannot serve says so at once, so that the client asks another.
         if not exchange.is_counted and answer.status < HTTPStatus.INTERNAL_SERVER_ERROR:
             try:
-                await self._pacer.admit(exchange, client_address(scope))
+                await self._limiter.admit(exchange, client_address(scope))
             except TooManyRequests as refusal:
                 return answer_to_error(refusal, exchange.request_id)
         return answer

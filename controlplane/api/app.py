@@ -19,7 +19,7 @@ from controlplane.api.console_socket import CONSOLE_PATH, ConsoleSocket
 from controlplane.api.endpoint import Endpoint
 from controlplane.api.openapi import build_document
 from controlplane.api.problems import WrongMethod
-from controlplane.api.rate_limits import Pacer
+from controlplane.api.rate_limits import RateLimiter
 from controlplane.api.route import BASE, Route
 from controlplane.api.stream import EventStreams
 from controlplane.console.files import own_files
@@ -41,7 +41,7 @@ def build_app(context: Context, metrics: Metrics, routes: tuple[Route, ...]) -> 
     """
     streams = EventStreams(context)
     authenticator = authenticator_of(context)
-    pacer = Pacer(context.state, metrics)
+    pacer = RateLimiter(context.state, metrics)
 
     @asynccontextmanager
     async def lifespan(app: Starlette) -> AsyncIterator[None]:
@@ -105,8 +105,8 @@ def _document(version: str, routes: tuple[Route, ...]) -> bytes:
 class _Document:
     """Serves the OpenAPI document, to everyone."""
 
-    def __init__(self, document: bytes, pacer: Pacer) -> None:
-        self._pacer = pacer
+    def __init__(self, document: bytes, pacer: RateLimiter) -> None:
+        self._limiter = pacer
         self._answer = Response(200, JSON, document)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -115,7 +115,7 @@ class _Document:
         method = scope["method"]
         if method not in ("GET", "HEAD"):
             raise WrongMethod(method, ("GET", "HEAD"))
-        await self._pacer.admit(exchange, client_address(scope))
+        await self._limiter.admit(exchange, client_address(scope))
         await send_answer(send, self._answer, with_body=method == "GET")
 
 

@@ -44,8 +44,8 @@ DEPTH_MAX = 32
 ERRORS_MAX = 100
 QUERY_FIELDS_MAX = 64
 # Clients repeat few short queries, and to check one takes as long as a tenth of a list.
-QUERIES_KEPT_MAX = 100
-KEPT_QUERY_BYTES_MAX = 200
+QUERIES_CACHED_MAX = 100
+CACHED_QUERY_BYTES_MAX = 200
 _POINTER_MAX = 200
 _INTEGER = re.compile(r"-?[0-9]{1,18}")
 
@@ -87,8 +87,8 @@ class Reader(Generic[T]):
         if kept is not None:
             return kept
         found = self._read_query(raw)
-        if len(raw) <= KEPT_QUERY_BYTES_MAX:
-            if len(self._queries) >= QUERIES_KEPT_MAX:
+        if len(raw) <= CACHED_QUERY_BYTES_MAX:
+            if len(self._queries) >= QUERIES_CACHED_MAX:
                 self._queries.clear()
             self._queries[raw] = found
         return found

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from controlplane.api.answer import BYTES, Response, json_answer
-from controlplane.api.rate_limits import Pace
+from controlplane.api.rate_limits import RateClass
 from controlplane.api.route import Call, Route, get, patch, post
 from controlplane.services.checks import findings
 from controlplane.services.cluster import backups, cluster, scrape, settings, summary, usage
@@ -44,13 +44,13 @@ ROUTES: tuple[Route, ...] = (
         "/cluster/settings",
         settings.get_settings,
         "Get the cluster's settings: the CPU model of guests, and the nodes that lack it",
-        pace=Pace.APART,
+        pace=RateClass.APART,
     ),
     patch(
         "/cluster/settings",
         settings.change_settings,
         "Change the cluster's settings; running guests keep theirs",
-        pace=Pace.APART,
+        pace=RateClass.APART,
     ),
     get(
         "/cluster/backup",
@@ -81,7 +81,7 @@ ROUTES: tuple[Route, ...] = (
         permission=None,
         summary="Check that the process answers",
         text="application/json",
-        pace=Pace.FREE,
+        pace=RateClass.FREE,
     ),
     get(
         "/readyz",
@@ -89,7 +89,7 @@ ROUTES: tuple[Route, ...] = (
         "Check whether this replica can serve, with each condition",
         base="",
         handler=_readyz,
-        pace=Pace.FREE,
+        pace=RateClass.FREE,
     ),
     get(
         "/metrics",
@@ -97,6 +97,6 @@ ROUTES: tuple[Route, ...] = (
         "Scrape this replica's metrics (Prometheus text format)",
         base="",
         text=CONTENT_TYPE,
-        pace=Pace.FREE,
+        pace=RateClass.FREE,
     ),
 )

@@ -19,7 +19,7 @@ from starlette.types import Receive, Scope, Send
 from controlplane.api.client_address import client_address
 from controlplane.api.endpoint import ABORT
 from controlplane.api.route import BASE
-from controlplane.services.context import ConsoleLine, Context
+from controlplane.services.context import ConsoleConnection, Context
 from controlplane.services.public_urls import page_origins
 from controlplane.services.vm.consoles import after_its_end, reach, redeem, why_over
 from shared.errors import Disconnected, NovacronError, Unauthenticated
@@ -33,7 +33,7 @@ CONSOLE_PATH = f"{BASE}/console"
 # The limit of the WebSocket protocol, for UTF-8.
 REASON_BYTES_MAX = 123
 # Interval of the check for an expired key; all other reasons to end a console arrive as commits.
-LOOK_S = 5.0
+POLL_S = 5.0
 
 
 class ConsoleLimits(Struct, frozen=True):
@@ -73,7 +73,7 @@ class ConsoleSocket:
             return
         await send({"type": "websocket.accept", "subprotocol": CONSOLE_PROTOCOL})
         try:
-            allowed = await self._let_in(scope)
+            allowed = await self._redeem_ticket(scope)
             bind(vm=allowed.vm_id)
             with self._place(allowed):
                 await self._serve(
@@ -88,7 +88,7 @@ class ConsoleSocket:
         except _Stuck:
             scope.get(ABORT, _nothing)()
 
-    async def _let_in(self, scope: Scope) -> ConsolePass:
+    async def _redeem_ticket(self, scope: Scope) -> ConsolePass:
         """Return the console that the client's ticket opens. Raises Ending."""
         headers = dict(scope["headers"])
         origin = headers.get(b"origin")
@@ -164,7 +164,7 @@ class ConsoleSocket:
         finally:
             line.close()
 
-    async def _show(self, allowed: ConsolePass, line: ConsoleLine, client: _Client) -> None:
+    async def _show(self, allowed: ConsolePass, line: ConsoleConnection, client: _Client) -> None:
         while data := await line.receive():
             await client.show(data)
         if line.taken_over:
@@ -175,7 +175,7 @@ class ConsoleSocket:
         """Wait until the pass is no longer valid, then raise Ending."""
         while (over := why_over(self._context, allowed)) is None:
             with suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_S):
+                async with asyncio.timeout(POLL_S):
                     await self._context.state.changes.wait()
         raise Ending(*over)
 
@@ -222,7 +222,7 @@ class _Client:
         return message.get("text", "").encode() if data is None else data
 
 
-async def _type(line: ConsoleLine, client: _Client) -> None:
+async def _type(line: ConsoleConnection, client: _Client) -> None:
     while True:
         await line.send(await client.typed())
 

@@ -33,7 +33,7 @@ from controlplane.api.client_address import FROM_UNTRUSTED_PROXY, client_address
 from controlplane.api.compression import compressed, is_list
 from controlplane.api.preconditions import check_patch_type, preferred_wait_s, request_key
 from controlplane.api.problems import WrongMethod
-from controlplane.api.rate_limits import Pace, Pacer
+from controlplane.api.rate_limits import RateClass, RateLimiter
 from controlplane.api.route import BASE, Call, Route
 from controlplane.api.stream import EVENT_STREAM, SEND_TIMEOUT_S, EventStreams
 from controlplane.commands.preconditions import Expected, RequestKey
@@ -168,12 +168,12 @@ class Endpoint:
         metrics: Metrics,
         streams: EventStreams,
         authenticator: Authenticator,
-        pacer: Pacer,
+        pacer: RateLimiter,
     ) -> None:
         self._path = path
         self._context = context
         self._authenticator = authenticator
-        self._pacer = pacer
+        self._limiter = pacer
         self._metrics = metrics
         self._streams = streams
         self._streaming = 0
@@ -195,7 +195,7 @@ class Endpoint:
             raise WrongMethod(method, tuple(self._methods))
         route = prepared.route
         sent = _read_headers(scope)
-        exchange.is_counted = route.pace is Pace.FREE
+        exchange.is_counted = route.pace is RateClass.FREE
         try:
             principal = self._principal(route, scope, sent, exchange)
         except Unauthenticated:
@@ -203,7 +203,7 @@ class Endpoint:
             if not await self._awaited_login(sent):
                 raise
             principal = self._principal(route, scope, sent, exchange)
-        if await self._pacer.admit(exchange, principal.address, route.pace):
+        if await self._limiter.admit(exchange, principal.address, route.pace):
             # A right may have ended while the request waited.
             principal = self._principal(route, scope, sent, exchange)
         query = prepared.query.query(scope["query_string"])
@@ -272,7 +272,7 @@ class Endpoint:
         result, etag = await handling
         rows = getattr(result, "items", result)
         if isinstance(rows, (tuple, list)):
-            self._pacer.count_rows(request.scope[EXCHANGE], request.principal.address, len(rows))
+            self._limiter.count_rows(request.scope[EXCHANGE], request.principal.address, len(rows))
         if isinstance(request.query, WaitQuery) and request.query.wait:
             self._check_login(request)
         known = request.sent.if_none_match

@@ -6,7 +6,7 @@ from http import HTTPStatus
 
 from controlplane.api.answer import Response, json_answer
 from controlplane.api.auth import cell_of, cookie_header, ended_cookies
-from controlplane.api.rate_limits import Pace
+from controlplane.api.rate_limits import RateClass
 from controlplane.api.route import Call, Route, delete, get, post, put
 from controlplane.services.identity import (
     api_keys,
@@ -55,7 +55,7 @@ ROUTES: tuple[Route, ...] = (
         logins.renew_session,
         "Get new tokens for a refresh token, which works once",
         # Its sender counts as a stranger, and other strangers at the address must not end a login.
-        pace=Pace.APART,
+        pace=RateClass.APART,
     ),
     get("/sessions", logins.list_sessions, "List the caller's sessions, oldest first"),
     delete(

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from controlplane.api.answer import BYTES
 from controlplane.api.preconditions import IDEMPOTENCY_KEY, KEY_LENGTH_MAX, KEY_PATTERN, PATCH_TYPES
-from controlplane.api.rate_limits import Pace
+from controlplane.api.rate_limits import RateClass
 from controlplane.api.route import BASE, Route
 from controlplane.api.schema import Schema, components, input_components
 from controlplane.services.etags import IF_MATCH
@@ -256,7 +256,7 @@ def _stores_document(route: Route) -> bool:
 
 def _problems(route: Route) -> Schema:
     statuses = ["400", "422", "500", "503"]
-    if route.pace is not Pace.FREE:
+    if route.pace is not RateClass.FREE:
         statuses.append("429")
     if route.permission is not None:
         statuses += ["401", "403"]

@@ -31,7 +31,7 @@ _SLEEP_MIN_S = 0.001
 _SLEEP_MAX_S = 0.5
 
 
-class Pace(enum.Enum):
+class RateClass(enum.Enum):
     """How the requests of a route count.
 
     APART: against an allowance of their own, so that the sender's other requests cannot keep them
@@ -62,7 +62,7 @@ class _Allowance:
         return self.left
 
 
-class Pacer:
+class RateLimiter:
     """The allowances of one replica's clients."""
 
     def __init__(self, state: ClusterState, metrics: Metrics) -> None:
@@ -70,7 +70,9 @@ class Pacer:
         self._metrics = metrics
         self._allowances: dict[str, _Allowance] = {}
 
-    async def admit(self, exchange: Exchange, address: str, pace: Pace = Pace.USUAL) -> bool:
+    async def admit(
+        self, exchange: Exchange, address: str, pace: RateClass = RateClass.USUAL
+    ) -> bool:
         """Count a request, once it is its turn; return whether it had to wait.
 
         It counts for the principal of ``exchange``, or without one for ``address``. Raises
@@ -78,7 +80,7 @@ class Pacer:
         """
         exchange.is_counted = True
         limits = request_limits(self._state)
-        if limits is None or pace is Pace.FREE:
+        if limits is None or pace is RateClass.FREE:
             return False
         name = _name(exchange, address, pace)
         allowance = self._allowances.get(name) or self._add(name, limits)
@@ -95,7 +97,7 @@ class Pacer:
         """Count the rows of a list that was answered; later requests wait for them."""
         if rows < ROWS_PER_REQUEST:
             return
-        allowance = self._allowances.get(_name(exchange, address, Pace.USUAL))
+        allowance = self._allowances.get(_name(exchange, address, RateClass.USUAL))
         if allowance is not None:
             allowance.left -= rows // ROWS_PER_REQUEST
 
@@ -126,12 +128,12 @@ class Pacer:
         return added
 
 
-def _name(exchange: Exchange, address: str, pace: Pace) -> str:
+def _name(exchange: Exchange, address: str, pace: RateClass) -> str:
     """Return whose allowance counts. Keys of ``novacron init`` and their sessions have a name."""
     name = exchange.account or (
         f"key {exchange.principal}" if exchange.principal else network_of(address)
     )
-    return f"{name} {exchange.route}" if pace is Pace.APART else name
+    return f"{name} {exchange.route}" if pace is RateClass.APART else name
 
 
 def _refusal(exchange: Exchange, allowance: _Allowance, limits: RequestLimits) -> TooManyRequests:

@@ -15,7 +15,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
 
-from controlplane.api.rate_limits import Pace
+from controlplane.api.rate_limits import RateClass
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.public_urls import AskedName
 from controlplane.services.schemas.requests import (
@@ -94,7 +94,7 @@ class Route(Struct, frozen=True, kw_only=True):
     answers_once: bool = False
     or_permission: Permission | None = None
     form: bool = False
-    pace: Pace = Pace.USUAL
+    pace: RateClass = RateClass.USUAL
 
     @property
     def changes(self) -> bool:

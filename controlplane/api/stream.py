@@ -57,7 +57,7 @@ EVENT_STREAM = "text/event-stream"
 HEARTBEAT_S = 15.0
 HEARTBEAT = b": heartbeat\n"
 # Interval of the check for a login that expires; all others end by a commit.
-LOOK_S = 5.0
+POLL_S = 5.0
 # A client that reads nothing for this long is gone or stuck.
 SEND_TIMEOUT_S = 30.0
 # Each follower reads the history after every commit: 500 of them cost about 2 ms a commit.
@@ -310,7 +310,7 @@ class _Follower:
         """Raise Unauthenticated if the follower may no longer see what it asked for."""
         version, at_s = self._checked
         now_s = asyncio.get_running_loop().time()
-        if version == self._context.state.identity_version and now_s - at_s < LOOK_S:
+        if version == self._context.state.identity_version and now_s - at_s < POLL_S:
             return
         if not may_follow(self._context, self._principal, self._query):
             raise Unauthenticated(LOGIN_ENDED)
@@ -320,7 +320,7 @@ class _Follower:
         """Wait until there may be something to send; send a heartbeat when one is due."""
         left_s = self._sent_s + HEARTBEAT_S - asyncio.get_running_loop().time()
         if left_s > 0:
-            timeout_s = min(left_s, LOOK_S)
+            timeout_s = min(left_s, POLL_S)
             await asyncio.wait(signs, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
         else:
             await self._part(HEARTBEAT + self._position())

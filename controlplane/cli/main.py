@@ -197,7 +197,7 @@ def run(
         error.show(file=terminal.err)
         return Exit.USAGE
     except CliError as error:
-        invocation.add_way_back(error)
+        invocation.add_tenant_hint(error)
         return _report(invocation, error)
     except NovacronError as error:
         return _report(invocation, CliError(_describe(error)))

@@ -34,7 +34,7 @@ from controlplane.store.port import (
     Store,
     Write,
 )
-from controlplane.store.repair import make_room
+from controlplane.store.repair import free_space
 from shared.errors import (
     FieldError,
     LeadershipLost,
@@ -67,7 +67,7 @@ ATTEMPTS = 10
 RETRY_S = 1.0
 # Once for an etcd that is full from the start, and for members that were away and return full. If
 # that does not help, the data exceeds the quota.
-ROOM_MADE_MAX = 3
+SPACE_FREED_MAX = 3
 NO_ROOM = (
     "etcd's quota is too small for its data, and no replica can lead until the restore is "
     "complete: give its members a larger quota (etcd_quota_bytes in Ansible's inventory, "
@@ -171,7 +171,7 @@ class _Writing:
         self._leader_revision = 0
         self._mark_revision = 0
         self._commits = 0
-        self._room_made = 0
+        self._times_freed = 0
 
     async def run(self) -> None:
         await self._hold()
@@ -187,7 +187,7 @@ class _Writing:
     async def _forget(self) -> None:
         """Free the space of the deleted data, before as much is written again."""
         try:
-            await make_room(self._store)
+            await free_space(self._store)
         except (OutcomeUnknown, StoreUnavailable) as error:
             log.warning("some etcd members have not freed their space yet: %s", error)
 
@@ -197,7 +197,7 @@ class _Writing:
         It is never released in between: a waiting replica would lead the incomplete data.
         """
         marker = LeaderKey(replica=RESTORING, incarnation=self._incarnation)
-        campaign = await self._with_room(lambda: self._store.campaign(pack(marker), NO_LEASE))
+        campaign = await self._with_space(lambda: self._store.campaign(pack(marker), NO_LEASE))
         leader = campaign.leader
         holder = _holder(leader)
         if holder is None or holder.replica != RESTORING:
@@ -222,7 +222,7 @@ class _Writing:
         for _ in range(ATTEMPTS):
             fence = CommitGuard(self._leader_revision, self._mark_revision)
             try:
-                outcome = await self._with_room(partial(self._store.commit, fence, group))
+                outcome = await self._with_space(partial(self._store.commit, fence, group))
             except (OutcomeUnknown, StoreUnavailable):
                 await asyncio.sleep(RETRY_S)
                 continue
@@ -233,17 +233,17 @@ class _Writing:
             return
         raise StoreUnavailable("etcd does not answer: run the restore again")
 
-    async def _with_room(self, write: Callable[[], Awaitable[Written]]) -> Written:
+    async def _with_space(self, write: Callable[[], Awaitable[Written]]) -> Written:
         """Write, and free space when etcd is full. Raises StoreFull when that does not help."""
         while True:
             try:
                 return await write()
             except StoreFull as error:
-                if self._room_made == ROOM_MADE_MAX:
+                if self._times_freed == SPACE_FREED_MAX:
                     raise StoreFull(NO_ROOM) from error
-                self._room_made += 1
+                self._times_freed += 1
                 log.warning("etcd is full: freeing space in it")
-                await make_room(self._store)
+                await free_space(self._store)
 
     def _check_ours(self, outcome: NotCommitted, mark: Applied) -> int:
         """Return the marker's revision if an earlier attempt wrote it. Raises LeadershipLost."""

@@ -110,11 +110,11 @@ def _has_rebooted(vm: Vm, operation: Operation) -> bool:
     """A guest whose reboot has ended it, for its next size, has to run again."""
     attempt = vm.status.attempt
     is_back = attempt is not None and attempt.state is AttemptState.RUNNING
-    has_ended = _is_started_anew(vm, operation) or _comes_back(vm, operation)
+    has_ended = _is_started_again(vm, operation) or _comes_back(vm, operation)
     return _is_answered(vm, operation) and (is_back or not has_ended)
 
 
-def _is_started_anew(vm: Vm, operation: Operation) -> bool:
+def _is_started_again(vm: Vm, operation: Operation) -> bool:
     return attempt_generation(vm) > operation.generation_floor
 
 
@@ -125,7 +125,7 @@ def _comes_back(vm: Vm, operation: Operation) -> bool:
     """
     if operation.kind == MERGE or vm.spec.power is Power.STOPPED or not _is_answered(vm, operation):
         return False
-    if _is_started_anew(vm, operation):
+    if _is_started_again(vm, operation):
         return vm.status.fault is None or vm.status.crashes < START_FAILURES_MAX
     return vm.status.power_seen is ObservedPower.STOPPED
 

@@ -20,7 +20,7 @@ from shared.records.idempotency import IdempotencyRecord
 Result = TypeVar("Result")
 
 # Far longer than any client retries.
-KEPT_FOR = timedelta(hours=24)
+RETENTION = timedelta(hours=24)
 # 25 MB in etcd and 55 MB in a replica. Beyond that a new key is refused rather than an old one
 # forgotten: its request could then be executed twice.
 KEYS_MAX = 100_000
@@ -74,7 +74,7 @@ class Conditional(Struct, Generic[Result], frozen=True, kw_only=True):
         if self.key is None:
             return Decided(self._decide_new(transaction), replayed=False)
         kept = transaction.find(IdempotencyRecord, self.key.id)
-        if kept is not None and still_kept(kept, transaction.now):
+        if kept is not None and is_retained(kept, transaction.now):
             check_same(kept, self.key)
             return Decided(cast(Result, kept.result), replayed=True)
         if kept is None and transaction.count(IdempotencyRecord) >= KEYS_MAX:
@@ -121,12 +121,12 @@ class ForgetKeys(Struct, frozen=True, kw_only=True):
         assert len(self.ids) <= FORGET_MAX, "keys are forgotten in steps"
         for record_id in self.ids:
             kept = transaction.find(IdempotencyRecord, record_id)
-            if kept is not None and not still_kept(kept, transaction.now):
+            if kept is not None and not is_retained(kept, transaction.now):
                 transaction.delete(IdempotencyRecord, record_id)
 
 
-def still_kept(record: IdempotencyRecord, now: datetime) -> bool:
-    return now - record.created_at < KEPT_FOR
+def is_retained(record: IdempotencyRecord, now: datetime) -> bool:
+    return now - record.created_at < RETENTION
 
 
 def check_same(record: IdempotencyRecord, key: RequestKey) -> None:

@@ -58,7 +58,7 @@ class ImageContents:
 
         self._held = await self._on_disk(found) | self._held
 
-    async def look_again(self, image_id: str) -> None:
+    async def poll_again(self, image_id: str) -> None:
         """Check whether a content is there after all: an operator may have restored its files."""
 
         def found() -> str | None:

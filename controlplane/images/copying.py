@@ -13,7 +13,7 @@ from functools import partial
 from typing import Protocol
 
 from controlplane.images.files import ImageFiles
-from controlplane.images.intake import check_room
+from controlplane.images.intake import check_capacity
 from controlplane.images.settings import ImageSettings
 from shared.errors import DiskFull, NovacronError, Unavailable
 from shared.records.images import SEGMENT_BYTES, Image
@@ -120,7 +120,7 @@ class Copying:
         start, end = self._reach(number)
 
         def take(data: bytes, offset: int) -> None:
-            check_room(self._files, self._settings, len(data))
+            check_capacity(self._files, self._settings, len(data))
             self._files.write_draft(self._image.id, offset, data)
             digest.update(data)
 

@@ -58,7 +58,7 @@ class ImageFiles(Protocol):
         """Delete all files of an image, if there are any."""
         ...
 
-    def room_bytes(self) -> int:
+    def free_bytes(self) -> int:
         """Return the free space of the disk."""
         ...
 
@@ -123,7 +123,7 @@ class ImageFolder:
         for kind in (_CONTENT, _DIGESTS, _DRAFT):
             self._path(image_id, kind).unlink(missing_ok=True)
 
-    def room_bytes(self) -> int:
+    def free_bytes(self) -> int:
         there = self._directory if self._directory.exists() else self._directory.parent
         return shutil.disk_usage(there).free
 

@@ -123,7 +123,7 @@ class Intake:
         self.check_size(start + len(data))
         if start == 0:
             refuse_foreign(data[:HEAD_BYTES])
-        check_room(self._files, self._settings, len(data))
+        check_capacity(self._files, self._settings, len(data))
         self._files.write_draft(self._image_id, start, data)
         self._digests.add(data)
 
@@ -149,9 +149,9 @@ class Intake:
         )
 
 
-def check_room(files: ImageFiles, settings: ImageSettings, more_bytes: int) -> None:
+def check_capacity(files: ImageFiles, settings: ImageSettings, more_bytes: int) -> None:
     """Raise DiskFull unless the disk has space for more data and for the configured reserve."""
-    if files.room_bytes() - more_bytes < settings.keep_free_gib * GIB:
+    if files.free_bytes() - more_bytes < settings.keep_free_gib * GIB:
         raise DiskFull(
             "this replica's disk has no space for the image: free some in its data_dir, or "
             "delete images"

@@ -38,14 +38,16 @@ class LedgerReader(Protocol):
         """
         ...
 
-    async def read_rooms(self, first: date, work: Callable[[Iterator[tuple[date, Room]]], T]) -> T:
+    async def read_capacities(
+        self, first: date, work: Callable[[Iterator[tuple[date, Room]]], T]
+    ) -> T:
         """Return what ``work`` makes of each day's room since ``first``, as ``read`` does.
 
         It is much quicker, and leaves out days whose room nobody has seen.
         """
         ...
 
-    async def room_now(self) -> Room:
+    async def current_capacity(self) -> Room:
         """Return each node's room as it is."""
         ...
 
@@ -65,10 +67,12 @@ class NoLedger:
     async def read(self, first: date, last: date, work: Callable[[Iterator[Day]], T]) -> T:
         return work(iter(()))
 
-    async def read_rooms(self, first: date, work: Callable[[Iterator[tuple[date, Room]]], T]) -> T:
+    async def read_capacities(
+        self, first: date, work: Callable[[Iterator[tuple[date, Room]]], T]
+    ) -> T:
         return work(iter(()))
 
-    async def room_now(self) -> Room:
+    async def current_capacity(self) -> Room:
         return ()
 
     def faults(self) -> LedgerFaults:

@@ -12,14 +12,19 @@ from controlplane.scheduler.standby_starts import CopyStart, StartChecker
 from controlplane.scheduler.standbys import StandbyPlace, StandbyWish, copies_request, place_standby
 from controlplane.state import ClusterState
 from shared.derived.sharing import may_use
-from shared.derived.standby_rules import KeptCopy, copies_elsewhere, disks_to_copy, present_series
+from shared.derived.standby_rules import (
+    StandbyCopyRef,
+    copies_elsewhere,
+    disks_to_copy,
+    present_series,
+)
 from shared.model import Node, Power, Vm
 from shared.parts.node_power import NodeLoss
 from shared.records.identity import Share, Tenant
 from shared.records.standbys import Standby, gib_by_pool
 
 
-def start_of(vm: Vm, kept: KeptCopy) -> CopyStart:
+def start_of(vm: Vm, kept: StandbyCopyRef) -> CopyStart:
     return CopyStart(vm, kept.series.node, frozenset(disk.pool for disk in kept.copy.disks))
 
 

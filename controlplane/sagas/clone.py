@@ -39,7 +39,7 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.sagas.file_jobs import copy_files, order_files
-from controlplane.sagas.vault_jobs import look_again
+from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem
 from shared.derived.unpinned_vms import UEFI_READ_WITHIN, tie_by_uefi
 from shared.derived.vm_properties import PLACED, condition, disks_change, written_files
@@ -125,13 +125,13 @@ async def _copy(context: StepContext) -> Outcome:
     try:
         work = await copy_files(context, journal.source, journal.node, order)
     except Unavailable as away:
-        return await look_again(str(away))
+        return await poll_again(str(away))
     except StepFailed as failed:
         raise StepFailed(_copy_fault(context, failed.problem)) from failed
     if work.stage is Stage.DONE:
         return Done(unchanged)
     context.report_progress(work.bytes_done, work.bytes_total)
-    return await look_again("the disks are being copied")
+    return await poll_again("the disks are being copied")
 
 
 async def _stop_copying(context: StepContext) -> Outcome:
@@ -142,7 +142,7 @@ async def _stop_copying(context: StepContext) -> Outcome:
     if journal_of(context.operation).temporary:
         return Writes(free_original)
     if why := await _end_copy(context):
-        return await look_again(why)
+        return await poll_again(why)
     return Done(unchanged)
 
 
@@ -150,12 +150,12 @@ async def _use(context: StepContext) -> Outcome:
     """Make the copies the clone's disks, with the original's UEFI variables."""
     original = _unchanged_original(context)
     if why := await _end_copy(context):
-        return await look_again(why)
+        return await poll_again(why)
     source = context.state.nodes[journal_of(context.operation).source].record
     is_uefi = original.spec.boot.firmware is Firmware.UEFI
     unread = is_uefi and tie_by_uefi(original, source, context.parts.clock.now())
     if unread and not context.is_over_limit(UEFI_READ_WITHIN):
-        return await look_again("the original's agent has not read its UEFI variables yet")
+        return await poll_again("the original's agent has not read its UEFI variables yet")
     return Done(release_clone)
 
 

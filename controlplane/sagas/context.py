@@ -92,13 +92,13 @@ class SagaSubmit(Protocol):
     async def __call__(self, command: Command[Result]) -> Result: ...
 
 
-class Picture(Protocol):
+class Screenshot(Protocol):
     """Returns a running VM's screen as a PNG. Raises NodeUnreachable, PayloadTooLarge."""
 
     async def __call__(self, vm: Vm) -> bytes: ...
 
 
-async def no_picture(vm: Vm) -> bytes:
+async def no_screenshot(vm: Vm) -> bytes:
     """Take no picture, for a replica that reaches no screens. Raises NodeUnreachable."""
     raise NodeUnreachable(f"this replica cannot reach the screen of {vm.name!r}")
 
@@ -141,7 +141,7 @@ class SagaDependencies(Struct, frozen=True):
     since: datetime
     fencing: Fencing
     ovn: OvnConnections | None = None
-    picture: Picture = no_picture
+    picture: Screenshot = no_screenshot
     serial: Serial = no_serial
     vaults: VaultCalls = no_vaults
     progress: Callable[[MigrationProgress], None] = _ignore

@@ -44,7 +44,7 @@ from controlplane.sagas.drain_action import (
 )
 from controlplane.sagas.drain_copies import copy_actions
 from controlplane.sagas.migrate import MIGRATION
-from controlplane.sagas.release import ASK_LIMIT, release_at_rest, release_refusal
+from controlplane.sagas.release import ASK_LIMIT, release_refusal, release_stopped
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Ruled, unruled
@@ -120,7 +120,9 @@ async def _evacuate(context: StepContext) -> Outcome:
     planner, now = context.parts.capacity.planner(), _now(context)
     rules, copies = PlacementRules(context.state), has_level(context.state, STORAGE_LEVEL)
     at_rest = await context.parts.offload(
-        lambda: [action_at_rest(node, vm, planner, now, rules.applied, copies=copies) for vm in vms]
+        lambda: [
+            action_when_stopped(node, vm, planner, now, rules.applied, copies=copies) for vm in vms
+        ]
     )
     chosen = chosen_alone = [
         (vm, _choose_action(context, node, vm, action))
@@ -145,7 +147,7 @@ async def _evacuate(context: StepContext) -> Outcome:
             )
     for vm, action in chosen:  # After the migrations: asking a node may be slow.
         if action.kind is DrainActionKind.RELEASE:
-            return await release_at_rest(context, vm, action.new_node)
+            return await release_stopped(context, vm, action.new_node)
     return _report_remaining(context, node, [*chosen, *copy_actions(context, node)])
 
 
@@ -251,7 +253,7 @@ def _choose_action(
     return _action_after_tries(context, journal, vm)
 
 
-def action_at_rest(
+def action_when_stopped(
     node: Node,
     vm: Vm,
     planner: Planner,
@@ -289,7 +291,7 @@ def action_at_rest(
         return DrainAction(DrainActionKind.STAY, f"it is {vm_phase(vm).value}, and {tie}")
     shared = node.shared_pools
     local = [disk.name for disk in vm.spec.disks if disk.pool not in shared]
-    if local and copies and _rests_for_long(vm, now):
+    if local and copies and _stays_stopped(vm, now):
         is_busy = disks_change(vm) or vm.status.backup is not None
         return DrainAction(DrainActionKind.WAIT, "its disks are in use") if is_busy else None
     if local:
@@ -315,7 +317,7 @@ def _stay_with_device(node: Node, vm: Vm, *, copies: bool) -> DrainAction:
     return DrainAction(DrainActionKind.STAY, f"{device_tie(vm)}; {remedy}")
 
 
-def _rests_for_long(vm: Vm, now: datetime) -> bool:
+def _stays_stopped(vm: Vm, now: datetime) -> bool:
     """Return whether no start is about to end the copying of a VM's disks."""
     if vm.spec.power is Power.STOPPED:
         return True

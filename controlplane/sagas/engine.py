@@ -43,7 +43,7 @@ log = logging.getLogger(__name__)
 
 # Reports wake a saga at once; conditions that depend on time alone (a deadline, a silent node) are
 # noticed within this time.
-LOOK_AGAIN_S = 1.0
+POLL_S = 1.0
 PAUSE_AFTER_FAILURE_S = 1.0
 # Most waits end within moments; an operator needs to see only the long ones.
 LOG_WAIT_AFTER_S = 5.0
@@ -76,7 +76,7 @@ class SagaEngine:
                         self._driven[operation_id] = None
                         tasks.create_task(self._drive(operation_id))
                 try:
-                    await asyncio.wait([changed], timeout=LOOK_AGAIN_S)
+                    await asyncio.wait([changed], timeout=POLL_S)
                 finally:
                     changed.cancel()
 
@@ -110,7 +110,7 @@ class SagaEngine:
                 try:
                     if not await self._look(operation_id):
                         await asyncio.wait(
-                            waits, timeout=LOOK_AGAIN_S, return_when=asyncio.FIRST_COMPLETED
+                            waits, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED
                         )
                 finally:
                     for wait in waits:

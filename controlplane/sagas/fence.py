@@ -53,8 +53,8 @@ log = logging.getLogger(__name__)
 # Parameters.
 
 # While a rule forbids it, facts are gathered this often; less often if only a person can help.
-LOOK_PERIOD_S = 1.0
-LOOK_AGAIN_S = 10.0
+POLL_PERIOD_S = 1.0
+POLL_S = 10.0
 # A text that only counts differently is written again after this time.
 TEXT_HOLDS = timedelta(seconds=30)
 # The pause after a failure of the power devices. Many of them lock an account whose password is
@@ -79,7 +79,7 @@ WRONG_MACHINE = (
 # Actions, in the order of the steps.
 
 
-async def _look(context: StepContext) -> Outcome:
+async def _poll(context: StepContext) -> Outcome:
     """Wait until every rule allows switching the node off."""
     journal, node = journal_of(context.operation), _node(context)
     why = _needless(context, node)
@@ -142,7 +142,7 @@ FENCING = Saga(
     kind=FENCE,
     steps=(
         # Once the devices are asked, only they know whether the node is off: there is no way back.
-        Step(name="look", action=_look, why="it changes nothing", no_return=True),
+        Step(name="look", action=_poll, why="it changes nothing", no_return=True),
         Step(name=OFF_STEP, action=_off, why="a node that was switched off stays off until `on`"),
         Step(name="on", action=_on, why="the last step"),
     ),
@@ -186,7 +186,7 @@ async def _held(context: StepContext, node: Node, hold: Hold) -> Outcome:
         if hold.for_person:
             log.warning("%s is not switched off: %s", node.name, hold.why)
         return Writes(note_hold(hold))
-    await _pause(context, LOOK_AGAIN_S if hold.for_person else LOOK_PERIOD_S)
+    await _pause(context, POLL_S if hold.for_person else POLL_PERIOD_S)
     return Waits(hold.why)
 
 
@@ -222,14 +222,14 @@ async def _switch_off(context: StepContext, node: Node, limit_s: float) -> Outco
     )
     try:
         while not switching.done():
-            if _is_heard(context):
+            if _is_online(context):
                 return Waits(f"{node.name} has answered again")
-            await asyncio.wait({switching}, timeout=LOOK_PERIOD_S)
+            await asyncio.wait({switching}, timeout=POLL_PERIOD_S)
     finally:
         switching.cancel()
         await asyncio.wait({switching})
     fault = switching.result()
-    if not fault and _is_heard(context):
+    if not fault and _is_online(context):
         fault = f"{WRONG_MACHINE} (novacron node power show {node.name})"
     if not fault:
         return Done(switched_off(node.boot_id))
@@ -253,7 +253,7 @@ def _without_old_answers(node: Node, journal: FenceJournal) -> Node:
     return replace(node, power=replace(power, answers=answers))
 
 
-def _is_heard(context: StepContext) -> bool:
+def _is_online(context: StepContext) -> bool:
     node = _node(context)
     return node is not None and node.state is NodeState.READY
 
@@ -315,7 +315,7 @@ async def _pause(context: StepContext, limit_s: float) -> None:
     loop = asyncio.get_running_loop()
     end_s = loop.time() + limit_s
     while loop.time() < end_s:
-        await asyncio.sleep(LOOK_PERIOD_S)
+        await asyncio.sleep(POLL_PERIOD_S)
         stored = context.state.operations.get(seen.id)
         if stored is None or stored.record is not seen or _node(context) is not node:
             return

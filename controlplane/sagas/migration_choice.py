@@ -20,7 +20,7 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.migration_queue import await_turn, first_free, stand_aside
+from controlplane.sagas.migration_queue import await_slot, first_free, stand_aside
 from controlplane.sagas.migration_refusals import blocked, unschedulable
 from controlplane.sagas.preflight import blockers_of
 from controlplane.scheduler.moves import move_request
@@ -35,7 +35,7 @@ from shared.model import Node, Operation, Problem, Vm
 
 async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | Waits | Writes:
     """Return the best node that has a free slot. Raises StepFailed when no node can take the VM."""
-    if (waits := await_turn(context)) is not None:
+    if (waits := await_slot(context)) is not None:
         return waits
     snapshot = context.parts.capacity.current()
     wanted = journal_of(context.operation).requested

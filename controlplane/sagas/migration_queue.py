@@ -16,13 +16,13 @@ from shared.journals.migration import MigrationJournal
 
 # A migration that no node can take fails at once. Later, it looks for a node only in its turn:
 # each change wakes all that wait, and a look at all nodes is costly.
-LOOKS_FOR = timedelta(seconds=2)
+SEARCHES_FOR = timedelta(seconds=2)
 
 
-def await_turn(context: StepContext) -> Waits | Writes | None:
+def await_slot(context: StepContext) -> Waits | Writes | None:
     """Wait without a look at the nodes while the migration could begin on none of them."""
     waiter = context.parts.queue.waiters.get(context.operation.id)
-    if waiter is None or not context.is_over_limit(LOOKS_FOR):
+    if waiter is None or not context.is_over_limit(SEARCHES_FOR):
         return None
     full = context.parts.queue.why_waits(waiter, None)
     if not full and _journal(context).requested is not None:

@@ -32,7 +32,7 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.vault_jobs import look_again
+from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem
 from shared.errors import NovacronError, Unavailable
 from shared.messages.disk_move_queries import AskMoveState, MoveState
@@ -66,7 +66,7 @@ async def _copy(context: StepContext) -> Outcome:
         try:
             state = await _ask(context)
         except Unavailable as away:
-            return await look_again(str(away))
+            return await poll_again(str(away))
         if state.problem is not None:
             raise StepFailed(state.problem)
         context.report_progress(state.bytes_done, state.bytes_total)
@@ -95,7 +95,7 @@ async def _delete_copies(context: StepContext) -> Outcome:
         log.info("%s: %s", operation.id, away)
     if context.is_over_limit(CLEAN_LIMIT):
         return Done(free_vm)
-    return await look_again("the node is deleting the copies")
+    return await poll_again("the node is deleting the copies")
 
 
 async def _switch(context: StepContext) -> Outcome:

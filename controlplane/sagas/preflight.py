@@ -80,7 +80,7 @@ async def stopped_blockers(
 
     Raises NodeUnreachable, Overloaded, HypervisorUnavailable.
     """
-    found, blockers = await resting_files(ask, query_id, vm, source, for_move=for_move)
+    found, blockers = await stopped_vm_files(ask, query_id, vm, source, for_move=for_move)
     if may_have_run(vm):
         copied = unshared_disks(vm, source)
         blockers += await arrival_blockers(ask, query_id, vm, destination, copied)
@@ -94,7 +94,7 @@ async def stopped_blockers(
     return found, blockers
 
 
-async def resting_files(
+async def stopped_vm_files(
     ask: Ask, query_id: str, vm: Vm, source: Node, *, for_move: bool
 ) -> tuple[RestingFiles, tuple[FieldError, ...]]:
     """Return the files of a stopped VM, or its node's reason against copying them."""

@@ -27,7 +27,7 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 ASK_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 
 
-async def release_at_rest(context: StepContext, vm: Vm, new_node: str | None) -> Outcome:
+async def release_stopped(context: StepContext, vm: Vm, new_node: str | None) -> Outcome:
     """Rebind a stopped VM, or leave it because of its new node's answer.
 
     A VM that has never run has no disks yet: its first node creates them.

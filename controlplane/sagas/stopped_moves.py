@@ -34,9 +34,9 @@ from controlplane.sagas.context import (
 )
 from controlplane.sagas.file_jobs import copy_files, order_files
 from controlplane.sagas.migration_losses import node_lost
-from controlplane.sagas.migration_queue import await_turn, first_free, stand_aside
-from controlplane.sagas.preflight import resting_files, stopped_blockers
-from controlplane.sagas.vault_jobs import look_again
+from controlplane.sagas.migration_queue import await_slot, first_free, stand_aside
+from controlplane.sagas.preflight import stopped_blockers, stopped_vm_files
+from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem
 from shared.derived.vm_properties import may_run_elsewhere, stopped_move_of
 from shared.errors import FieldError, NovacronError
@@ -70,11 +70,11 @@ def _patient(action: Callable[[StepContext, Vm], Awaitable[Outcome]]) -> Act:
 
     @wraps(action)
     async def act(context: StepContext) -> Outcome:
-        vm = _resting(context)
+        vm = _stopped(context)
         try:
             return await action(context, vm)
         except StepFailed:
-            _resting(context)  # A start is the better reason.
+            _stopped(context)  # A start is the better reason.
             raise
         except NovacronError as error:
             if not error.retryable:
@@ -90,7 +90,7 @@ def _patient(action: Callable[[StepContext, Vm], Awaitable[Outcome]]) -> Act:
 async def _aside(context: StepContext, why: str) -> Outcome:
     """Wait for a moment; a move that is still in the queue holds up no other meanwhile."""
     outcome = stand_aside(context, Waits(why))
-    return await look_again(why) if isinstance(outcome, Waits) else outcome
+    return await poll_again(why) if isinstance(outcome, Waits) else outcome
 
 
 # Actions and undos, in the order of the steps.
@@ -108,7 +108,7 @@ async def _admit(context: StepContext, vm: Vm) -> Outcome:
         raise StepFailed(problem("migration_blocked", why))
     if is_recovering(context.state.cluster()) or vm.status.unproven is not None:
         return stand_aside(context, Waits(RECOVERING))
-    if (waits := await_turn(context)) is not None:
+    if (waits := await_slot(context)) is not None:
         return waits
     try:
         chosen = _node(context, await choose_cold(context, vm, source, journal.requested))
@@ -118,7 +118,7 @@ async def _admit(context: StepContext, vm: Vm) -> Outcome:
         raise
     free = first_free(context, (chosen.id,))
     if not isinstance(free, str):
-        return await look_again(free.why) if isinstance(free, Waits) else free
+        return await poll_again(free.why) if isinstance(free, Waits) else free
     ask, query_id = context.nodes.ask, context.operation.id
     found, blockers = await stopped_blockers(ask, query_id, vm, source, chosen, for_move=True)
     if blockers:
@@ -136,7 +136,7 @@ async def _transfer(context: StepContext, vm: Vm) -> Outcome:
     """Wait until the new node has all files, compared and flushed."""
     if (await _copy(context, vm)).stage is Stage.DONE:
         return Done(unchanged)
-    return await look_again("the files are being copied")
+    return await poll_again("the files are being copied")
 
 
 async def _undo_transfer(context: StepContext) -> Outcome:
@@ -157,9 +157,9 @@ async def _switch(context: StepContext, vm: Vm) -> Outcome:
     journal, move = journals_of(context.operation)
     work = await _copy(context, vm)
     if work.stage is not Stage.DONE:
-        return await look_again("the files are being copied again")
+        return await poll_again("the files are being copied again")
     source, ask = _node(context, journal.source), context.nodes.ask
-    found, blockers = await resting_files(ask, context.operation.id, vm, source, for_move=True)
+    found, blockers = await stopped_vm_files(ask, context.operation.id, vm, source, for_move=True)
     if not blockers and found.stamp != move.stamp:
         why = "its files were written to while they were copied, perhaps after virsh start"
         blockers = (FieldError(f"/nodes/{source.name}", "files_changed", why),)
@@ -176,7 +176,7 @@ async def _finalize(context: StepContext) -> Outcome:
     keep = EndFileFetch(work=operation.id, vm=operation.target, generation=journal.generation)
     has_ended = await _tell(context, journal.destination, keep)
     if not has_ended and not context.is_over_limit(CLEANUP_LIMIT):
-        return await look_again("the destination does not answer")
+        return await poll_again("the destination does not answer")
     if _cleans_up(context, context.state.find(Vm, operation.target), journal.source):
         return Waits("the source deletes its files")
     await _tell(context, journal.source, WithdrawFiles(work=operation.id, vm=operation.target))
@@ -212,7 +212,7 @@ STOPPED_MIGRATION = Saga(
 # Helpers of several steps.
 
 
-def _resting(context: StepContext) -> Vm:
+def _stopped(context: StepContext) -> Vm:
     """Return the VM. Raises StepFailed once it has started, or one of the two nodes is lost."""
     vm, (journal, _) = (
         context.state.find(Vm, context.operation.target),

@@ -32,7 +32,7 @@ def vault_of(context: StepContext, target_id: str) -> Vault:
     return vault
 
 
-async def look_again(why: str) -> Waits:
+async def poll_again(why: str) -> Waits:
     """Wait for a moment: most changes of records are no news for a vault or a node."""
     await asyncio.sleep(POLL_S)
     return Waits(why)

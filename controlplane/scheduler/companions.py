@@ -177,14 +177,14 @@ def _try_nodes(
 ) -> dict[str, str]:
     tried: tuple[str, ...] = ()
     for _ in range(TRIES_MAX if wanted is None else 1):
-        places = _place_in_turn(planner, requests, tried, wanted, lonely)
+        places = _place_sequentially(planner, requests, tried, wanted, lonely)
         if len(places) in (0, len(requests)):
             return places
         tried = (*tried, next(iter(places.values())))
     return {}
 
 
-def _place_in_turn(
+def _place_sequentially(
     planner: Planner,
     requests: Sequence[tuple[Vm, PlacementRequest]],
     tried: tuple[str, ...],

@@ -30,7 +30,7 @@ class Restart(Struct, frozen=True):
     placement: Placement
 
 
-def turn(vm: Vm) -> tuple[int, str]:
+def restart_order(vm: Vm) -> tuple[int, str]:
     """Sort VMs for their restart: the most important first, then the oldest."""
     return -vm.spec.ha.priority, vm.id
 

@@ -150,7 +150,7 @@ def filters_for(request: PlacementRequest) -> tuple[Filter, ...]:
     return _ASKED_AGAIN if request.keeps_reservation else FILTERS
 
 
-def room_codes(request: PlacementRequest) -> frozenset[ReasonCode]:
+def capacity_codes(request: PlacementRequest) -> frozenset[ReasonCode]:
     """Return the reasons against a request that other VMs' places can change."""
     return frozenset(
         entry.room[0]

@@ -13,8 +13,8 @@ import numpy as np
 from msgspec import Struct
 
 from controlplane.scheduler.columns import Floats, Mask
-from controlplane.scheduler.evacuation import plan_restarts, turn
-from controlplane.scheduler.filters import room_codes
+from controlplane.scheduler.evacuation import plan_restarts, restart_order
+from controlplane.scheduler.filters import capacity_codes
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.reasons import ReasonCode
 from controlplane.scheduler.request import (
@@ -138,11 +138,11 @@ def _cases(
     for lost in losses:
         waiting = [(vm, node) for node in lost for vm in vms.get(node.id, ())]
         least = 0
-        if now and not room_codes(request) & _GROUPS:
+        if now and not capacity_codes(request) & _GROUPS:
             gone = sum(int(times[at[node.id]]) for node in lost if node.id in at)
             taken = sum(_displaced(vm, request) for vm, _ in waiting)
             least = max(0, now - gone - taken)
-        waiting.sort(key=lambda each: turn(each[0]))
+        waiting.sort(key=lambda each: restart_order(each[0]))
         cases.append(_Case(tuple(lost), tuple(waiting), least))
     return sorted(cases, key=lambda case: case.least)
 
@@ -165,7 +165,7 @@ def _displaced(vm: Vm, request: PlacementRequest) -> int:
 def _is_even(request: PlacementRequest) -> bool:
     """Return whether one more VM changes nothing for the next but what is free."""
     hard = any(rule.hard for rule in (*request.affinity, *request.anti_affinity))
-    return not hard and room_codes(request) <= _EVEN | _GROUPS
+    return not hard and capacity_codes(request) <= _EVEN | _GROUPS
 
 
 def _times(planner: Planner, request: PlacementRequest) -> Floats:

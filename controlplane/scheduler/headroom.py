@@ -15,9 +15,9 @@ from controlplane.scheduler.columns import Mask
 from controlplane.scheduler.evacuation import (
     plan_restarts,
     request_elsewhere,
-    turn,
+    restart_order,
 )
-from controlplane.scheduler.filters import room_codes
+from controlplane.scheduler.filters import capacity_codes
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.scheduler.place import explain
 from controlplane.scheduler.planner import Placement, Planner, lasting_shape, shape_of
@@ -171,11 +171,11 @@ class Losses:
         for node in sorted(on.values(), key=lambda node: (node.id != first, node.name, node.id)):
             need, asked = self._demand(node, here[node.id])
             stranded = list(need.blocked)
-            if need.free and not _have_ample_room(planner, node, need):
+            if need.free and not _have_ample_capacity(planner, node, need):
                 stranded += _without_place(planner, node, need.free, ruled, asked)
                 planner.return_to(before)
             if stranded:
-                yield Loss(node, tuple(sorted(stranded, key=lambda each: turn(each.vm))))
+                yield Loss(node, tuple(sorted(stranded, key=lambda each: restart_order(each.vm))))
 
     def _demand(self, node: Node, vms: Sequence[Vm]) -> tuple[_Demand, _Requests]:
         """Return what a node's VMs need, and their requests if these had to be made for it."""
@@ -201,7 +201,7 @@ class Losses:
         return self._kinds[shape]
 
 
-def _have_ample_room(planner: Planner, lost: Node, need: _Demand) -> bool:
+def _have_ample_capacity(planner: Planner, lost: Node, need: _Demand) -> bool:
     """Return whether the VMs fit in whatever order and places they start. False: unknown.
 
     Only nodes that could take each of them count. Such a node refuses a VM when the VMs before it
@@ -263,7 +263,7 @@ def _is_plain(request: PlacementRequest) -> bool:
     """Return whether the place of a VM changes only what is free for those of other groups."""
     rules = (*request.affinity, *request.anti_affinity)
     return (
-        room_codes(request) <= _PLAIN
+        capacity_codes(request) <= _PLAIN
         and not any(rule.label is not None or rule.max_skew is not None for rule in rules)
         and not any(rule.hard for rule in request.affinity)
     )
@@ -283,7 +283,7 @@ def _without_place(
     planner: Planner, lost: Node, vms: Sequence[Vm], ruled: Ruled, asked: _Requests
 ) -> Iterator[Stranded]:
     """Restart the VMs on other nodes, and yield those that fit nowhere."""
-    waiting = [(vm, lost) for vm in sorted(vms, key=turn)]
+    waiting = [(vm, lost) for vm in sorted(vms, key=restart_order)]
     for restart in plan_restarts(planner, waiting, ruled, asked=asked):
         if restart.placement.node is None:
             lacks_room = could_take_if_empty(planner, restart.request)

@@ -21,9 +21,9 @@ from controlplane.scheduler.filters import FILTERS, Filter, filters_for
 from controlplane.scheduler.policies import decided, with_loads, with_sizes
 from controlplane.scheduler.reasons import ReasonCode, context_of
 from controlplane.scheduler.request import (
-    HeldRoom,
     Load,
     PlacementRequest,
+    ReservedCapacity,
     domain_labels,
     load_of_request,
 )
@@ -192,13 +192,13 @@ class Planner:
             self.hold(held)
         return placement
 
-    def hold(self, held: HeldRoom | None) -> None:
+    def hold(self, held: ReservedCapacity | None) -> None:
         """Hold other room than before, or none."""
         self.take_away(self.snapshot.held_loads())
         self.snapshot = replace(self.snapshot, held=held)
         self.put_back(self.snapshot.held_loads())
 
-    def release(self, vm_id: str) -> HeldRoom | None:
+    def release(self, vm_id: str) -> ReservedCapacity | None:
         """Free the room that is held for a VM, and return it; None if there is none."""
         held = self.snapshot.held_for(vm_id)
         if held is not None:

@@ -17,7 +17,7 @@ from shared.derived.vm_sizes import CommonSizes, VmSize
 from shared.parts.placement_policies import PlacementPolicy
 
 # The policies that depend on the usual sizes of VMs.
-_KEEP_ROOM = frozenset({PlacementPolicy.PACK, PlacementPolicy.FIT})
+_KEEP_CAPACITY = frozenset({PlacementPolicy.PACK, PlacementPolicy.FIT})
 
 
 def policy_of(snapshot: Snapshot, request: PlacementRequest) -> PlacementPolicy:
@@ -42,7 +42,7 @@ def decided(
         request,
         vm_id=request.vm_id if vm_id is None else vm_id,
         policy=policy,
-        mix=snapshot.mix if policy in _KEEP_ROOM else None,
+        mix=snapshot.mix if policy in _KEEP_CAPACITY else None,
         busy=snapshot.busy if policy is PlacementPolicy.LOAD else None,
     )
 

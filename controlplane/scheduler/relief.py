@@ -54,7 +54,7 @@ def _facts(view: NodeView) -> NodeView:
     )
 
 
-def frees_room(took: Mapping[str, Load], takes: Mapping[str, Load]) -> bool:
+def frees_capacity(took: Mapping[str, Load], takes: Mapping[str, Load]) -> bool:
     """Whether a VM has given back anything on any node, or has left a group there."""
     return any(_is_less(takes.get(node_id, _NOTHING), load) for node_id, load in took.items())
 

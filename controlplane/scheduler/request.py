@@ -217,7 +217,7 @@ class Load(Struct, frozen=True, kw_only=True, gc=False):
     hugepages: dict[int, int] = {}
 
 
-class HeldRoom(Struct, frozen=True):
+class ReservedCapacity(Struct, frozen=True):
     """What a waiting VM takes on a node for all others, while a rebalancing makes room there."""
 
     vm: Vm

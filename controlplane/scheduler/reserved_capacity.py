@@ -15,7 +15,7 @@ from typing import Protocol, TypeVar
 from msgspec.structs import replace
 
 from controlplane.scheduler.moves import cold_request
-from controlplane.scheduler.request import HeldRoom, load_of_request, request_of
+from controlplane.scheduler.request import ReservedCapacity, load_of_request, request_of
 from shared.derived.unpinned_vms import is_at_rest
 from shared.derived.vm_properties import keeps_reservation
 from shared.journals.rebalancing import RebalanceJournal
@@ -30,7 +30,7 @@ class Records(Protocol):
     def find(self, kind: type[R], record_id: str) -> R | None: ...
 
 
-def held_room(records: Records, operation_ids: Iterable[str]) -> HeldRoom | None:
+def reserved_capacity(records: Records, operation_ids: Iterable[str]) -> ReservedCapacity | None:
     """Return the room that one of some operations holds; only one rebalancing runs at a time."""
     for operation_id in operation_ids:
         operation = records.find(Operation, operation_id)
@@ -39,21 +39,21 @@ def held_room(records: Records, operation_ids: Iterable[str]) -> HeldRoom | None
             continue
         vm = records.find(Vm, journal.order.for_vm)
         own = None if vm is None else records.find(Node, vm.status.node or "")
-        if vm is not None and waits_for_room(vm, own):
-            return room_for(vm, own, journal.room_on)
+        if vm is not None and waits_for_capacity(vm, own):
+            return capacity_for(vm, own, journal.room_on)
     return None
 
 
-def waits_for_room(vm: Vm, own: Node | None) -> bool:
+def waits_for_capacity(vm: Vm, own: Node | None) -> bool:
     """Return whether a VM should run, and has no room for that; ``own`` is its node, if any."""
     if vm.spec.power is Power.STOPPED or not is_at_rest(vm):
         return False
     return own is None or own.is_off or not keeps_reservation(vm)
 
 
-def room_for(vm: Vm, own: Node | None, node_id: str) -> HeldRoom:
+def capacity_for(vm: Vm, own: Node | None, node_id: str) -> ReservedCapacity:
     """Return what a VM will take on a node, beyond the disks that count already."""
     request = request_of(vm)
     if own is not None and node_id not in (own.id, vm.status.standby_on):
         request = replace(request, disks_gib=cold_request(vm, own).disks_gib)
-    return HeldRoom(vm, node_id, load_of_request(request))
+    return ReservedCapacity(vm, node_id, load_of_request(request))

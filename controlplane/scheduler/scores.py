@@ -71,7 +71,7 @@ def usable_room(request: PlacementRequest, nodes: Nodes) -> Floats:
     if request.mix is None:
         return np.full_like(nodes.vcpus_after, 0.5)
     free, whole = _free(request, request.mix, nodes)
-    useless = request.mix.without_room(free) * (free / whole[:, None]).sum(axis=0)
+    useless = request.mix.without_capacity(free) * (free / whole[:, None]).sum(axis=0)
     return (ONE - (useless[0] - useless[1]) / len(free)) / 2
 
 
@@ -169,10 +169,10 @@ def _is_tight(request: PlacementRequest) -> bool:
     return request.policy in (PlacementPolicy.PACK, PlacementPolicy.FIT)
 
 
-_POOL_ROOM = "share of the fullest storage pool concerned that is free after the placement"
+_POOL_SPACE = "share of the fullest storage pool concerned that is free after the placement"
 _SPREAD = "share of the node's scarcer resource (CPU or memory) free after the placement"
 _IN_USE = "whether VMs run on the node"
-_USABLE_ROOM = "how little of the node's free room becomes too small for usual VMs"
+_USABLE_CAPACITY = "how little of the node's free room becomes too small for usual VMs"
 _FULLNESS = "mean share of the node's CPU and memory taken after the placement"
 _EVENNESS = "how alike the node's CPU and memory are filled after the placement"
 
@@ -185,7 +185,7 @@ SCORES: tuple[Score, ...] = (
     Score("evenness", 0.5, evenness, _under(PlacementPolicy.SPREAD), _EVENNESS),
     # An empty node must lose against any other, whatever the scores below say.
     Score("in_use", 1.0, in_use, _under(PlacementPolicy.PACK), _IN_USE),
-    Score("usable_room", 0.4, usable_room, _under(PlacementPolicy.PACK), _USABLE_ROOM),
+    Score("usable_room", 0.4, usable_room, _under(PlacementPolicy.PACK), _USABLE_CAPACITY),
     Score("fullness", 0.002, fullness, _under(PlacementPolicy.PACK), _FULLNESS),
     # A VM without a GPU takes an empty node without GPUs before one in use that has some.
     Score(
@@ -196,7 +196,7 @@ SCORES: tuple[Score, ...] = (
         "whether the node has no devices that other VMs need and this one does not",
     ),
     Score("in_use", 0.3, in_use, _under(PlacementPolicy.FIT), _IN_USE),
-    Score("usable_room", 0.6, usable_room, _under(PlacementPolicy.FIT), _USABLE_ROOM),
+    Score("usable_room", 0.6, usable_room, _under(PlacementPolicy.FIT), _USABLE_CAPACITY),
     Score("fullness", 0.003, fullness, _under(PlacementPolicy.FIT), _FULLNESS),
     Score("in_use", 1.0, in_use, _under(PlacementPolicy.KEEP_EMPTY), _IN_USE),
     Score("spread", 0.3, spread, _under(PlacementPolicy.KEEP_EMPTY), _SPREAD),
@@ -226,7 +226,7 @@ SCORES: tuple[Score, ...] = (
         "how few taints the node has by which the VM should avoid it",
         is_used=lambda columns: bool(columns.avoided(()).any()),
     ),
-    Score("pool_room", 0.1, pool_room, lambda r: _has_disks(r) and not _is_tight(r), _POOL_ROOM),
+    Score("pool_room", 0.1, pool_room, lambda r: _has_disks(r) and not _is_tight(r), _POOL_SPACE),
     # Some policies differ by little from node to node, which no pool may outweigh.
-    Score("pool_room", 1e-4, pool_room, lambda r: _has_disks(r) and _is_tight(r), _POOL_ROOM),
+    Score("pool_room", 1e-4, pool_room, lambda r: _has_disks(r) and _is_tight(r), _POOL_SPACE),
 )

@@ -20,7 +20,8 @@ These rules define what counts as taken on a node:
 - A migrating VM takes all of this on both of its nodes, from the moment the second one has a
   generation until the first one has cleaned up; where only files are left, only their space.
 - A VM that is unproven since a restore takes all of this on every node that may have it.
-- A waiting VM for which a rebalancing makes room takes that room already (``held_room.py``).
+- A waiting VM for which a rebalancing makes room takes that room already
+  (``reserved_capacity.py``).
 - A VM belongs to its groups on a node exactly where it takes CPU and memory.
 - A running domain that NovaCron does not manage, watched or not, takes what its node reports.
   Resources that the machine has beyond those for VMs are used for these domains first.
@@ -37,9 +38,9 @@ from msgspec.structs import replace
 from controlplane.scheduler.busy_nodes import BusyNodes
 from controlplane.scheduler.request import (
     GroupKey,
-    HeldRoom,
     Load,
     PlacementRequest,
+    ReservedCapacity,
     SchedulerSettings,
     disks_by_pool,
     hugepages_by_size,
@@ -175,7 +176,7 @@ class Snapshot(Struct, frozen=True):
     policies: dict[str, PlacementPolicy] = {}
     mix: VmMix | None = None
     busy: BusyNodes | None = None
-    held: HeldRoom | None = None
+    held: ReservedCapacity | None = None
 
     def with_shares(self, shares: dict[str, Share]) -> Snapshot:
         """Return the snapshot with other shares of nodes and pools."""
@@ -185,7 +186,7 @@ class Snapshot(Struct, frozen=True):
         """Return the snapshot with other policies of tenants."""
         return self if policies == self.policies else replace(self, policies=policies)
 
-    def with_held(self, held: HeldRoom | None) -> Snapshot:
+    def with_held(self, held: ReservedCapacity | None) -> Snapshot:
         """Return the snapshot with other room held, or none."""
         if held == self.held:
             return self
@@ -199,7 +200,7 @@ class Snapshot(Struct, frozen=True):
         held = self.held
         return {held.node: held.load} if held is not None and held.node in self.nodes else {}
 
-    def held_for(self, vm_id: str) -> HeldRoom | None:
+    def held_for(self, vm_id: str) -> ReservedCapacity | None:
         return self.held if self.held is not None and self.held.vm.id == vm_id else None
 
     def of_cluster(self, cluster: Cluster | None) -> Snapshot:

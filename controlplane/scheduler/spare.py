@@ -40,7 +40,7 @@ class _Batch(Struct, frozen=True):
     has_new: bool
 
 
-class SpareRoom:
+class SpareCapacity:
     """Remembers from pass to pass what helps to decide quickly."""
 
     def __init__(self) -> None:

@@ -12,7 +12,7 @@ from functools import cached_property
 
 from msgspec import Struct
 
-from controlplane.scheduler.evacuation import turn
+from controlplane.scheduler.evacuation import restart_order
 from controlplane.scheduler.moves import standby_request
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.reasons import Reason, ReasonCode, listed
@@ -108,4 +108,4 @@ class StartChecker:
 def _start_order(start: CopyStart) -> tuple[bool, bool, tuple[int, str]]:
     """Sort VMs that restart unasked first, and stopped ones last."""
     vm = start.vm
-    return vm.spec.power is Power.STOPPED, not vm.status.standby_on, turn(vm)
+    return vm.spec.power is Power.STOPPED, not vm.status.standby_on, restart_order(vm)

@@ -46,7 +46,7 @@ class VmMix:
     def __hash__(self) -> int:
         return hash(self.sizes)
 
-    def without_room(self, free: Floats) -> Floats:
+    def without_capacity(self, free: Floats) -> Floats:
         """Return the share of the usual VMs for which there is too little room.
 
         ``free`` has a line for vCPUs, for memory and for each of ``devices``, each of any shape.

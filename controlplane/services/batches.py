@@ -14,7 +14,7 @@ from http import HTTPStatus
 
 from msgspec.structs import replace
 
-from controlplane.commands.preconditions import RequestKey, check_same, still_kept
+from controlplane.commands.preconditions import RequestKey, check_same, is_retained
 from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context, Permission, Principal
@@ -213,7 +213,7 @@ async def _check_key(context: Context, key: RequestKey) -> None:
     for position in range(VMS_MAX):
         its_own = _key_of(key, position)
         stored = context.state.idempotency.get(its_own.id)
-        if stored is not None and still_kept(stored.record, context.clock.now()):
+        if stored is not None and is_retained(stored.record, context.clock.now()):
             check_same(stored.record, its_own)
 
 

@@ -152,7 +152,7 @@ class Ask(Protocol):
     async def __call__(self, node_id: str, query: Query) -> bytes: ...
 
 
-class ConsoleLine(Protocol):
+class ConsoleConnection(Protocol):
     """A stream to a guest's console; ``taken_over``: it ended because another user opened one."""
 
     taken_over: bool
@@ -177,7 +177,7 @@ class OpenConsole(Protocol):
 
     async def __call__(
         self, vm: Vm, node_id: str, kind: ConsoleKind, generation: int
-    ) -> ConsoleLine: ...
+    ) -> ConsoleConnection: ...
 
 
 class RedeemElsewhere(Protocol):

@@ -39,7 +39,7 @@ from shared.records.identity import ServiceAccount, Share, User
 from shared.runtime.codec import to_json
 
 # Encoded rows kept while the cluster does not change: some 7 MB.
-FRAMES_KEPT_MAX = 10_000
+FRAMES_CACHED_MAX = 10_000
 
 _PERMISSIONS = {
     ObjectKind.VM: Permission.VMS_READ,
@@ -140,7 +140,7 @@ class ObjectFeed:
         key = (kind, record_id, reader)
         frame = self._frames.get(key)
         if frame is None:
-            if len(self._frames) >= FRAMES_KEPT_MAX:
+            if len(self._frames) >= FRAMES_CACHED_MAX:
                 self._frames.clear()
             row = self._row(principal, kind, now)
             frame = to_json(ObjectFrameView(kind=kind, id=record_id, at=str(at), row=row))

@@ -10,7 +10,7 @@ from controlplane.store.port import Room
 from shared.errors import NotFound, StoreFull
 
 
-def check_room(context: Context) -> None:
+def check_capacity(context: Context) -> None:
     """Raise StoreFull when etcd is nearly full; the rest is reserved for necessary writes.
 
     If it is already full, etcd itself refuses the write while that lasts.

@@ -85,7 +85,7 @@ class Passwords:
                 f"{PASSWORD_BYTES_MAX} bytes"
             )
             raise ValidationFailed((FieldError(pointer, "bad_length", message),))
-        return await self._in_turn(lambda: self._hasher.hash(password))
+        return await self._serialized(lambda: self._hasher.hash(password))
 
     async def check(self, user: User | None, name: str, address: str, password: str) -> bool:
         """Return whether a password is that of a user; ``name`` is the one that the client gave.
@@ -103,7 +103,7 @@ class Passwords:
         if _is_too_long(password):
             return False
         stored = (user.password if user is not None else "") or NO_PASSWORD
-        if not await self._in_turn(lambda: self._matches(stored, password)) or user is None:
+        if not await self._serialized(lambda: self._matches(stored, password)) or user is None:
             return False
         self._accounts.give_back(account)
         if not is_proven:
@@ -119,7 +119,7 @@ class Passwords:
         except (VerificationError, InvalidHashError):
             return False
 
-    async def _in_turn(self, work: Callable[[], T]) -> T:
+    async def _serialized(self, work: Callable[[], T]) -> T:
         if self._hashes >= HASHES_MAX:
             raise TooManyAttempts("too many people are logging in: try again in a moment", 1)
         self._hashes += 1

@@ -12,7 +12,7 @@ from controlplane.commands.preconditions import (
     Expected,
     RequestKey,
     check_same,
-    still_kept,
+    is_retained,
 )
 from controlplane.commands.read_barrier import ReadBarrier
 from controlplane.commands.resources.shares import SHARED
@@ -99,7 +99,7 @@ async def _answer_again(context: Context, principal: Principal, key: RequestKey)
     old for this replica.
     """
     stored = context.state.idempotency.get(key.id)
-    if stored is None or not still_kept(stored.record, context.clock.now()):
+    if stored is None or not is_retained(stored.record, context.clock.now()):
         return None
     check_same(stored.record, key)
     return await _shown(context, principal, stored.record.result)

@@ -14,15 +14,15 @@ REPORTS_MAX = 12
 REPORTS_OF_ONE_MAX = 4
 
 
-class ReportTurns:
+class ReportLimiter:
     """Reports read a month of the ledger each, which takes a thread and much memory."""
 
     def __init__(self) -> None:
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._askers: list[str] = []
 
     @asynccontextmanager
-    async def turn_of(self, asker: str) -> AsyncIterator[None]:
+    async def report_slot(self, asker: str) -> AsyncIterator[None]:
         """Wait until earlier reports are made. Raises Overloaded."""
         if self._askers.count(asker) >= REPORTS_OF_ONE_MAX:
             raise Overloaded(f"{REPORTS_OF_ONE_MAX} reports of yours are under way: wait for them")
@@ -30,7 +30,7 @@ class ReportTurns:
             raise Overloaded(f"this replica already makes {REPORTS_MAX} reports: try again later")
         self._askers.append(asker)
         try:
-            async with self._turn:
+            async with self._lock:
                 yield
         finally:
             self._askers.remove(asker)

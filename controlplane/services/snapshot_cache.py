@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from controlplane.commands.shared_objects import placement_shares
 from controlplane.scheduler.planner import Planner
-from controlplane.scheduler.relief import frees_room, is_only_fuller, joins_group
+from controlplane.scheduler.relief import frees_capacity, is_only_fuller, joins_group
 from controlplane.scheduler.request import (
-    HeldRoom,
+    ReservedCapacity,
     SchedulerSettings,
     scheduler_settings,
 )
-from controlplane.scheduler.reserved_capacity import held_room
+from controlplane.scheduler.reserved_capacity import reserved_capacity
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import fallback_size, keeps_reservation, nodes_of
@@ -49,7 +49,7 @@ class EveryNode:
         """It never changes."""
 
 
-class KeptSnapshot:
+class SnapshotCache:
     """A planner whose snapshot follows the records: a VM's change is added to its nodes at once.
 
     A node's own change is read at the next use, so that many in a row cost one reading.
@@ -142,9 +142,9 @@ class KeptSnapshot:
         return self._planner.copy()
 
     @property
-    def held(self) -> HeldRoom | None:
+    def held(self) -> ReservedCapacity | None:
         """The room that a rebalancing holds for a VM."""
-        return held_room(self._state, self._runs)
+        return reserved_capacity(self._state, self._runs)
 
     @property
     def reliefs(self) -> tuple[int, int]:
@@ -178,7 +178,7 @@ class KeptSnapshot:
             self._copy = None
             self._relief += 1
 
-    def _hold(self, held: HeldRoom | None) -> None:
+    def _hold(self, held: ReservedCapacity | None) -> None:
         before = self._planner.snapshot
         if held == before.held:
             return
@@ -242,7 +242,7 @@ class KeptSnapshot:
             (self._runs.discard if after is None else self._runs.add)(record.id)
 
     def _vm_changed(self, before: Vm | None, after: Vm | None) -> None:
-        if before is not None and after is not None and _room_of(before) == _room_of(after):
+        if before is not None and after is not None and _capacity_of(before) == _capacity_of(after):
             return
         states = [vm for vm in (before, after) if vm is not None]
         here = {node_id for vm in states for node_id in _nodes_with(vm)}
@@ -253,7 +253,7 @@ class KeptSnapshot:
             self._missed |= here
         if all(map(self._is_countable, here)) and not any(map(_stray_attempt, states)):
             took, takes = self._planner.put_vm(before, after)
-            self._relief += frees_room(took, takes)
+            self._relief += frees_capacity(took, takes)
             self._company += joins_group(took, takes)
         else:
             # The snapshot may never see the VM on its node, but a plan has counted it there.
@@ -284,7 +284,7 @@ def _stray_attempt(vm: Vm) -> tuple[str, ...]:
     return (attempt.node,)
 
 
-def _room_of(vm: Vm) -> Any:
+def _capacity_of(vm: Vm) -> Any:
     """Return what decides which room a VM takes."""
     status = vm.status
     may_run = status.attempt is not None and status.attempt.state is not AttemptState.ENDED
@@ -306,7 +306,7 @@ class Snapshots:
         self._state = state
         self._settings = settings
         self._loads = loads
-        self._kept: KeptSnapshot | None = None
+        self._cache: SnapshotCache | None = None
         self._updating = asyncio.Lock()
 
     async def now(self, offload: Offload) -> Snapshot:
@@ -317,16 +317,16 @@ class Snapshots:
         """Return a planner of the same cluster, for the caller alone."""
         return (await self._caught_up(offload)).planner()
 
-    async def _caught_up(self, offload: Offload) -> KeptSnapshot:
+    async def _caught_up(self, offload: Offload) -> SnapshotCache:
         async with self._updating:
-            if self._kept is None:
-                self._kept = await self._built(offload)
+            if self._cache is None:
+                self._cache = await self._built(offload)
             else:
-                await self._kept.catch_up(offload)
-        return self._kept
+                await self._cache.catch_up(offload)
+        return self._cache
 
-    async def _built(self, offload: Offload) -> KeptSnapshot:
-        kept = KeptSnapshot(self._state, EveryNode(), self._settings, self._loads)
+    async def _built(self, offload: Offload) -> SnapshotCache:
+        kept = SnapshotCache(self._state, EveryNode(), self._settings, self._loads)
         try:
             await kept.build(offload)
         except BaseException:

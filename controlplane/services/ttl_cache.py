@@ -13,21 +13,21 @@ from shared.runtime.clock import Clock
 T = TypeVar("T")
 
 
-class _Kept(Struct, Generic[T], frozen=True):
+class _Cached(Struct, Generic[T], frozen=True):
     until_s: float
     answer: T
 
 
-class Recent(Generic[T]):
+class TtlCache(Generic[T]):
     """Answers by key. A caller that comes while one is made waits for that one.
 
     ``cost_factor``: an answer is kept for at least this many times as long as it took to make.
     """
 
     def __init__(self, kept_s: float, cost_factor: float = 0.0) -> None:
-        self._kept_s = kept_s
+        self._ttl_s = kept_s
         self._cost_factor = cost_factor
-        self._kept: dict[Hashable, _Kept[T]] = {}
+        self._cache: dict[Hashable, _Cached[T]] = {}
         self._making: dict[Hashable, asyncio.Lock] = {}
 
     async def get(self, clock: Clock, key: Hashable, make: Callable[[], Awaitable[T]]) -> T:
@@ -36,19 +36,19 @@ class Recent(Generic[T]):
         try:
             async with making:
                 now_s = clock.boottime_s()
-                kept = self._kept.get(key)
+                kept = self._cache.get(key)
                 if kept is None or now_s >= kept.until_s:
                     self._forget(now_s)
                     answer = await make()
                     took_s = clock.boottime_s() - now_s
-                    kept_s = max(self._kept_s, self._cost_factor * took_s)
-                    kept = self._kept[key] = _Kept(now_s + kept_s, answer)
+                    kept_s = max(self._ttl_s, self._cost_factor * took_s)
+                    kept = self._cache[key] = _Cached(now_s + kept_s, answer)
                 return kept.answer
         finally:
             if not making.locked() and self._making.get(key) is making:
                 del self._making[key]
 
     def _forget(self, now_s: float) -> None:
-        old = [key for key, kept in self._kept.items() if now_s >= kept.until_s]
+        old = [key for key, kept in self._cache.items() if now_s >= kept.until_s]
         for key in old:
-            del self._kept[key]
+            del self._cache[key]

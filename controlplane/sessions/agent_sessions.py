@@ -168,7 +168,7 @@ class AgentSessions:
         versions = {node_id: session.agent_version for node_id, session in self._sessions.items()}
         return AgentList(name=f"{self._applier.term}/{self._sessions_changed}", versions=versions)
 
-    def look_for_replicas(self) -> None:
+    def refresh_replica_addresses(self) -> None:
         """Send changed addresses of replicas to the nodes that wait for images."""
         replicas = self._replicas()
         if replicas == self._replicas_seen:
@@ -222,7 +222,7 @@ class AgentSessions:
         """
         try:
             async with asyncio.timeout(GREETING_TIMEOUT_S):
-                async with self._turn(channel):
+                async with self._lock(channel):
                     session = await self._greet(channel, identity, serial)
         except Disconnected:
             return
@@ -243,7 +243,7 @@ class AgentSessions:
             self._forget(session)
 
     @asynccontextmanager
-    async def _turn(self, channel: AgentChannel) -> AsyncIterator[None]:
+    async def _lock(self, channel: AgentChannel) -> AsyncIterator[None]:
         """Wait until fewer than GREETINGS_MAX greetings are in progress. Raises Overloaded."""
         if self._waiting >= GREETINGS_WAITING_MAX:
             # An agent that is answered before its hello sees only a closed stream, not the answer.
@@ -407,10 +407,10 @@ class AgentSessions:
                 await session.channel.send(HeartbeatSeen(term=term, number=message.number))
             elif isinstance(message, ReportsTogether):
                 for report in message.reports:
-                    self._hear_of_migration(session, report)
+                    self._note_migration_report(session, report)
                     session.say(report)
             elif isinstance(message, VmReport | InventoryReport):
-                self._hear_of_migration(session, message)
+                self._note_migration_report(session, message)
                 session.say(message)
             elif isinstance(message, MigrationProgress):
                 self._progress(message)
@@ -423,7 +423,7 @@ class AgentSessions:
                 await self._applier.submit(RecordLeft(node_id=session.node_id))
                 return
 
-    def _hear_of_migration(
+    def _note_migration_report(
         self, session: AgentSession, message: VmReport | InventoryReport
     ) -> None:
         """Keep a node's migration report for its saga, which thus need not wait for a commit."""

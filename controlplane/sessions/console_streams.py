@@ -40,7 +40,7 @@ AgentConsole = Channel[ConsoleData, FromGuest]
 Ask = Callable[[str, Query], Awaitable[bytes]]
 
 
-class ConsoleLine:
+class ConsoleConnection:
     """An open stream to a guest's console."""
 
     def __init__(self, channel: AgentConsole, check: Callable[[], None]) -> None:
@@ -85,9 +85,11 @@ class ConsoleStreams:
         self._state = state
         self._ask = ask
         self._address = address
-        self._waiting: dict[str, tuple[str, asyncio.Future[ConsoleLine]]] = {}
+        self._waiting: dict[str, tuple[str, asyncio.Future[ConsoleConnection]]] = {}
 
-    async def open(self, vm: Vm, node_id: str, kind: ConsoleKind, generation: int) -> ConsoleLine:
+    async def open(
+        self, vm: Vm, node_id: str, kind: ConsoleKind, generation: int
+    ) -> ConsoleConnection:
         """Open a guest's console; the caller closes the returned line.
 
         Raises NodeUnreachable, Overloaded, Unavailable.
@@ -104,7 +106,7 @@ class ConsoleStreams:
             domain_name=vm.domain_name,
             payload=pack(order),
         )
-        arriving: asyncio.Future[ConsoleLine] = asyncio.get_running_loop().create_future()
+        arriving: asyncio.Future[ConsoleConnection] = asyncio.get_running_loop().create_future()
         self._waiting[digest(token)] = (node.record.name, arriving)
         try:
             async with asyncio.timeout(MEETING_TIMEOUT_S):
@@ -120,8 +122,8 @@ class ConsoleStreams:
             self._waiting.pop(digest(token), None)
 
     async def _await_agent(
-        self, asking: asyncio.Future[bytes], arriving: asyncio.Future[ConsoleLine]
-    ) -> ConsoleLine:
+        self, asking: asyncio.Future[bytes], arriving: asyncio.Future[ConsoleConnection]
+    ) -> ConsoleConnection:
         """Return the line once the agent has connected; its answer matters only if it is an
         error.
         """
@@ -155,7 +157,7 @@ class ConsoleStreams:
         name, arriving = self._waiting.pop(digest(token), ("", None))
         if arriving is None or arriving.done() or name != identity.name:
             raise Forbidden(f"no client is waiting for this console of {identity.name}")
-        line = ConsoleLine(channel, check)
+        line = ConsoleConnection(channel, check)
         arriving.set_result(line)
         await line.closed.wait()
 

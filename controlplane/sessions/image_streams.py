@@ -25,9 +25,9 @@ from shared.records.images import (
     ImageRequest,
 )
 
-# More streams would only share the same link and disk; others wait up to TURN_S.
+# More streams would only share the same link and disk; others wait up to QUEUE_WAIT_S.
 STREAMS_MAX = 8
-TURN_S = 10.0
+QUEUE_WAIT_S = 10.0
 # A node may hear of a new VM from the leader before a follower's memory has it.
 CATCH_UP_S = 3.0
 # Bytes read ahead while the previous step is sent.
@@ -51,7 +51,7 @@ class ImageStreams:
         try:
             check_admitted(self._state, node_name, serial)
             await self._check_needed(node_name, request.image)
-            await self._turn()
+            await self._lock()
         except NovacronError as error:
             yield ImageRefused(problem=problem_of(error))
             return
@@ -70,9 +70,9 @@ class ImageStreams:
         finally:
             self._places.release()
 
-    async def _turn(self) -> None:
+    async def _lock(self) -> None:
         try:
-            async with asyncio.timeout(TURN_S):
+            async with asyncio.timeout(QUEUE_WAIT_S):
                 await self._places.acquire()
         except TimeoutError:
             raise Overloaded(

@@ -49,7 +49,7 @@ ANSWER_MARGIN_S = 1.0
 ASK_LIMIT_S = 12.0 * TIMEOUT_FACTOR
 # Interval at which a waiting request checks for a leader; a new leader is known to the other
 # replicas a few milliseconds after its election.
-LOOK_S = 0.05
+POLL_S = 0.05
 # Interval at which a request in progress checks whether the leader has changed.
 DOUBT_S = 0.25
 # The watch brings a commit to a follower within milliseconds.
@@ -196,9 +196,9 @@ async def _until_led(
             if not repeatable:
                 raise
             problem = unknown
-        if loop.time() + LOOK_S >= end_s:
+        if loop.time() + POLL_S >= end_s:
             raise problem
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
 
 
 def _forwarded(command: Command[Any], limit_s: float) -> ForwardedCommand:

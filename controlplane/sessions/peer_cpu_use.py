@@ -36,7 +36,7 @@ from shared.version import release_of
 # An answer is read from a disk.
 ANSWER_LIMIT_S = 5.0
 # A run checks each move against the moments, which change only every quarter of an hour.
-MOMENTS_KEPT_S = 60.0
+MOMENTS_TTL_S = 60.0
 # Earlier releases cannot decode the request.
 FIRST_RELEASE = (0, 6)
 
@@ -123,7 +123,7 @@ class ClusterCpuUse:
 
     async def moments(self) -> BusyMoments:
         async with self._gathering:
-            if self._clock.boottime_s() - self._gathered_at_s >= MOMENTS_KEPT_S:
+            if self._clock.boottime_s() - self._gathered_at_s >= MOMENTS_TTL_S:
                 self._moments = await self._gather_moments()
                 self._gathered_at_s = self._clock.boottime_s()
             return self._moments

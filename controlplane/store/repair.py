@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 
 # How long a repair waits for members to finish compacting: ten seconds, while defragmenting each
 # may take minutes. Space that is freed later is used again; only the file stays larger.
-COMPACTED_LOOK_S, COMPACTED_LOOKS_MAX = 0.2, 50
+COMPACTION_POLL_S, COMPACTION_POLLS_MAX = 0.2, 50
 
 
 class Repaired(Struct, frozen=True):
@@ -30,7 +30,7 @@ class Repaired(Struct, frozen=True):
     skipped: tuple[str, ...]
 
 
-async def make_room(store: Store) -> Repaired:
+async def free_space(store: Store) -> Repaired:
     """Compact up to the current revision, defragment the members in turn, and clear the alarm.
 
     An interrupted repair has changed nothing but the free space: it can be repeated. Raises
@@ -62,11 +62,11 @@ async def _until_all_compacted(store: Store) -> None:
     and one that is defragmented before that keeps its size. All hold the same data, so similar
     sizes in use mean that all are done.
     """
-    for _ in range(COMPACTED_LOOKS_MAX):
+    for _ in range(COMPACTION_POLLS_MAX):
         in_use = [m.db_in_use_bytes for m in await store.members() if m.reachable]
         if not in_use or max(in_use) <= 2 * min(in_use):
             return
-        await asyncio.sleep(COMPACTED_LOOK_S)
+        await asyncio.sleep(COMPACTION_POLL_S)
 
 
 def _largest_bytes(members: Sequence[MemberStatus]) -> int:

@@ -21,7 +21,7 @@ from controlplane.store.port import (
     Room,
     Store,
 )
-from controlplane.store.repair import Repaired, make_room
+from controlplane.store.repair import Repaired, free_space
 from shared.errors import StateConflict
 
 log = logging.getLogger(__name__)
@@ -78,7 +78,7 @@ class StoreSpace:
             )
         self._repairing = True
         try:
-            repaired = await make_room(self._store)
+            repaired = await free_space(self._store)
             self._take(await self._store.members())
             return repaired
         finally:

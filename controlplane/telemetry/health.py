@@ -33,7 +33,7 @@ from shared.text.units import GIB
 
 PERIOD_S = 15.0
 # Looks in the five minutes over which etcd's slow answers are counted.
-ANSWER_LOOKS = 20
+ANSWER_SAMPLES = 20
 # Nodes that are looked at without a pause: 3 ms.
 NODES_AT_ONCE = 500
 # Below this schema level, backups are not recorded.
@@ -203,13 +203,13 @@ class HealthFigures:
         self._vms = VmWatch(state, sources.progress)
         self._backups = BackupWatch(state)
         self._standbys = StandbyWatch(state)
-        self._answers: deque[tuple[int, int]] = deque([(0, 0)], ANSWER_LOOKS + 1)
+        self._answers: deque[tuple[int, int]] = deque([(0, 0)], ANSWER_SAMPLES + 1)
         self.tables: Mapping[str, FigureTable] = {}
 
     async def reconcile(self) -> None:
         """Make all figures, with pauses in which the event loop runs other tasks."""
         now = self._sources.clock.now()
-        vms = await self._vms.look(now)
+        vms = await self._vms.measure(now)
         rows = await self._of_nodes(now, vms)
         rows["novacron_stuck_vms"] = {
             ("starting",): vms.starting,
@@ -217,8 +217,8 @@ class HealthFigures:
         }
         rows["novacron_certificate_end_timestamp_seconds"] = await self._certificates()
         rows["novacron_api_key_ending"] = self._key_ends(now)
-        rows["novacron_vms_without_backup"] = dict(await self._backups.look(now))
-        rows["novacron_vms_with_overdue_standby"] = dict(await self._standbys.look(now))
+        rows["novacron_vms_without_backup"] = dict(await self._backups.measure(now))
+        rows["novacron_vms_with_overdue_standby"] = dict(await self._standbys.measure(now))
         rows["novacron_import_old_guest_runs"] = {
             (stored.record.name,): int(stored.record.old_runs_since is not None)
             for stored in self._state.all_of(Import)

@@ -87,7 +87,7 @@ class Ring(Struct, frozen=True):
 # Half an hour more than a day: only whole quarters of an hour are read, and a day has to be left.
 MINUTES = Ring(0, 24 * 60 + 30, 1)
 QUARTERS = Ring(MINUTES.places * POINT_BYTES, 30 * 24 * 4, 15)
-KEPT_MIN = QUARTERS.places * QUARTERS.period_min
+RETENTION_MIN = QUARTERS.places * QUARTERS.period_min
 
 
 class MetricsHistory:
@@ -172,7 +172,7 @@ class MetricsHistory:
     async def points(self, object_id: str, since: float, period_min: int) -> Points:
         """Return an object's points since a time, up to its last sample, in order of time."""
         copy, now_min = self._windows.copied(object_id), self._now_min()
-        first = max(int(since // MINUTE_S), now_min - KEPT_MIN) // period_min * period_min
+        first = max(int(since // MINUTE_S), now_min - RETENTION_MIN) // period_min * period_min
 
         def read() -> Points:
             recent = _minutes(copy, now_min)
@@ -233,7 +233,9 @@ class MetricsHistory:
     def _condense(self, vm: tuple[str, int]) -> None:
         vm_id, vcpus = vm
         data, now_min = self._files.read(vm_id), self._now_min()
-        self._day_rows[vm_id] = day_rows(QUARTERS.read(data, now_min - KEPT_MIN, now_min), vcpus)
+        self._day_rows[vm_id] = day_rows(
+            QUARTERS.read(data, now_min - RETENTION_MIN, now_min), vcpus
+        )
 
     def _content(self, object_id: str) -> bytes:
         try:

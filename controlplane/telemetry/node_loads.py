@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from controlplane.telemetry.windows import Rates, Windows
 
 # Passes after which a node without new figures is left out.
-PASSES_KEPT = 3
+PASSES_RETAINED = 3
 # Nodes read before other tasks run: a few milliseconds.
 YIELD_EVERY = 500
 
@@ -56,7 +56,7 @@ class NodeLoads:
     def take(self, loads: Mapping[str, float]) -> None:
         """Take over newer figures, also from another replica."""
         self._known |= {node_id: (self._passes, busy) for node_id, busy in loads.items()}
-        oldest = self._passes - PASSES_KEPT
+        oldest = self._passes - PASSES_RETAINED
         self._known = {node_id: each for node_id, each in self._known.items() if each[0] > oldest}
         self.all = {node_id: busy for node_id, (_, busy) in self._known.items()}
 

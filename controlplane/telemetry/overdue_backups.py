@@ -24,7 +24,7 @@ class BackupWatch:
         self._at: datetime | None = None
         self._rows: Mapping[tuple[str, ...], float] = {}
 
-    async def look(self, now: datetime) -> Mapping[tuple[str, ...], float]:
+    async def measure(self, now: datetime) -> Mapping[tuple[str, ...], float]:
         """Return by plan how many VMs have had no good backup for too long, in some target."""
         if self._at is not None and self._at <= now < self._at + PERIOD:
             return self._rows

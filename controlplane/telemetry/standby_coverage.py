@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from controlplane.state import ClusterState
 from shared.derived.standby_rules import (
-    KeptCopy,
+    StandbyCopyRef,
     copies_elsewhere,
     is_overdue,
     present_series,
@@ -43,7 +43,7 @@ class CoveredVm(Struct, frozen=True, kw_only=True):
     series: tuple[StandbySeries, ...]
     why_without_copies: str
     is_overdue: bool
-    copies: list[KeptCopy]
+    copies: list[StandbyCopyRef]
     outdated: str
     is_with_its_copies: bool
 
@@ -104,7 +104,7 @@ class StandbyWatch:
         self._at: datetime | None = None
         self._rows: Mapping[tuple[str, ...], float] = {}
 
-    async def look(self, now: datetime) -> Mapping[tuple[str, ...], float]:
+    async def measure(self, now: datetime) -> Mapping[tuple[str, ...], float]:
         """Return by the names of tenant and standby how many VMs have no recent copy elsewhere."""
         if self._at is not None and self._at <= now < self._at + PERIOD:
             return self._rows

@@ -53,7 +53,7 @@ class VmWatch:
         self._down: dict[str, datetime] = {}
         self._migrations: dict[str, _Standstill] = {}
 
-    async def look(self, now: datetime) -> VmHealth:
+    async def measure(self, now: datetime) -> VmHealth:
         """Return what is wrong at a moment, with pauses for other tasks."""
         cluster = self._state.cluster()
         restored = None if cluster is None else cluster.restored
@@ -73,7 +73,7 @@ class VmWatch:
                 await asyncio.sleep(0)
         self._down = down
         starting = sum(now - since >= STARTS_WITHIN for since in down.values())
-        return VmHealth(starting, self._count_standing(now), emulated)
+        return VmHealth(starting, self._count_stalled(now), emulated)
 
     def _should_have_kvm(self, vm: Vm) -> bool:
         """Return whether a VM's node has KVM; an adopted domain keeps what others have chosen."""
@@ -92,7 +92,7 @@ class VmWatch:
         # The user of a new VM is answered that there is no room for it.
         return placed is not None and not placed.status and not may_have_run(vm)
 
-    def _count_standing(self, now: datetime) -> int:
+    def _count_stalled(self, now: datetime) -> int:
         """Return how many migrations make no progress."""
         present: dict[str, _Standstill] = {}
         for vm_id in self._state.claimed_vm_ids():

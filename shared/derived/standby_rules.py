@@ -16,7 +16,7 @@ from shared.records.standbys import INTERVALS_MAX, Standby, StandbyCopy, Standby
 REWOUND = "predates a snapshot revert, a restore or the attachment of a used volume"
 
 
-class KeptCopy(Struct, frozen=True):
+class StandbyCopyRef(Struct, frozen=True):
     """A copy, and the series that has it."""
 
     series: StandbySeries
@@ -75,15 +75,17 @@ def present_series(series: Iterable[StandbySeries]) -> StandbySeries | None:
     return next((each for each in series if not (each.superseded or each.deleting)), None)
 
 
-def kept_copies(series: Iterable[StandbySeries]) -> list[KeptCopy]:
+def usable_copies(series: Iterable[StandbySeries]) -> list[StandbyCopyRef]:
     """Return the copies in a VM's series that it can start from, oldest first."""
-    found = [KeptCopy(each, copy) for each in series if not each.deleting for copy in each.copies]
+    found = [
+        StandbyCopyRef(each, copy) for each in series if not each.deleting for copy in each.copies
+    ]
     return sorted(found, key=lambda kept: (kept.copy.at, kept.copy.id))
 
 
-def copies_elsewhere(series: Iterable[StandbySeries], vm: Vm) -> list[KeptCopy]:
+def copies_elsewhere(series: Iterable[StandbySeries], vm: Vm) -> list[StandbyCopyRef]:
     """Return the copies that would survive the loss of a VM's node, oldest first."""
-    return kept_copies(each for each in series if each.node != vm.status.node)
+    return usable_copies(each for each in series if each.node != vm.status.node)
 
 
 def copy_nodes(series: Iterable[StandbySeries]) -> tuple[str, ...]:
@@ -93,7 +95,7 @@ def copy_nodes(series: Iterable[StandbySeries]) -> tuple[str, ...]:
 
 def same_node_notes(series: Iterable[StandbySeries], node: Node) -> tuple[str, ...]:
     """Return a warning if a VM moves to the node that has all its copies."""
-    if {kept.series.node for kept in kept_copies(series)} != {node.id}:
+    if {kept.series.node for kept in usable_copies(series)} != {node.id}:
         return ()
     return (
         f"its only standby copies are on {node.name}, too: it would not survive the loss of that "
@@ -169,7 +171,7 @@ def why_not_by_itself(
     """Return why a VM would not start from its newest copy unasked, if ``node``, its own, were
     proven off now or is so already; empty if it would.
     """
-    copies = kept_copies(each for each in series if each.node != node.id)
+    copies = usable_copies(each for each in series if each.node != node.id)
     if standby is None or not copies:
         return "no other node has a copy of its disks"
     if not vm.spec.ha.restart:

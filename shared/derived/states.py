@@ -222,7 +222,7 @@ def vm_phase(vm: Vm) -> VmPhase:
     attempt = vm.status.attempt
     wanted = vm.spec.power is not Power.STOPPED
     if attempt is None or attempt.state is AttemptState.ENDED:
-        return _phase_at_rest(vm, wanted)
+        return _phase_when_stopped(vm, wanted)
     if not wanted:
         return VmPhase.STOPPING
     if attempt.state is AttemptState.PERMITTED:
@@ -230,7 +230,7 @@ def vm_phase(vm: Vm) -> VmPhase:
     return VmPhase.PAUSED if vm.status.power_seen is ObservedPower.PAUSED else VmPhase.RUNNING
 
 
-def _phase_at_rest(vm: Vm, wanted: bool) -> VmPhase:
+def _phase_when_stopped(vm: Vm, wanted: bool) -> VmPhase:
     if not wanted:
         return VmPhase.STOPPED
     if vm.status.node is None:

@@ -11,7 +11,7 @@ from shared.text.open_enum import OpenEnum
 REBALANCE = "cluster.rebalance"
 # The condition of a VM whose guest wrote too fast to be moved; the balancer leaves it for a week.
 TOO_BUSY = "TooBusyToMove"
-TOO_BUSY_REST = timedelta(days=7)
+TOO_BUSY_COOLDOWN = timedelta(days=7)
 # Of one run: its journal is one record, which each step writes again.
 MOVES_MAX = 200
 

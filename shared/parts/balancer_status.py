@@ -9,7 +9,7 @@ from msgspec import Struct
 # A node counts as busy above this part of its CPUs, at the week's busy moments: guests feel that.
 BUSY_ABOVE = 0.85
 # A schedule has up to 48 times a day, and a wrong clock may go back by a day.
-WINDOWS_KEPT = 64
+WINDOWS_RETAINED = 64
 
 
 class RebalanceAdvice(Struct, frozen=True, kw_only=True, gc=False):

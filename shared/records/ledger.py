@@ -53,7 +53,7 @@ class PoolRoom(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     shared: bool = False
 
 
-class NodeRoom(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
+class NodeCapacity(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     """What a node offers to VMs, after overcommit and reserve, and what is promised of it.
 
     Both are as the scheduler counts: with the overhead of VMs, foreign domains and standbys.
@@ -74,7 +74,7 @@ class NodeRoom(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
 
 
 # The nodes at one moment, in the order of their ids.
-Room = tuple[NodeRoom, ...]
+Room = tuple[NodeCapacity, ...]
 
 
 class Line(Struct, frozen=True, kw_only=True, array_like=True, gc=False):

@@ -18,7 +18,7 @@ WEBHOOKS_MAX = 200
 REFUSED_MAX = 100
 DEAD_LETTERS_MAX = 1000
 # As long as history has their events.
-DEAD_LETTERS_KEPT = timedelta(days=30)
+DEAD_LETTERS_RETAINED = timedelta(days=30)
 POSITIONS = "positions"
 # The kind of the event that stands for a part of history which no replica has.
 GAP = "history.gap"
@@ -81,7 +81,7 @@ class Positions(Record, frozen=True, kw_only=True):
     of: dict[str, Position] = field(default_factory=dict)
 
 
-class Trouble(Struct, frozen=True, kw_only=True, gc=False):
+class ReceiverOutage(Struct, frozen=True, kw_only=True, gc=False):
     """A receiver has taken nothing ``since`` then. ``status`` is its last one of HTTP, or 0.
 
     ``is_gone``: it wants no more messages, and gets none until a test has reached it. It has asked
@@ -95,7 +95,7 @@ class Trouble(Struct, frozen=True, kw_only=True, gc=False):
     quiet_until: datetime | None = None
 
 
-class Missed(Struct, frozen=True, kw_only=True, gc=False):
+class FailedDelivery(Struct, frozen=True, kw_only=True, gc=False):
     """A message that was refused so many ``tries``; 0 if a person has asked for it again.
 
     ``at`` is the time of its next try, or of a dead letter's last. ``gap`` is the time that it
@@ -113,8 +113,8 @@ class Missed(Struct, frozen=True, kw_only=True, gc=False):
 class Backlog(Record, frozen=True, kw_only=True):
     """What is wrong with the subscription of the same id; without a record, nothing is."""
 
-    trouble: Trouble | None = None
-    retries: tuple[Missed, ...] = ()
+    trouble: ReceiverOutage | None = None
+    retries: tuple[FailedDelivery, ...] = ()
 
     @property
     def refused(self) -> int:
@@ -127,7 +127,7 @@ class DeadLetters(Record, frozen=True, kw_only=True):
     They are not in its ``Backlog``, which may be written each second.
     """
 
-    letters: tuple[Missed, ...] = ()
+    letters: tuple[FailedDelivery, ...] = ()
 
 
 def position_of(subscription: Subscription, positions: Positions | None) -> Position:

@@ -52,7 +52,7 @@ SUBMITTERS = 400
 PAIRS = 16
 # The first pairs pay for caches and connections that later ones find warm.
 WARM_UP_PAIRS = 2
-TURN_S = 1.0
+QUEUE_WAIT_S = 1.0
 TICK_S = 0.005
 # The term must not end in the middle of a measurement.
 LEASE_S = 600
@@ -121,7 +121,7 @@ class Writer:
             await asyncio.wait({running})
 
     async def _submit(self, applier: Applier, began_s: float) -> None:
-        while time.perf_counter() - began_s < TURN_S:
+        while time.perf_counter() - began_s < QUEUE_WAIT_S:
             decided: Decided[str] = await applier.submit(
                 Conditional(command=_create(next(self._numbers)))
             )

@@ -13,7 +13,12 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from controlplane.scheduler.evacuation import is_to_restart, plan_restarts, restarting, turn
+from controlplane.scheduler.evacuation import (
+    is_to_restart,
+    plan_restarts,
+    restart_order,
+    restarting,
+)
 from controlplane.scheduler.fit import after_worst_loss, how_many
 from controlplane.scheduler.headroom import Losses
 from controlplane.scheduler.planner import Planner
@@ -106,6 +111,6 @@ def _without_place(planner: Planner, node: Node, vms: Sequence[Vm]) -> set[str]:
     lost, its_vms = gone(node), [ended(vm) for vm in vms if vm.status.node == node.id]
     after = planner.copy()
     after.put_node(lost, its_vms)
-    waiting = [(vm, lost) for vm in sorted(its_vms, key=turn) if is_to_restart(vm, lost)]
+    waiting = [(vm, lost) for vm in sorted(its_vms, key=restart_order) if is_to_restart(vm, lost)]
     restarts = plan_restarts(after, waiting)
     return {each.vm.id for each in restarts if each.placement.node is None}

@@ -42,7 +42,7 @@ FETCH_RATIO_MIN = 0.6
 WARM_UP_PAIRS = 1
 MEMORY_MIB = 192
 SIZE_GIB = 1
-LOOK_S = 0.01
+POLL_S = 0.01
 FETCH_LIMIT_S = 120.0
 
 
@@ -155,7 +155,7 @@ def _fetch_s(lab: Lab, api: LabApi, image: str) -> float:
     operations = [api.create_vm(_vm(name, image, apart=True)) for name in names]
     while not all(_disks(node) for node in lab.nodes):
         assert time.monotonic() - began_s < FETCH_LIMIT_S, "the image does not come"
-        time.sleep(LOOK_S)
+        time.sleep(POLL_S)
     took_s = time.monotonic() - began_s
     for operation in operations:
         assert api.wait(operation).state == "succeeded", "a create failed"

@@ -31,7 +31,7 @@ from controlplane.services.context import Context, Permission, Principal, Scope
 from shared.records.ledger import (
     DAY_S,
     Holding,
-    NodeRoom,
+    NodeCapacity,
     Note,
     PoolRoom,
     Seen,
@@ -212,9 +212,9 @@ def _vm(rng: random.Random, vm_id: str, tenant: str, node: str) -> Holding:
     )
 
 
-def _node(rng: random.Random, number: int, node_id: str) -> NodeRoom:
+def _node(rng: random.Random, number: int, node_id: str) -> NodeCapacity:
     pool = PoolRoom(capacity_gib=14_000, used_gib=0, promised_gib=0)
-    return NodeRoom(
+    return NodeCapacity(
         id=node_id,
         name=f"node-{number:03}",
         labels={"rack": f"r{number // 20}"},

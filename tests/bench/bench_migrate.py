@@ -77,7 +77,7 @@ def run() -> list[BenchResult]:
             if a is not b
         }
         pairs = [pair for _ in range(COUPLES) for pair in _couple(lab, api, ways)]
-    return _judged(pairs)
+    return _evaluated(pairs)
 
 
 def _couple(lab: Lab, api: LabApi, ways: dict[tuple[str, str], str]) -> list[Pair]:
@@ -110,7 +110,7 @@ def _pair(api: LabApi, virsh: VirshMigration, *, virsh_first: bool) -> Pair:
     )
 
 
-def _judged(pairs: list[Pair]) -> list[BenchResult]:
+def _evaluated(pairs: list[Pair]) -> list[BenchResult]:
     extra = [pair.novacron_ms - pair.virsh_ms for pair in pairs]
     bound = upper_bound(extra)
     gate = f"at most {EXTRA_MAX_MS:.0f} (95 % upper bound of the median of {len(pairs)} pairs)"

@@ -17,7 +17,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from controlplane.__main__ import COLLECT_AFTER
-from controlplane.services.cluster.scrape import KEPT_S, scrape
+from controlplane.services.cluster.scrape import CACHE_TTL_S, scrape
 from controlplane.services.context import ROLES, Principal, Scope
 from controlplane.store.space import StoreHealth
 from controlplane.telemetry.health import HealthFigures, HealthSources
@@ -78,7 +78,7 @@ async def _longest(
     took_s, result = 0.0, None
     with _watched() as held:
         for _ in range(ROUNDS):
-            world.clock.at += timedelta(seconds=KEPT_S)
+            world.clock.at += timedelta(seconds=CACHE_TTL_S)
             began_s = time.thread_time()
             result = await asyncio.create_task(work())
             took_s = max(took_s, time.thread_time() - began_s)

@@ -18,7 +18,7 @@ import psutil
 from msgspec import Struct
 
 from controlplane.__main__ import settle_memory
-from controlplane.features.alerts.evaluator import Judge
+from controlplane.features.alerts.evaluator import RuleEvaluator
 from controlplane.sessions.grpc_server import AgentServer
 from controlplane.sessions.telemetry import TelemetryServer
 from controlplane.state import ClusterState
@@ -69,14 +69,14 @@ class Replica:
                 store=lambda: None,
             ),
         )
-        self._judge = Judge()
+        self._judge = RuleEvaluator()
         self._faults: dict[str, int] = {}
         self._longest_stall_s = 0.0
 
     async def judge(self) -> None:
         while True:
             await self._health.reconcile()
-            await asyncio.to_thread(self._judge.look, self._health.tables, time.time())
+            await asyncio.to_thread(self._judge.evaluate, self._health.tables, time.time())
             for rule, _ in self._judge.faults:
                 self._faults[rule] = self._faults.get(rule, 0) + 1
             await asyncio.sleep(self._health.period_s)

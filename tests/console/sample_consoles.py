@@ -20,7 +20,7 @@ async def open_sample(vm: Vm, node_id: str, kind: ConsoleKind, generation: int) 
 
 
 class SampleLine:
-    """Implements ``controlplane.services.context.ConsoleLine``."""
+    """Implements ``controlplane.services.context.ConsoleConnection``."""
 
     taken_over = False
 

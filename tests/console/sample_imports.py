@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from controlplane.features.backups.simulated import SimulatedVault, SimulatedVaults
 from controlplane.features.backups.simulated_sources import AUTHORIZED_LINE, SimulatedSource
 from controlplane.features.imports.schemas import NewImport
-from controlplane.features.imports.services.plans import plan_vm, wishes_for
+from controlplane.features.imports.services.plans import options_for, plan_vm
 from shared.messages.source_vms import FoundVm
 from shared.model import DEFAULT_TENANT
 from shared.records.backups import Backup, BackupMode, BackupSeries, series_id
@@ -74,7 +74,7 @@ def vault_of(world: World) -> SimulatedVault:
 
 def _import_of(world: World, source: ImportSource, found: FoundVm) -> Import:
     new = NewImport(source=source.id, vm=found.key)
-    wishes = wishes_for(source, found, None, new, DEFAULT_TENANT)
+    wishes = options_for(source, found, None, new, DEFAULT_TENANT)
     plan = plan_vm(world.state, source, found, None, wishes)
     assert plan.blueprint is not None, plan.view.faults
     return Import(

@@ -17,7 +17,7 @@ from controlplane.telemetry.vm_days import QUARTER_MIN, QUARTERS_A_DAY, day_rows
 from shared.messages.vm_day_rows import GatheredRows, GatherRows
 from shared.model import DEFAULT_TENANT, Node
 from shared.records.identity import Tenant
-from shared.records.ledger import ONE_DAY, Day, Holding, NodeRoom, PoolRoom, Room, seconds_of
+from shared.records.ledger import ONE_DAY, Day, Holding, NodeCapacity, PoolRoom, Room, seconds_of
 from shared.records.price_lists import PriceList, month_of
 from shared.records.volumes import Volume
 from tests.console.sample_cell import fill
@@ -125,7 +125,7 @@ async def _rows(world: World, vm_ids: Sequence[str]) -> GatheredRows:
 def _room(nodes: list[Node], fullness: float) -> Room:
     pool = PoolRoom(capacity_gib=4000, used_gib=int(1500 * fullness), promised_gib=1800)
     return tuple(
-        NodeRoom(
+        NodeCapacity(
             id=node.id,
             name=node.name,
             labels={"rack": "ab"[number % 2]},

@@ -12,7 +12,15 @@ from controlplane.features.webhooks.secrets import WebhookSecret, with_secret
 from shared.model import DEFAULT_TENANT
 from shared.records.event_sinks import EventSink, SinkType
 from shared.records.history_entries import Event
-from shared.records.webhooks import POSITIONS, Form, Missed, Position, Positions, Trouble, Webhook
+from shared.records.webhooks import (
+    POSITIONS,
+    FailedDelivery,
+    Form,
+    Position,
+    Positions,
+    ReceiverOutage,
+    Webhook,
+)
 from tests.console.sample_cell import ADA
 from tests.console.sample_ledger import fill_with_past
 from tests.worlds.api.world import World
@@ -40,23 +48,29 @@ def add_webhooks(world: World) -> None:
     old = add_webhook(world, "old-portal", "https://portal.example.com/events", tenant="")
     chat = add_webhook(world, "on-call", "https://chat.example.com/…", tenant="", form=Form.CHAT)
     since = now - timedelta(hours=3)
-    dead = tuple(Missed(seq=seq, at=since, tries=10, why=REFUSED, status=500) for seq in seqs[:3])
+    dead = tuple(
+        FailedDelivery(seq=seq, at=since, tries=10, why=REFUSED, status=500) for seq in seqs[:3]
+    )
     world.apply(NoteOutcomes(subscription=cmdb, turn=0, trouble=None, dead=dead))
-    note_trouble(world, billing, Trouble(since=since, why=AWAY))
-    gone = Trouble(since=since, why="the receiver answered 410 Gone", status=410, is_gone=True)
+    note_trouble(world, billing, ReceiverOutage(since=since, why=AWAY))
+    gone = ReceiverOutage(
+        since=since, why="the receiver answered 410 Gone", status=410, is_gone=True
+    )
     note_trouble(world, old, gone)
     logs = _add_sink(world, "logs", SinkType.SYSLOG, audit=True)
     bus = _add_sink(world, "bus", SinkType.NATS, stream="novacron", kinds=("vm.*", "node.*"))
     for each in (cmdb, chat, logs):
         world.apply(NoteOutcomes(subscription=each, turn=0, trouble=None, confirms=True))
-    note_trouble(world, bus, Trouble(since=since, why="NATS has refused the user's password"))
+    note_trouble(
+        world, bus, ReceiverOutage(since=since, why="NATS has refused the user's password")
+    )
     # No leader sends here: these have all, whatever follows, and the others lack what is old.
     ahead, behind = Position(2**40, now), Position(-1, since)
     places = {cmdb: ahead, chat: ahead, logs: ahead, billing: behind, old: behind, bus: behind}
     state.put(Positions(id=POSITIONS, of=places), state.revision)
 
 
-def note_trouble(world: World, subscription: str, trouble: Trouble | None) -> None:
+def note_trouble(world: World, subscription: str, trouble: ReceiverOutage | None) -> None:
     world.apply(NoteOutcomes(subscription=subscription, turn=0, trouble=trouble))
 
 

@@ -22,7 +22,7 @@ from tests.console.served_world import ServedWorld, served_world
 from tests.console.simulated_site import keep_moving, prepare_imports, simulated_site
 
 STATIC = Path(files.__file__).parent / "static"
-LOOK_S = 0.3
+POLL_S = 0.3
 
 
 def main(words: Sequence[str]) -> int:
@@ -54,7 +54,7 @@ def _follow(served: ServedWorld) -> None:
     """Serve changed files, for as long as the process lives."""
     seen = _state()
     while True:
-        time.sleep(LOOK_S)
+        time.sleep(POLL_S)
         if seen != (seen := _state()):
             pages: ConsolePages = served.app.state.console
             pages.files = files.read_files()

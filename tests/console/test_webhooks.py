@@ -14,12 +14,12 @@ from playwright.sync_api import Locator, Page, expect
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.features.alerts.webhook import secret_text
 from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
-from controlplane.features.webhooks.port import Hosts, NotTaken, NoWebhooks, WebhookWire
+from controlplane.features.webhooks.port import Hosts, NotDelivered, NoWebhooks, WebhookTransport
 from controlplane.features.webhooks.secrets import secret_of
 from shared.model import DEFAULT_TENANT
 from shared.records.event_sinks import EventSink
 from shared.records.identity import Role, Tenant
-from shared.records.webhooks import Form, Missed, Trouble, Webhook
+from shared.records.webhooks import FailedDelivery, Form, ReceiverOutage, Webhook
 from shared.text.units import GIB
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
@@ -41,7 +41,7 @@ class OneAway(NoWebhooks):
     async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
         was_away, self.is_away = self.is_away, False
         if was_away:
-            raise NotTaken(AWAY)
+            raise NotDelivered(AWAY)
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def hooked(certificate: Path) -> Iterator[ServedWorld]:
     def furnish(world: World) -> None:
         fill(world, vms=10, nodes=4)
         add_webhooks(world)
-        world.context.ports[WebhookWire] = OneAway()
+        world.context.ports[WebhookTransport] = OneAway()
 
     with furnished(certificate, furnish) as served:
         yield served
@@ -88,7 +88,7 @@ def test_state_follows_without_an_event_and_dead_letters_are_sent_again(
     expect(row_of(page, "bus")).to_contain_text("refused the user's password")
     expect(row_of(page, "on-call")).to_contain_text("Working")
 
-    trouble = Trouble(since=datetime.now(UTC), why="its certificate has expired")
+    trouble = ReceiverOutage(since=datetime.now(UTC), why="its certificate has expired")
     hooked.call(note_trouble, hooked.world, stored(hooked, "on-call", "").id, trouble)
     page.clock.fast_forward(5000)
     expect(row_of(page, "on-call")).to_contain_text("Its certificate has expired")
@@ -256,7 +256,7 @@ def test_all_tenants_shows_dead_letters_of_another_tenant(
     blue = Tenant(id="", name="blue", created_at=now, updated_at=now)
     tenant = hooked.call(world.apply, CreateTenant(tenant=blue, by=ADA))
     theirs = hooked.call(add_webhook, world, "theirs", "https://blue.example.com/", tenant)
-    dead = (Missed(seq=1, at=now, tries=10, why="too long", status=413, gap=(now, now)),)
+    dead = (FailedDelivery(seq=1, at=now, tries=10, why="too long", status=413, gap=(now, now)),)
     hooked.apply(NoteOutcomes(subscription=theirs, turn=0, trouble=None, dead=dead))
     page = open_page(hooked, f"/webhooks?webhook={theirs}")
     expect(page.get_by_text("There is no such webhook here")).to_be_visible()

@@ -8,7 +8,7 @@ import pytest
 
 from controlplane.store import etcd_pb2, keys
 from controlplane.store.port import Committed, Put
-from controlplane.store.repair import make_room
+from controlplane.store.repair import free_space
 from shared.errors import StoreCorrupt, StoreFull
 from tests.contract.etcd_process import EtcdCluster
 from tests.contract.store_worlds import RELEASES, Release, World, etcd_world, raise_alarm
@@ -27,7 +27,7 @@ async def test_etcd_alarms_are_reported_and_refuse_writes(programs: Release) -> 
             with pytest.raises(StoreFull):
                 await store.commit(fence, [Put(keys.MARK, b"")])
             assert await _alarms(world) == {"abc": ("NOSPACE",)}
-            await make_room(store)
+            await free_space(store)
             assert await _alarms(world) == {}
             assert isinstance(await store.commit(fence, [Put(keys.MARK, b"")]), Committed)
 
@@ -37,7 +37,7 @@ async def test_etcd_alarms_are_reported_and_refuse_writes(programs: Release) -> 
                 store.commit(fence, [Put(keys.MARK, b"")]),
                 store.grant_lease(60),
                 store.disarm(),
-                make_room(store),
+                free_space(store),
             ):
                 with pytest.raises(StoreCorrupt):
                     await refused

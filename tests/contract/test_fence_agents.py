@@ -81,9 +81,9 @@ def redfish(tmp_path: Path) -> Iterator[PowerDevice]:
         yield device
 
 
-def node_behind(device: PowerDevice, password: str = PASSWORD, *, is_heard: bool = False) -> Node:
+def node_behind(device: PowerDevice, password: str = PASSWORD, *, is_online: bool = False) -> Node:
     assert list(device_faults(device, password, "")) == []
-    return node_with(device, password=password, is_heard=is_heard)
+    return node_with(device, password=password, is_online=is_online)
 
 
 def limited(directory: Path, *agents: str) -> str:
@@ -103,7 +103,7 @@ def limited(directory: Path, *agents: str) -> str:
 async def test_a_node_goes_off_and_on(
     kind: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    node = node_behind(request.getfixturevalue(kind), is_heard=True)
+    node = node_behind(request.getfixturevalue(kind), is_online=True)
     agents = FenceAgents(RING)
     power = tmp_path / "power"
     await agents.status(node)
@@ -191,14 +191,14 @@ async def test_an_outlet_that_is_not_there_is_never_off(version: str) -> None:
         with pytest.raises(PowerFailed, match="proves nothing"):
             await agents.off(node_behind(wrong))
         with pytest.raises(PowerFailed, match="check the plug"):
-            await agents.off(node_behind(wrong, is_heard=True))
+            await agents.off(node_behind(wrong, is_online=True))
 
 
 async def test_an_outlet_in_an_unknown_state_is_not_off() -> None:
     with power_strip(IPV4) as strip:
         strip.outlets[3] = b"\x05"
         device = PowerDevice(agent="fence_apc_snmp", address=IPV4, port=strip.port, plug="3")
-        agents, node = FenceAgents(RING), node_behind(device, is_heard=True)
+        agents, node = FenceAgents(RING), node_behind(device, is_online=True)
         with pytest.raises(PowerFailed, match="not known whether the outlet is on"):
             await agents.status(node)
         with pytest.raises(PowerFailed, match="not known whether the outlet is on"):

@@ -338,7 +338,7 @@ async def test_a_disk_in_an_old_format_and_a_full_pool(
         opened = await node.begin(2, 1, generation=0)
         assert "compat=1.1" in opened.full["root"]
         assert node.disks.read(opened, "root") == {}
-        monkeypatch.setattr(backups, "KEPT_FREE_BYTES", 1 << 60)
+        monkeypatch.setattr(backups, "RESERVE_BYTES", 1 << 60)
         with pytest.raises(HypervisorError, match="must stay free"):
             await driver.backups.check(NAME)
         await node.end()

@@ -282,7 +282,7 @@ async def test_fetch_ends_when_its_pool_fills_meanwhile(
 ) -> None:
     data, copy = pair[0].root / "data", pair[1].pool_dir / ROOT
     data.write_bytes(random.Random(1).randbytes(24 * MIB))
-    monkeypatch.setattr(file_fetch, "ROOM_PERIOD_S", 0.1)
+    monkeypatch.setattr(file_fetch, "SPACE_CHECK_PERIOD_S", 0.1)
     async with libvirt_migration_world(pair) as world:
         one, two = world.one.driver, world.two.driver
         await one.ensure_volume("default", ROOT, 1)
@@ -294,7 +294,7 @@ async def test_fetch_ends_when_its_pool_fills_meanwhile(
             return copy.exists() and copy.stat().st_blocks * 512 > MIB // 4
 
         await until(has_begun, "the first bytes")
-        monkeypatch.setattr(file_fetch, "KEPT_FREE_BYTES", 2**62)
+        monkeypatch.setattr(file_fetch, "RESERVE_BYTES", 2**62)
         with pytest.raises(HypervisorError, match="must stay free for guests"):
             await fetching
         assert copy.stat().st_blocks * 512 < 24 * MIB

@@ -24,7 +24,7 @@ def main() -> int:
     if options.command == "record":
         record(StatusCommand(shlex.split(options.status)), options.seed, options.log)
         return 0
-    return max(_judged(path) for path in options.logs)
+    return max(_evaluated(path) for path in options.logs)
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -41,7 +41,7 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _judged(path: Path) -> int:
+def _evaluated(path: Path) -> int:
     """Print the verdict on one history; returns 1 unless it is whole and right."""
     history = read_history(path)
     counts = counts_of(history)

@@ -138,7 +138,7 @@ class Client:
     ) -> None:
         self._number = number
         self._board = board
-        self._wire = wire
+        self._transport = wire
         self._log = log
         self._rng = rng
         self._revision = ""
@@ -155,14 +155,14 @@ class Client:
             if self.do(plan) is Outcome.DENIED and self._rng.random() < CURIOUS:
                 self.do(self._planned(Kind.GET, plan.name))
             self._board.stop.wait(self._rng.expovariate(1 / PAUSE_S))
-        self._wire.close()
+        self._transport.close()
 
     def do(self, plan: Plan, only: str = "") -> Outcome:
         """Do one operation, at one replica only if that is named; returns what it came to."""
         operation = self._board.next_operation()
         may_be_done = False
         for _ in range(ATTEMPTS_MAX):
-            replica = only or self._rng.choice(self._wire.replicas())
+            replica = only or self._rng.choice(self._transport.replicas())
             attempt = self._attempt(operation, plan, replica)
             self._log.add(attempt)
             self._learn(attempt)
@@ -273,7 +273,7 @@ class Client:
             answer = self._hastily(replica, method, target, headers, body)
         else:
             limit_s = PATIENT_LIMIT_S if self._rng.random() < PATIENT else LIMIT_S
-            answer = self._wire.ask(replica, method, target, headers, body, limit_s)
+            answer = self._transport.ask(replica, method, target, headers, body, limit_s)
         revision = answer.headers.get("x-novacron-revision", "")
         if revision:
             self._revision = newer(self._revision, revision)
@@ -298,7 +298,7 @@ class Client:
         """Ask, and learn from what comes of it how short a time is too short."""
         limit_s = max(0.001, self._haste_s * self._rng.uniform(0.5, 1.5))
         try:
-            answer = self._wire.ask(replica, method, target, headers, body, limit_s)
+            answer = self._transport.ask(replica, method, target, headers, body, limit_s)
         except NoAnswer:
             self._haste_s = min(LIMIT_S, self._haste_s * HASTE_STEP)
             raise
@@ -320,7 +320,7 @@ class Client:
             if not cursor:
                 return replace(attempt, pages=tuple(pages))
             query["cursor"] = cursor
-            replica = self._rng.choice(self._wire.replicas())
+            replica = self._rng.choice(self._transport.replicas())
         raise AssertionError(f"a list of {len(self._board.names)} names goes on for ever")
 
     def _learn(self, attempt: Attempt) -> None:

@@ -87,7 +87,7 @@ class FaultDriver:
 
     def __init__(self, status: Callable[[], CellStatus], wire: Wire, rng: random.Random) -> None:
         self._status = status
-        self._wire = wire
+        self._transport = wire
         self._rng = rng
 
     def strike(self, blow: Blow) -> list[Fault]:
@@ -139,7 +139,7 @@ class FaultDriver:
         for member in self._status().members:
             if member.pid is None or not _serves(member):
                 return f"{member.name} does not serve"
-        for replica in self._wire.replicas():
+        for replica in self._transport.replicas():
             if self._answer(replica, "/healthz") is None:
                 return f"{replica} does not answer"
         return "" if self._leader() else "nobody leads"
@@ -176,7 +176,7 @@ class FaultDriver:
 
     def _leader(self) -> str:
         """Return the name of the replica that leads, as one of them says; empty for none."""
-        for replica in self._wire.replicas():
+        for replica in self._transport.replicas():
             body = self._answer(replica, "/api/v1/cluster")
             leader = body.get("leader") if isinstance(body, dict) else None
             if leader:
@@ -185,7 +185,7 @@ class FaultDriver:
 
     def _answer(self, replica: str, path: str) -> object:
         try:
-            answer = self._wire.ask(replica, "GET", path, {}, None, ASK_LIMIT_S)
+            answer = self._transport.ask(replica, "GET", path, {}, None, ASK_LIMIT_S)
         except (NeverSent, NoAnswer):
             return None
         return answer.body if answer.status == http.HTTPStatus.OK else None

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 # A history of 2,000 operations takes some thousand looks; a violation may take a hundred times as
 # many. Past this the search has gone astray, and says so instead of running for hours.
-LOOKS_MAX = 3_000_000
+CHECKS_MAX = 3_000_000
 
 S = TypeVar("S", bound=Hashable)
 
@@ -96,7 +96,7 @@ def find_order(
     steps: Iterable[Step[S]],
     start: S,
     comes_back: Callable[[S], bool] = lambda state: True,
-    looks_max: int = LOOKS_MAX,
+    looks_max: int = CHECKS_MAX,
 ) -> Stuck[S] | None:
     """Return None when there is an order; otherwise how far the search came.
 
@@ -240,7 +240,7 @@ def least(
 
     def fails(some: Sequence[Step[S]]) -> bool:
         try:
-            return find_order(some, start, comes_back, LOOKS_MAX // 100) is not None
+            return find_order(some, start, comes_back, CHECKS_MAX // 100) is not None
         except SearchTooLong:
             return False
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from tests.histories.judge import counts_of, judge, too_little
-from tests.histories.linear import LOOKS_MAX, find_order
+from tests.histories.linear import CHECKS_MAX, find_order
 from tests.histories.promises import ABSENT
 from tests.histories.record import (
     Attempt,
@@ -130,7 +130,7 @@ def test_whole_history_is_judged_in_few_steps(seed: int) -> None:
     cell = worked_on(seed, 3000, clients=16, names=24, unknown=0.15)
     for register in registers_of(cell.history()):
         back = coming_back(register.steps)
-        assert find_order(register.steps, ABSENT, back, looks_max=LOOKS_MAX // 100) is None
+        assert find_order(register.steps, ABSENT, back, looks_max=CHECKS_MAX // 100) is None
     assert judge(cell.history()) == []
 
 

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 
 import numpy as np
 
-from agent.kvm.state import keep_finding
+from agent.kvm.state import store_and_reprobe
 from agent.libvirt.storage.pool_mounts import PoolMounts
 from controlplane.cli.core.context import ClientContext, ConfigFile, SavedLogin, save_config
 from controlplane.features.ledger.files import LedgerFolder
@@ -109,7 +109,7 @@ async def _store_node_facts(state_dir: Path) -> None:
     async def kvm() -> KvmFinding:
         return FINDING
 
-    await keep_finding(SimpleNamespace(kvm=kvm), state_dir, "boot-1", asyncio.Event())
+    await store_and_reprobe(SimpleNamespace(kvm=kvm), state_dir, "boot-1", asyncio.Event())
     mounts_in(state_dir).check(None, "default", Path("/var/lib"))
 
 

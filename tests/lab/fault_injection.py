@@ -20,7 +20,7 @@ REPLICA = "r1"
 MEMBER = "etcd1"
 
 
-class Striker:
+class FaultInjector:
     """Is called at the moment of its pair; to be closed when the migration has ended."""
 
     def __init__(self, lab: Lab, pair: Pair) -> None:

@@ -25,7 +25,7 @@ def share_finding(state_dir: Path, boot_id: str) -> None:
     _copy(_KEPT, _MACHINE_BOOT_ID.read_text().strip(), probe_file(state_dir), boot_id)
 
 
-def keep_finding(state_dir: Path, boot_id: str) -> None:
+def store_and_reprobe(state_dir: Path, boot_id: str) -> None:
     """Keep what an agent has found out, for as long as the machine runs."""
     _KEPT.parent.mkdir(parents=True, exist_ok=True)
     draft = _KEPT.with_name(f"virtualization.{SLOT}")

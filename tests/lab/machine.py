@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from tests.lab import layout, leftovers, signals
 from tests.lab.capabilities import save_capabilities
-from tests.lab.kvm_finding import keep_finding
+from tests.lab.kvm_finding import store_and_reprobe
 from tests.lab.layout import LabError
 from tests.lab.link import SupervisorLink
 
@@ -53,5 +53,5 @@ def _save_probes() -> None:
     for boot_id in layout.STATE_DIR.glob("nodes/*/boot_id"):
         node = boot_id.parent
         state_dir = node / "var-lib" / layout.NODE_STATE_DIR.relative_to("/var/lib")
-        keep_finding(state_dir, boot_id.read_text().strip())
+        store_and_reprobe(state_dir, boot_id.read_text().strip())
         save_capabilities(node / "var-cache-libvirt", "lab")

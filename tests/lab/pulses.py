@@ -26,7 +26,7 @@ PERIOD_S = 0.01
 # Also written when nothing is said, so that a witness that fell asleep is noticed.
 SIGN_OF_LIFE_S = 0.5
 # A witness that has not looked once in this time hangs, or never will.
-LOOK_LIMIT_S = 10.0
+CHECK_LIMIT_S = 10.0
 # A QEMU's vCPU thread does some work of QEMU's own before its guest runs, and as that is stopped.
 IDLE_RUN_S = 0.0005
 # What a guest's kernel says when it is at its end, or knows that its memory is not what it wrote.
@@ -148,12 +148,12 @@ class PulseWitness:
         """Return all observations of a guest; raises AssertionError when the witness has died."""
         assert self._process is not None, "the witness has not been called"
         called = self.now()
-        while self.now() < called + LOOK_LIMIT_S:
+        while self.now() < called + CHECK_LIMIT_S:
             assert self._process.poll() is None, "the witness died: nothing can be said"
             if _last_look(self._record) >= called:
                 return _account(self._record, vm)
             time.sleep(PERIOD_S)
-        raise AssertionError(f"the witness has not looked for {LOOK_LIMIT_S:.0f} s")
+        raise AssertionError(f"the witness has not looked for {CHECK_LIMIT_S:.0f} s")
 
     def __enter__(self) -> PulseWitness:
         self._process = subprocess.Popen(
@@ -174,7 +174,7 @@ class PulseWitness:
         assert process.stdin is not None, "it was started with a pipe"
         process.stdin.close()
         try:
-            process.wait(LOOK_LIMIT_S)
+            process.wait(CHECK_LIMIT_S)
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()

@@ -27,7 +27,7 @@ PERIOD_S = 0.05
 # Also written when nothing changes, so that a witness that fell asleep is noticed.
 SIGN_OF_LIFE_S = 0.5
 # A witness that has not looked once in this time hangs, or never will.
-LOOK_LIMIT_S = 10.0
+CHECK_LIMIT_S = 10.0
 # Kernel threads come and go, and so do their numbers: a machine under load has given all 32,768 out
 # within minutes. Known ones are looked at anew after this long, in which it cannot.
 THREADS_KNOWN_S = 1.0
@@ -127,13 +127,13 @@ class Witness:
         """Return all observations so far; raises AssertionError when the witness has died."""
         assert self._process is not None, "the witness has not been called"
         called = self.now()
-        while self.now() < called + LOOK_LIMIT_S:
+        while self.now() < called + CHECK_LIMIT_S:
             assert self._process.poll() is None, "the witness died: nothing can be said"
             looks = list(_read(self._record))
             if looks and looks[-1].at >= called:
                 return Account(looks)
             time.sleep(PERIOD_S)
-        raise AssertionError(f"the witness has not looked for {LOOK_LIMIT_S:.0f} s")
+        raise AssertionError(f"the witness has not looked for {CHECK_LIMIT_S:.0f} s")
 
     def __enter__(self) -> Witness:
         self._process = subprocess.Popen(
@@ -153,7 +153,7 @@ class Witness:
         assert process.stdin is not None, "it was started with a pipe"
         process.stdin.close()
         try:
-            process.wait(LOOK_LIMIT_S)
+            process.wait(CHECK_LIMIT_S)
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()

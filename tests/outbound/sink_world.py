@@ -16,7 +16,7 @@ from controlplane.commands.transaction import Command, Transaction
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.webhooks.port import NoWebhooks
 from controlplane.features.webhooks.reconcilers.dispatcher import sender_for
-from controlplane.features.webhooks.reconcilers.sender import Outside, Sender
+from controlplane.features.webhooks.reconcilers.sender import Sender, SenderDependencies
 from controlplane.features.webhooks.sink_secret import with_sink_password
 from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.reconcilers.term_parts import TermParts
@@ -87,7 +87,7 @@ class SinkWorld(CoreWorld):
     def sender(self, lease: Lease | None = None, cell: str = CELL) -> Sender:
         applier, nothing = cast("Any", lease or Lease()), cast("Any", None)
         parts = (self.clock, self.ids, inline, random.Random(1), nothing, PlainEncryptor())
-        outside = Outside(
+        outside = SenderDependencies(
             reader=HistoryReader(self.state, self.history, NoPeers()),
             webhooks=NoWebhooks(),
             sinks=self.wire,

@@ -33,7 +33,7 @@ SUBJECT = f"novacron.events.{STREAM}"
 @pytest.fixture(autouse=True)
 def _short_pauses(monkeypatch):
     monkeypatch.setattr(outage, "PAUSE_MIN_S", 0.05)
-    monkeypatch.setattr(stream_sender, "LOOK_S", 0.1)
+    monkeypatch.setattr(stream_sender, "POLL_S", 0.1)
 
 
 @pytest.fixture
@@ -114,7 +114,7 @@ async def test_two_leaders_at_once_write_each_event_once(nats):
 
 
 async def test_a_deposed_leader_adds_nothing_after_its_successor(nats, monkeypatch):
-    monkeypatch.setattr(stream_sender, "LOOK_S", 60)
+    monkeypatch.setattr(stream_sender, "POLL_S", 60)
     old, new, lease = SinkWorld(nats), SinkWorld(nats), Lease()
     async with old.leader(lease) as deposed:
         old.happen()

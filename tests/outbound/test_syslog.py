@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from controlplane.commands.audit_chain import ChainCheck, end_at, linked
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.webhooks import syslog_connection
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers import outage, syslog_sender
 from controlplane.features.webhooks.reconcilers.syslog_sender import message_of
 from controlplane.features.webhooks.sink_client import try_sink
@@ -121,10 +121,10 @@ async def test_a_connection_is_finished_only_if_the_server_has_read_it(rsyslog, 
         await line.send([b"<134>1 - - - - event - {}"])
     with monkeypatch.context() as patch:
         patch.setattr(syslog_connection, "TIME_LIMIT_S", 0.1)
-        with pytest.raises(NotTaken, match="has not read"):
+        with pytest.raises(NotDelivered, match="has not read"):
             await silent.finish()
     asyncio.get_running_loop().call_later(0.05, rsyslog.kill)
-    with pytest.raises(NotTaken, match="has ended the connection"):
+    with pytest.raises(NotDelivered, match="has ended the connection"):
         await killed.finish()
     silent.close()
 
@@ -179,7 +179,7 @@ async def test_the_log_server_shows_what_an_intruder_removed_or_changed(rsyslog,
 async def test_a_test_fails_with_what_to_change(rsyslog):
     async def why(server, url, settings, **more):
         sink = SinkWorld(server, url=url).sink
-        with pytest.raises(NotTaken) as failure:
+        with pytest.raises(NotDelivered) as failure:
             await try_sink(NetworkSinks(settings, **more), None, sink, CELL, BORN)
         return str(failure.value)
 

@@ -18,7 +18,7 @@ import pytest
 
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.alerts.webhook import secret_text
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from shared.runtime.clock import SystemClock
 from tests.integration.replica_api import until
@@ -71,7 +71,7 @@ async def test_an_example_takes_each_genuine_message_once(name: str, tmp_path: P
         body = json.dumps({"type": "vm.created", "data": data}, ensure_ascii=False).encode()
         try:
             await line.post(keys, f"abc123-e1-{number}", body)
-        except NotTaken as failure:
+        except NotDelivered as failure:
             return failure.status
         return 204
 

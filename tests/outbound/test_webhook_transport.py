@@ -14,7 +14,7 @@ import pytest
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.alerts.webhook import signature
 from controlplane.features.webhooks import lookups, webhook_transport
-from controlplane.features.webhooks.port import NotTaken, WebhookLine
+from controlplane.features.webhooks.port import NotDelivered, WebhookConnection
 from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from shared.runtime.clock import SystemClock
 from tests.closed_port import closed_port
@@ -36,22 +36,22 @@ async def receiver() -> AsyncIterator[Receiver]:
 
 
 @pytest.fixture
-async def line(receiver: Receiver) -> AsyncIterator[WebhookLine]:
+async def line(receiver: Receiver) -> AsyncIterator[WebhookConnection]:
     with contextlib.closing(line_to(receiver.origin)) as found:
         yield found
 
 
-def line_to(origin: str, wire: HttpWebhooks = WIRE, scheme: str = "http") -> WebhookLine:
+def line_to(origin: str, wire: HttpWebhooks = WIRE, scheme: str = "http") -> WebhookConnection:
     return wire.line(f"{scheme}://{origin}{PATH}", (origin,))
 
 
-async def post(line: WebhookLine) -> None:
+async def post(line: WebhookConnection) -> None:
     await line.post((KEY,), "id-1", BODY)
 
 
-async def failure_of(line: WebhookLine) -> NotTaken:
+async def failure_of(line: WebhookConnection) -> NotDelivered:
     """Return the failure of a tenant's message, which tells nothing that it may not know."""
-    with pytest.raises(NotTaken) as raised:
+    with pytest.raises(NotDelivered) as raised:
         await post(line)
     assert not [each for each in ("s3cret", "alerts", "replica") if each in str(raised.value)]
     return raised.value
@@ -65,7 +65,7 @@ async def all_closed(receiver: Receiver) -> None:
 
 
 async def test_a_probe_connects_only_to_an_allowed_host_and_sends_nothing(receiver, line):
-    with pytest.raises(NotTaken, match="not allowed"):
+    with pytest.raises(NotDelivered, match="not allowed"):
         await WIRE.line(f"http://{receiver.origin}{PATH}", ()).probe()
     await line.probe()
     await post(line)
@@ -232,7 +232,7 @@ async def test_a_name_that_leads_to_loopback_gets_no_connection(receiver, addres
     failure = await failure_of(line_to(origin, wire))
     assert "may not be sent" in str(failure)
     assert LOOPBACK not in str(failure)
-    with pytest.raises(NotTaken, match=f"means {address}"):
+    with pytest.raises(NotDelivered, match=f"means {address}"):
         await post(wire.line(f"http://{origin}", None))
     assert (receiver.connections, failure.is_reached) == (0, False)
 

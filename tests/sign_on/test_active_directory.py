@@ -6,7 +6,7 @@ import uuid
 
 import pytest
 
-from controlplane.features.sign_on.network import NetworkWire
+from controlplane.features.sign_on.network import NetworkTransport
 from shared.records.identity import User
 from tests.lab.own_network import own_network
 from tests.sign_on.directory_contract import DirectoryContract
@@ -30,7 +30,7 @@ async def office(ca):
 
 async def office_at(ca, rules=("ops", "staff"), **changes):
     body = {"ldap": ["ldaps://127.0.0.1"], "base": ROOT, "ca": ca, **changes}
-    return await Office(NetworkWire()).begin(body, *rules)
+    return await Office(NetworkTransport()).begin(body, *rules)
 
 
 class TestSamba(DirectoryContract):

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from controlplane.features.sign_on import ldapsearch
-from controlplane.features.sign_on.network import NetworkWire
+from controlplane.features.sign_on.network import NetworkTransport
 from shared.records.identity import User
 from shared.records.sign_on import Directory
 from tests.lab.link import wait_until
@@ -56,7 +56,7 @@ def silent_url():
 
 async def office_at(slapd, rules=RULES, **changes):
     body = {"ldap": [slapd.ldaps], "base": BASE, "person": PERSON, "ca": slapd.ca, **changes}
-    return await Office(NetworkWire()).begin(body, *rules)
+    return await Office(NetworkTransport()).begin(body, *rules)
 
 
 def processes_for(url):

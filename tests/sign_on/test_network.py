@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from controlplane.features.sign_on.network import ANSWER_BYTES_MAX, NetworkWire
+from controlplane.features.sign_on.network import ANSWER_BYTES_MAX, NetworkTransport
 from controlplane.features.sign_on.port import HttpCall, HttpReply
 from shared.errors import ProviderFailed
 
@@ -19,7 +19,7 @@ async def fetched(answer):
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
         port = server.sockets[0].getsockname()[1]
-        return await NetworkWire().fetch(HttpCall(f"http://127.0.0.1:{port}/keys"))
+        return await NetworkTransport().fetch(HttpCall(f"http://127.0.0.1:{port}/keys"))
 
 
 @pytest.mark.parametrize(

@@ -84,7 +84,7 @@ class Backups:
     async def run(self, duration_s: float) -> None:
         vault = await add_vault(self._cluster)
         vault.min_age_days = 0.0
-        work = (self._write(vault), self._ask(), self._trouble(vault))
+        work = (self._write(vault), self._ask(), self._outage(vault))
         tasks = [asyncio.ensure_future(each) for each in work]
         try:
             await asyncio.wait(tasks, timeout=duration_s, return_when=asyncio.FIRST_EXCEPTION)
@@ -130,7 +130,7 @@ class Backups:
         if under_way:
             await self.client.cancel(self._rng.choice(under_way))
 
-    async def _trouble(self, vault: SimulatedVault) -> None:
+    async def _outage(self, vault: SimulatedVault) -> None:
         while True:
             await asyncio.sleep(self._rng.uniform(*TROUBLE_S))
             draw = self._rng.random()

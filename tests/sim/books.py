@@ -21,7 +21,7 @@ from tests.sim.invariants.ledger import LEDGER_CHECKS, Book
 
 # For a follower whose watch has left something out to find that, and for the loops' next turns.
 AGREE_LIMIT_S = 300.0
-LOOK_S = 10.0
+POLL_S = 10.0
 # A lost node is proven off within the wait, or else after it.
 QUICK = LedgerTimes(close_after_s=15, wait_max_s=200, period_s=10.0)
 # In which part of a run midnight comes.
@@ -81,7 +81,7 @@ async def audit(
     while (violation := await _violation(cluster, witness, checks)) is not None:
         if asyncio.get_running_loop().time() >= end_s:
             break
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
     return violation
 
 

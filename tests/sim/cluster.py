@@ -24,8 +24,8 @@ from controlplane.features.alerts.port import NoReceivers, Receivers
 from controlplane.features.backups.simulated import SimulatedVaults
 from controlplane.features.ledger.times import LedgerTimes
 from controlplane.features.ovn.simulated import OvnTimes, SimulatedOvn
-from controlplane.features.sign_on.port import NoWire, Wire
-from controlplane.features.webhooks.port import NoWebhooks, WebhookWire
+from controlplane.features.sign_on.port import NoTransport, ProviderTransport
+from controlplane.features.webhooks.port import NoWebhooks, WebhookTransport
 from controlplane.replica_ports import Bootstrap
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.sessions import follower_sync
@@ -147,8 +147,8 @@ class SimCluster:
         # Of messages about alerts: a test may set others before the start.
         self.receivers: Receivers = NoReceivers()
         # Of events, and of identity providers, likewise.
-        self.webhooks: WebhookWire = NoWebhooks()
-        self.providers: Wire = NoWire()
+        self.webhooks: WebhookTransport = NoWebhooks()
+        self.providers: ProviderTransport = NoTransport()
         # Its own source: devices that are asked oftener do not change what else happens.
         self.power = PowerDevices(self, random.Random("power devices"))
         self.fabric = SimulatedFabric(linked=self._linked)

@@ -98,7 +98,7 @@ class EtcdHosts:
         """Use up the quota: from now on nothing is added until an operator has made room."""
         self.model.full = True
 
-    def make_room(self) -> None:
+    def free_space(self) -> None:
         self.model.disarm()
 
     def expire_leases(self, renewals_that_lie: int) -> None:
@@ -111,7 +111,7 @@ class EtcdHosts:
         self.model.expire_all()
 
     def heal(self) -> None:
-        self.make_room()
+        self.free_space()
         self.model.renewals_that_lie = 0
         for index, member in enumerate(self.members):
             member.recover()

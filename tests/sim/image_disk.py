@@ -45,7 +45,7 @@ class ImageDisk:
         self._contents.pop(image_id, None)
         self._drafts.pop(image_id, None)
 
-    def room_bytes(self) -> int:
+    def free_bytes(self) -> int:
         used = sum(len(content) for content, _ in self._contents.values())
         return self._size_bytes - used - sum(map(len, self._drafts.values()))
 

@@ -40,7 +40,7 @@ ON_AGAIN_SHARE = 0.7
 AWAY_S = ((5.0, 60.0), (60.0, 300.0), (60.0, 300.0))
 # From the loss until an operator looks: at once, or after a night's sleep.
 OPERATOR_S = ((0.0, 40.0), (100.0, 250.0))
-LOOK_AGAIN_S = 5.0
+POLL_S = 5.0
 # How often the leader dies in the moment in which the loss is recorded.
 LEADER_DIES_SHARE = 0.3
 RECORDED_LIMIT_S = 300.0
@@ -178,7 +178,7 @@ class Losses:
         while not node.powered and node.libvirtd.boot_id == boot_id:
             if await self._client.confirm_off(node):
                 return
-            await asyncio.sleep(LOOK_AGAIN_S)
+            await asyncio.sleep(POLL_S)
 
     async def _mistake(self, node: SimNode) -> None:
         """Cut a node off from every replica, and have it recorded as off while its guests run."""
@@ -202,7 +202,7 @@ class Losses:
         while asyncio.get_running_loop().time() < end_s:
             if await self._client.confirm_off(node, errs=True):
                 break
-            await asyncio.sleep(LOOK_AGAIN_S)
+            await asyncio.sleep(POLL_S)
         await self._scene.last(*MISTAKEN_S)
 
     async def _kill_leader_when_recorded(self, name: str) -> None:

@@ -23,7 +23,7 @@ from tests.sim.cluster import SimCluster
 from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
 from tests.sim.replay import Committed, RecordsLost, Replay, SimEvent
 
-LOOK_S = 1.0
+POLL_S = 1.0
 # A write may hang for 10 s, and a leader needs as long to find that it has lost its term.
 STRAY_LOOKS_MAX = 25
 
@@ -69,7 +69,7 @@ class OverlayWitness:
 
     async def watch(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
             for event in (*self._stray_packets(), *self._stray_ports()):
                 self._cluster.observe(event)
 

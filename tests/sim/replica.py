@@ -18,8 +18,8 @@ from controlplane.features.alerts.port import Receivers
 from controlplane.features.ledger.files import LedgerStorage
 from controlplane.features.ledger.times import LedgerTimes
 from controlplane.features.ovn.port import Databases
-from controlplane.features.sign_on.port import Wire
-from controlplane.features.webhooks.port import WebhookWire
+from controlplane.features.sign_on.port import ProviderTransport
+from controlplane.features.webhooks.port import WebhookTransport
 from controlplane.ports.registry import Ports
 from controlplane.replica_images import ReplicaImagePorts
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
@@ -163,9 +163,9 @@ class SimReplica:
     def _adapters(self, process: Process) -> Ports:
         cluster, ports = self._cluster, Ports()
         ports[Receivers] = cluster.receivers
-        ports[WebhookWire] = cluster.webhooks
+        ports[WebhookTransport] = cluster.webhooks
         ports[Databases] = self.ovn
-        ports[Wire] = cluster.providers
+        ports[ProviderTransport] = cluster.providers
         ports[LedgerStorage] = LedgerStorage(self.ledger_files, process.offload)
         ports[LedgerTimes] = cluster.settings.ledger
         return ports

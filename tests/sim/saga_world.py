@@ -89,7 +89,7 @@ END_LIMIT_S = 300.0
 SETTLE_LIMIT_S = 120.0
 # A supervisor restarts a replica that died.
 RESTART_S = 3.0
-LOOK_S = 0.05
+POLL_S = 0.05
 CALM_LOOKS = 40
 
 
@@ -168,7 +168,7 @@ class SagaWorld:
             if self._violation is not None:
                 raise self._violation
             assert loop.time() < end_s, tell() if tell else self.replay.operations
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     async def _rest(self) -> None:
         """Wait until nothing is wrong, and for a while: what only passes through rest is not."""

@@ -65,7 +65,7 @@ class SignOns:
         self._cluster = cluster
         self._replay = replay
         self._rng = random.Random(f"sign-ons of {seed}")
-        self._trouble = random.Random(f"provider of {seed}")
+        self._outage = random.Random(f"provider of {seed}")
         self.company = Company(cluster, replay, self._rng)
         self._tasks = asyncio.TaskGroup()
 
@@ -121,7 +121,7 @@ class SignOns:
         self.company.outcomes[f"sign-on: {name} {ended}"] += 1
 
     async def _disturb_provider(self) -> None:
-        provider, rng = self.company.provider, self._trouble
+        provider, rng = self.company.provider, self._outage
         while True:
             await asyncio.sleep(rng.uniform(*CALM_S))
             fault = rng.choice(("is away", "is away", "is slow", "has a new key"))

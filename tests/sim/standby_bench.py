@@ -10,7 +10,7 @@ from typing import Any
 from controlplane.features.standbys.services.copies import StandbyVmView, get_vm_copies
 from controlplane.features.standbys.services.standbys import NewStandby, create_standby
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
-from shared.derived.standby_rules import kept_copies, present_series
+from shared.derived.standby_rules import present_series, usable_copies
 from shared.derived.vm_properties import written_files
 from shared.model import DiskSpec, OperationState, Vm
 from shared.parts.attachments import PoolFile
@@ -62,7 +62,7 @@ class StandbyBench(Bench):
 
     @property
     def copies(self) -> list[StandbyCopy]:
-        return [each.copy for each in kept_copies(self.replay.series.values())]
+        return [each.copy for each in usable_copies(self.replay.series.values())]
 
     async def begin(self, disks: tuple[DiskSpec, ...] = LOCAL, **spec: Any) -> None:
         self.vm_id = await self.start(disks=disks, **spec)

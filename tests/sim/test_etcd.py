@@ -157,7 +157,7 @@ def test_a_full_store_takes_nothing_and_keeps_its_leases() -> None:
             with pytest.raises(StoreFull):
                 await refused
         assert await world.store.renew_lease(lease) > 0
-        world.hosts.make_room()
+        world.hosts.free_space()
         await world.put(b"1")
 
     run(test)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.power import SetPower
 from controlplane.commands.transaction import Author
-from controlplane.reconcilers.node.power_checks import STILL_HEARD_S
+from controlplane.reconcilers.node.power_checks import STILL_ONLINE_S
 from controlplane.services.node.nodes import get_node
 from shared.model import DiskSpec
 from tests.sim.bench import ADMIN, Bench, run
@@ -123,7 +123,7 @@ def test_a_device_of_a_spare_machine_never_lets_a_vm_run_twice(is_set_while_sile
             node = bench.cluster.nodes[bench.places()["web-1"]]
         else:
             node = await with_devices(bench)
-            await asyncio.sleep(STILL_HEARD_S + 10)
+            await asyncio.sleep(STILL_ONLINE_S + 10)
             assert await says_on(bench, node) is False
         cut_off(bench, [node.name], [*bench.cluster.nodes, *bench.cluster.replicas])
         await asyncio.sleep(20)
@@ -138,7 +138,7 @@ def test_a_device_of_a_spare_machine_never_lets_a_vm_run_twice(is_set_while_sile
         assert f"novacron node confirm-off {node.name}" in seen.not_switched_off.why
         bench.cluster.network.heal_all()
         await bench.settled()
-        await asyncio.sleep(2 * STILL_HEARD_S)
+        await asyncio.sleep(2 * STILL_ONLINE_S)
         assert await says_on(bench, node) is False
 
     run(story, nodes=3)

@@ -22,7 +22,7 @@ from controlplane.services.resources.networks import NETWORKS, create_network
 from controlplane.services.schemas.requests import RevokeOrder
 from controlplane.services.vm.nics import add_nic, remove_nic
 from controlplane.services.vm.vms import act_on_vm
-from shared.derived.standby_rules import kept_copies
+from shared.derived.standby_rules import usable_copies
 from shared.derived.states import VmAction
 from shared.errors import StateConflict, UpgradeUnfinished
 from shared.model import DiskSpec, NicSpec
@@ -313,7 +313,7 @@ def test_vm_of_a_lost_node_is_connected_on_its_new_one(by: str) -> None:
         if by == "standby":
             new = NewStandby(name="shops", vm="a", every_s=30, on_node_loss="restart")
             await create_standby(bench.cluster.context(), ADMIN, new)
-            await bench.until(lambda: bool(list(kept_copies(bench.replay.series.values()))))
+            await bench.until(lambda: bool(list(usable_copies(bench.replay.series.values()))))
         await lose(bench, bench.first)
         await bench.until(bench.talk, 20)
         async with bench.talking():

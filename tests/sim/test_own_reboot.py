@@ -201,7 +201,7 @@ def test_a_full_etcd_disarms() -> None:
             await guest.change(2 * NEW_MIB)
         await guest.until_armed(False)
         guest.reboots_as_it_was()
-        guest.bench.cluster.etcd.make_room()
+        guest.bench.cluster.etcd.free_space()
         await guest.change(2 * NEW_MIB)
         await guest.until_armed(True)
 

@@ -14,7 +14,7 @@ from tests.sim.network import KEEPALIVE_S
 from tests.sim.saga_world import SagaWorld, at_step, meanwhile, play
 from tests.sim.simulation import SETTLE_LOOK_S
 
-LOOK_S = 0.001
+POLL_S = 0.001
 
 
 def test_a_destination_that_boots_before_the_guest_sets_out_ends_the_move() -> None:
@@ -65,7 +65,7 @@ def test_an_agent_that_starts_alone_holds_a_guest_that_has_come_back() -> None:
         home, network = world.cluster.nodes[world.home], world.cluster.network
         relay = None
         while relay is None or relay.migration is None or not relay.migration.switched:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
             relay = next(iter(world.cluster.fabric.relays.values()), None)
         home.crash_agent()
         for replica in world.cluster.replicas:

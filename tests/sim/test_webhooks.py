@@ -12,7 +12,7 @@ import pytest
 
 from controlplane.commands.cluster.cluster import TRIM_MAX
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.reconcilers.cluster.history import KEPT_IN_ETCD
+from controlplane.reconcilers.cluster.history import RETAINED_IN_ETCD
 from controlplane.store.history import History
 from shared.errors import NovacronError
 from shared.model import DEFAULT_TENANT, SCHEMA_LEVEL
@@ -36,7 +36,7 @@ ASKED_EVERY_S = 300.0
 # A lease ends, another replica leads, and it begins to send.
 TAKEOVER_S = 20.0
 # So many events later, etcd no longer has one.
-TRIMMED = KEPT_IN_ETCD + 2 * TRIM_MAX
+TRIMMED = RETAINED_IN_ETCD + 2 * TRIM_MAX
 BURST = 100
 
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from controlplane.features.webhooks.port import Hosts, NotTaken, WebhookLine
+from controlplane.features.webhooks.port import Hosts, NotDelivered, WebhookConnection
 from shared.records.webhooks import GAP
 from tests.sim.process import Process, current
 from tests.sim.virtual_loop import true_time_s
@@ -92,7 +92,7 @@ class Receiver:
         self._watch(self, message)
         try:
             await self._answer(process, message)
-        except NotTaken:
+        except NotDelivered:
             self.failed[message.seq] += 1
             raise
         finally:
@@ -100,7 +100,7 @@ class Receiver:
 
     async def probe(self) -> None:
         if self.mood is Mood.AWAY:
-            raise NotTaken("it accepts no connection")
+            raise NotDelivered("it accepts no connection")
 
     def close(self) -> None:
         """It has no connections."""
@@ -109,7 +109,7 @@ class Receiver:
         mood = self.mood
         if mood is Mood.AWAY:
             await asyncio.sleep(self._rng.choice((QUICK_S[0], ANSWER_LIMIT_S)))
-            raise NotTaken("it accepts no connection")
+            raise NotDelivered("it accepts no connection")
         half_s = self._rng.uniform(*(SLOW_S if mood is Mood.SLOW else QUICK_S)) / 2
         await asyncio.sleep(half_s)
         process.check()
@@ -118,22 +118,22 @@ class Receiver:
             self.taken.append(message)
             self.has.add(message.seq)
         if failure is None and mood is Mood.FORGETFUL and self._rng.random() < LOST_SHARE:
-            half_s, failure = ANSWER_LIMIT_S - half_s, NotTaken("no answer", is_reached=True)
+            half_s, failure = ANSWER_LIMIT_S - half_s, NotDelivered("no answer", is_reached=True)
         await asyncio.sleep(half_s)
         process.check()
         if failure is not None:
             raise failure
 
-    def _refusal(self, mood: Mood, message: Message) -> NotTaken | None:
+    def _refusal(self, mood: Mood, message: Message) -> NotDelivered | None:
         if mood is Mood.BUSY:
             pause_s = self._rng.choice(BUSY_PAUSES_S)
-            return NotTaken("status 429", status=HTTPStatus.TOO_MANY_REQUESTS, pause_s=pause_s)
+            return NotDelivered("status 429", status=HTTPStatus.TOO_MANY_REQUESTS, pause_s=pause_s)
         if mood is not Mood.FAILING and not self.dislikes(message):
             return None
         self.refusals[message.seq] += 1
         is_failing = mood is Mood.FAILING
         status = HTTPStatus.INTERNAL_SERVER_ERROR if is_failing else HTTPStatus.BAD_REQUEST
-        return NotTaken(f"status {status.value}", status=status.value)
+        return NotDelivered(f"status {status.value}", status=status.value)
 
 
 # Is told of each message as a replica begins to send it.
@@ -141,7 +141,7 @@ Watch = Callable[[Receiver, Message], None]
 
 
 class SimWire:
-    """The port ``WebhookWire`` of all replicas; ``receivers`` are by URL."""
+    """The port ``WebhookTransport`` of all replicas; ``receivers`` are by URL."""
 
     def __init__(self) -> None:
         self.receivers: dict[str, Receiver] = {}
@@ -149,5 +149,5 @@ class SimWire:
     def url_fault(self, url: str, hosts: Hosts) -> str:
         return ""
 
-    def line(self, url: str, hosts: Hosts) -> WebhookLine:
+    def line(self, url: str, hosts: Hosts) -> WebhookConnection:
         return self.receivers[url]

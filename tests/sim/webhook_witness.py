@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any
 
 from shared.records.history_entries import Event
-from shared.records.webhooks import Backlog, DeadLetters, Missed, Positions, Webhook
+from shared.records.webhooks import Backlog, DeadLetters, FailedDelivery, Positions, Webhook
 from tests.sim.clocks import RATES
 from tests.sim.invariants import Violation
 from tests.sim.replay import Committed, SimEvent
@@ -41,7 +41,7 @@ class Subscriber:
         self._last_of: dict[str, int] = {}
         self.ids: dict[int, str] = {}
         self.backlog = Backlog(id=webhook.id)
-        self.dead: tuple[Missed, ...] = ()
+        self.dead: tuple[FailedDelivery, ...] = ()
 
     def offer(self, event: Event) -> None:
         prefixes = tuple(kind.removesuffix("*") for kind in self.webhook.kinds) or ""
@@ -147,7 +147,7 @@ class WebhookWitness:
         for event in self._events:
             it.offer(event)
 
-    def _judge_letters(self, it: Subscriber, letters: tuple[Missed, ...]) -> None:
+    def _judge_letters(self, it: Subscriber, letters: tuple[FailedDelivery, ...]) -> None:
         it.dead = letters
         for each in letters:
             if it.receiver.failed[each.seq] < TRIES or not it.receiver.refusals[each.seq]:

@@ -45,7 +45,7 @@ DISLIKED_EVERY = 29
 AWAY_DAYS = (1, 9)
 # After an outage, a receiver that refuses its first message is asked with that three times in four.
 SETTLE_LIMIT_S = 1800.0
-TURN_S = 5.0
+QUEUE_WAIT_S = 5.0
 TAKEOVER_S = 15.0
 
 
@@ -106,7 +106,7 @@ class Webhooks:
         self._replay = replay
         self._stop = stop
         self._rng = random.Random(f"webhooks of {seed}")
-        self._wire = cluster.webhooks = SimWire()
+        self._transport = cluster.webhooks = SimWire()
         self.witness = WebhookWitness(stop)
         self.client = Subscribing(cluster, replay, self._part(), "webhooks-")
 
@@ -114,7 +114,7 @@ class Webhooks:
         """Make a webhook, unless there is one of this name. Raises what the API answers."""
         if name not in self.witness.receivers:
             made = Receiver(name, self._part(), self.witness.sent)
-            self.witness.receivers[name] = self._wire.receivers[made.url] = made
+            self.witness.receivers[name] = self._transport.receivers[made.url] = made
         receiver = self.witness.receivers[name]
         if tenant != CELL:
             await self.client.order(change_settings, CELL, HOSTS)
@@ -154,8 +154,8 @@ class Webhooks:
         """End the receivers' faults, wait until they have all, and compare that with the API's."""
         for each in self.witness.receivers.values():
             each.mood = Mood.WELL
-        for _ in range(int(SETTLE_LIMIT_S / TURN_S)):
-            await asyncio.sleep(TURN_S)
+        for _ in range(int(SETTLE_LIMIT_S / QUEUE_WAIT_S)):
+            await asyncio.sleep(QUEUE_WAIT_S)
             if not list(self.witness.complaints(self._replay.last_seq)):
                 await self._compare()
                 return

@@ -42,7 +42,7 @@ AWAY_S = (10.0, 90.0)
 # How many disks begin with an image, where there is one.
 FROM_IMAGE_SHARE = 0.4
 # Time between two reads.
-LOOK_S = (2.0, 20.0)
+POLL_S = (2.0, 20.0)
 
 _ACTIONS: tuple[VmAction, ...] = (
     VmAction.START,
@@ -95,7 +95,7 @@ class Workload:
 
     async def _look(self) -> None:
         while True:
-            await asyncio.sleep(self._rng.uniform(*LOOK_S))
+            await asyncio.sleep(self._rng.uniform(*POLL_S))
             await self.client.look()
 
     async def delete_what_does_not_fit(self) -> None:

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from controlplane.cli.core.client import path_of
 from controlplane.features.alerts.reconcilers.alerts import RecordAlerts
 from controlplane.features.alerts.rules import RULE_BY_NAME, RULES, AlertRule
-from controlplane.features.alerts.sender import GROUP_S, LOOK_S
+from controlplane.features.alerts.sender import GROUP_S, POLL_S
 from controlplane.features.alerts.watch import AlertWatch
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.telemetry import health
@@ -44,7 +44,7 @@ RETURN_S = 30.0 + health.PERIOD_S
 # Two cores may be shared with other tests.
 MARGIN_S = 10.0
 # From the figures to a message: replicas judge, the leader records, and waits for other alerts.
-OWN_PERIODS_S = AlertWatch.period_s + RecordAlerts.period_s + LOOK_S + GROUP_S
+OWN_PERIODS_S = AlertWatch.period_s + RecordAlerts.period_s + POLL_S + GROUP_S
 
 
 class Timing(Struct, frozen=True, kw_only=True):

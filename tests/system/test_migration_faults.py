@@ -17,7 +17,7 @@ import pytest
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.vm.state import node_of
 from tests.lab.cluster import LabPlan
-from tests.lab.fault_injection import Striker
+from tests.lab.fault_injection import FaultInjector
 from tests.lab.migration_cell import (
     MOVER,
     PULSE_S,
@@ -106,7 +106,7 @@ def _tried(cell: MigrationCell, pair: Pair) -> bool:
     with cell.witness() as witness:
         ids = {name: cell.trial.api.vm(name).id for name in GUESTS}
         boots = {name: len(witness.account(ids[name]).boots()) for name in GUESTS}
-        strike = Striker(cell.lab, pair)
+        strike = FaultInjector(cell.lab, pair)
         try:
             move = cell.move(MOVER, {pair.moment: strike})
             strike.close()
@@ -166,7 +166,7 @@ def _tell(
     where: str,
     seen: PulseAccount,
     move: Move,
-    strike: Striker,
+    strike: FaultInjector,
 ) -> None:
     """Print what the test's reader wants to know, and no test asserts."""
     both_ms = seen.both_ran_s() * 1000

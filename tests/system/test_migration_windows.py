@@ -21,7 +21,7 @@ from controlplane.cli.vm.state import node_of
 from shared.parts.spec_parts import MigrationSpec
 from tests.lab.cluster import LabPlan
 from tests.lab.domain_events import DomainEvent
-from tests.lab.fault_injection import REPLICA, Striker, qemu_pid
+from tests.lab.fault_injection import REPLICA, FaultInjector, qemu_pid
 from tests.lab.link import wait_until
 from tests.lab.migration_cell import (
     NO_STRIKES,
@@ -221,8 +221,8 @@ def test_an_agent_holds_a_guest_that_came_back_before_it_has_a_session(cell: Mig
     assert seen.both_s >= AGENT_AWAY_S
 
 
-def _striker(cell: MigrationCell, victim: Victim) -> Striker:
-    return Striker(cell.lab, Pair(Fault.KILL, victim, Moment.RESUMED))
+def _striker(cell: MigrationCell, victim: Victim) -> FaultInjector:
+    return FaultInjector(cell.lab, Pair(Fault.KILL, victim, Moment.RESUMED))
 
 
 def _moved(

@@ -15,7 +15,7 @@ from controlplane.cli.vm.state import node_of
 from controlplane.commands.vm.migrations import MIGRATE
 from shared.parts.spec_parts import MigrationSpec
 from tests.lab.cluster import LabPlan
-from tests.lab.fault_injection import Striker
+from tests.lab.fault_injection import FaultInjector
 from tests.lab.migration_cell import END_LIMIT_S, MigrationCell, Move, speaking_vm
 from tests.lab.migration_faults import Fault, Moment, Pair, Victim
 from tests.lab.moved_guests import novacron, rest_and_judge
@@ -84,7 +84,7 @@ def _run_with_a_death(cell, victim):
     api = cell.trial.api
     nodes = {node.id: cell.lab.node(node.name) for node in api.nodes()}
     vms = {vm.id: vm for vm in api.vms()}
-    striker = Striker(cell.lab, Pair(victim=victim, fault=Fault.KILL, moment=Moment.TRANSFER))
+    striker = FaultInjector(cell.lab, Pair(victim=victim, fault=Fault.KILL, moment=Moment.TRANSFER))
     struck = threading.Event()
 
     def strike(operation):

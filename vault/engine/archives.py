@@ -81,7 +81,7 @@ def read_record(place: Place, vm: str, backup: str) -> str:
 
 
 @contextlib.contextmanager
-def _lack_of_room_explained(place: Place) -> Iterator[None]:
+def _explain_lack_of_space(place: Place) -> Iterator[None]:
     """Say how much room a deletion lacks, since "delete something" would be no help."""
     try:
         yield
@@ -105,7 +105,7 @@ def delete(
     kept: dict[str, str] = {}
     if not place.is_remote:
         free_space.give_up_reserve(place.url)
-    with _lack_of_room_explained(place), writing(place, name) as opened:
+    with _explain_lack_of_space(place), writing(place, name) as opened:
         for each in archives:
             info = opened.manifest.archives.get(each)
             if info is None:

@@ -25,7 +25,7 @@ from vault.engine.order_types import CopyOrder
 from vault.engine.repositories import Opened, Place, committing, writing
 from vault.engine.save import CHUNK_BYTES, CHUNKER, GIB, REPORT_PERIOD_S, TURN_WAIT_S, Report
 from vault.engine.settings import settings
-from vault.engine.source_connection import FAILED, UNREACHABLE, Visit
+from vault.engine.source_connection import FAILED, UNREACHABLE, SourceConnection
 from vault.importer import frames
 from vault.importer.frames import SUM_BYTES, ZEROS_SUM
 
@@ -96,7 +96,7 @@ class _Copy:
         order = self._order
         self._report({"event": "progress", "done": 0})
         asked = {"key": order["key"], "disks": order["disks"], "at_rest": order["at_rest"]}
-        visit = Visit(order["route"], {"do": "copy", **asked})
+        visit = SourceConnection(order["route"], {"do": "copy", **asked})
         try:
             has_base = self._load_base()
             for disk in self._disks:
@@ -151,7 +151,7 @@ class _Copy:
                 disk.put(number, chunk, digest)
         return True
 
-    def _receive(self, visit: Visit) -> None:
+    def _receive(self, visit: SourceConnection) -> None:
         """Pass on each frame, with its sum if it has data, which is compared here."""
         try:
             while True:
@@ -177,7 +177,7 @@ class _Copy:
             raise frame
         return frame
 
-    def _take_disk(self, visit: Visit, disk: _Disk) -> None:
+    def _take_disk(self, visit: SourceConnection, disk: _Disk) -> None:
         number, before = 0, self._done
         while number < len(disk.chunks):
             kind, body, digest = self._next_frame()
@@ -196,7 +196,7 @@ class _Copy:
             if self._held and time.monotonic() > self._committed_s + COMMIT_PERIOD_S:
                 self._commit_unfinished()
 
-    def _take_result(self, visit: Visit) -> bool:
+    def _take_result(self, visit: SourceConnection) -> bool:
         """Return whether the copy is of many moments."""
         kind, body, _ = self._next_frame()
         try:
@@ -284,7 +284,7 @@ class _Copy:
         self._committed_s = time.monotonic()
 
 
-def _take_run(visit: Visit, disk: _Disk, first: int, kind: bytes, body: bytes) -> int:
+def _take_run(visit: SourceConnection, disk: _Disk, first: int, kind: bytes, body: bytes) -> int:
     """Take in parts that are as before, or zeros; return the number of the part after them."""
     if kind not in (frames.SAME, frames.ZEROS) or len(body) != frames.COUNT.size:
         raise visit.nonsense(f"disk {disk.name} breaks off at {first} MiB")

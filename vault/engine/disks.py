@@ -16,7 +16,7 @@ from vault.engine.repositories import Opened
 _ID_BYTES = 32
 MIB = 1024 * 1024
 # Clients ask for parts of a chunk, one after another; each chunk is kept decompressed for a while.
-KEPT_CHUNKS_MAX = 64
+CACHED_CHUNKS_MAX = 64
 # From a repository behind ssh, the next chunks come along with one that follows its neighbour.
 AHEAD = 8
 
@@ -56,14 +56,14 @@ class ArchivedDisk:
         chunks = damage.saved_chunks(item)
         self.size: int = item.size
         self._opened = opened
-        self._turn = turn
+        self._lock = turn
         # Packed: a disk of 1 TiB has a million chunks.
         self._ids = b"".join(chunk.id for chunk in chunks)
         self._starts = array("Q", [0, *itertools.accumulate(each.size for each in chunks)])
         self._zeros = {
             opened.key.id_hash(bytes(length)) for length in {each.size for each in chunks}
         }
-        self._kept: OrderedDict[int, bytes] = OrderedDict()
+        self._cache: OrderedDict[int, bytes] = OrderedDict()
         self._last = -2
         self.bytes_read = 0
 
@@ -105,12 +105,12 @@ class ArchivedDisk:
         return self._id(number) in self._zeros
 
     def _chunk(self, number: int) -> bytes:
-        with self._turn:
-            if number not in self._kept:
+        with self._lock:
+            if number not in self._cache:
                 self._fetch(number)
             self._last = number
-            self._kept.move_to_end(number)
-            return self._kept[number]
+            self._cache.move_to_end(number)
+            return self._cache[number]
 
     def _fetch(self, number: int) -> None:
         wanted = [number]
@@ -121,14 +121,14 @@ class ArchivedDisk:
         try:
             found = self._opened.repository.get_many(ids)
             for each, chunk, data in zip(wanted, ids, found, strict=True):
-                self._kept[each] = self._opened.key.decrypt(chunk, data)
+                self._cache[each] = self._opened.key.decrypt(chunk, data)
         except Exception as error:
             if not damage.is_loss(self._opened, error):
                 raise TargetGone(str(error)) from error
-            if number not in self._kept:
+            if number not in self._cache:
                 self._replace(number)
-        while len(self._kept) > KEPT_CHUNKS_MAX:
-            self._kept.popitem(last=False)
+        while len(self._cache) > CACHED_CHUNKS_MAX:
+            self._cache.popitem(last=False)
 
     def _replace(self, number: int) -> None:
         """Put zeros in place of a lost chunk, if that is allowed. Raises DamagedDisk."""
@@ -139,4 +139,4 @@ class ArchivedDisk:
                 self._report(error)
             raise error
         self.lost.add(number)
-        self._kept[number] = bytes(self._starts[number + 1] - self._starts[number])
+        self._cache[number] = bytes(self._starts[number + 1] - self._starts[number])

@@ -46,7 +46,7 @@ LOCK_WAIT_S = 2
 # is dead, or cut off from the target.
 SIGN_PERIOD_S = 20.0
 SILENCE_LIMIT_S = 120.0
-TURN_PAUSE_S = 0.1
+LOCK_POLL_S = 0.1
 # For a turn of which a caller waits for the answer.
 TURN_WAIT_S = 6.0
 
@@ -78,9 +78,9 @@ def reading(place: Place, name: str) -> Iterator[Opened]:
     """Open a repository for reading. Writers may add and delete backups meanwhile."""
     url = place.repository(name)
     with contextlib.ExitStack() as stack:
-        stack.enter_context(_turn(url, "read", fcntl.LOCK_SH, TURN_WAIT_S))
+        stack.enter_context(_lock(url, "read", fcntl.LOCK_SH, TURN_WAIT_S))
         # After a writer was killed, the first to open the repository repairs its index.
-        with _turn(url, "commit", fcntl.LOCK_EX, TURN_WAIT_S), _absence_explained(place, name):
+        with _lock(url, "commit", fcntl.LOCK_EX, TURN_WAIT_S), _absence_explained(place, name):
             repository = stack.enter_context(_open(url, writes=False))
             manifest, key = Manifest.load(repository, (Manifest.Operation.READ,))
         yield Opened(repository, manifest, key, None)
@@ -92,10 +92,10 @@ def writing(
 ) -> Iterator[Opened]:
     """Open a repository for the one who writes; with ``creates`` also one that does not exist."""
     url = place.repository(name)
-    with _turn(url, "write", fcntl.LOCK_EX, wait_s), contextlib.ExitStack() as stack:
+    with _lock(url, "write", fcntl.LOCK_EX, wait_s), contextlib.ExitStack() as stack:
         if not place.is_remote:
             _remove_dead_lock(Path(url))
-        with _turn(url, "commit", fcntl.LOCK_EX, None):  # see ``reading``
+        with _lock(url, "commit", fcntl.LOCK_EX, None):  # see ``reading``
             try:
                 with _absence_explained(place, name, creates=creates):
                     repository, manifest, key = _load(url, stack)
@@ -123,7 +123,7 @@ def committing(place: Place, name: str, opened: Opened) -> Iterator[None]:
     lock = getattr(opened.repository, "lock", None)
     if lock is not None and not lock.got_exclusive_lock():
         raise Fault("unavailable", f"{place.repository(name)} was taken over by another vault")
-    with _turn(place.repository(name), "commit", fcntl.LOCK_EX, None):
+    with _lock(place.repository(name), "commit", fcntl.LOCK_EX, None):
         yield
 
 
@@ -145,7 +145,7 @@ def compact(place: Place, name: str) -> None:
     url = place.repository(name)
     unused: tuple[str, ...] = ()
     with contextlib.suppress(Fault), contextlib.ExitStack() as stack:
-        stack.enter_context(_turn(url, "read", fcntl.LOCK_EX, 0))
+        stack.enter_context(_lock(url, "read", fcntl.LOCK_EX, 0))
         opened = stack.enter_context(writing(place, name))
         stack.enter_context(committing(place, name, opened))
         if opened.manifest.archives:
@@ -301,7 +301,7 @@ def _open_own_cache(repository: Any, key: Any, manifest: Any) -> Any:
 
 
 @contextlib.contextmanager
-def _turn(url: str, kind: str, mode: int, wait_s: float | None) -> Iterator[None]:
+def _lock(url: str, kind: str, mode: int, wait_s: float | None) -> Iterator[None]:
     """Hold a lock on a file of this machine. Raises Fault after ``wait_s``; None waits for ever."""
     directory = settings.home / "turns"
     directory.mkdir(exist_ok=True)
@@ -315,7 +315,7 @@ def _turn(url: str, kind: str, mode: int, wait_s: float | None) -> Iterator[None
                 if deadline_s is not None and time.monotonic() >= deadline_s:
                     detail = f"other work in {url} has to end first: try again later"
                     raise Fault("unavailable", detail) from None
-            time.sleep(TURN_PAUSE_S)
+            time.sleep(LOCK_POLL_S)
         yield
 
 

@@ -35,7 +35,7 @@ END_LIMIT_S = 2.0
 _SSH_FAILED, _NO_SUCH_COMMAND = 255, 127
 
 
-class Visit:
+class SourceConnection:
     """One ssh connection with one order. Any thread may send and close, one receives."""
 
     def __init__(self, route: Route, order: Mapping[str, Any]) -> None:

@@ -12,7 +12,7 @@ from typing import Any, Dict, Iterator, Optional, Tuple
 from vault.importer import frames
 from vault.importer.formats.described import Described, Image
 from vault.importer.found_vms import NO_QEMU_NBD
-from vault.importer.frames import PART_BYTES, SUM_BYTES, VisitFailed
+from vault.importer.frames import PART_BYTES, SUM_BYTES, SourceRequestFailed
 from vault.importer.host import OFF, UNKNOWN, Host, VmState
 from vault.importer.nbd_export import NbdExport, Reply
 from vault.importer.vault_link import VaultLink
@@ -30,14 +30,16 @@ def copy_disks(host: Host, order: Dict[str, Any], link: VaultLink) -> Dict[str, 
     """Send all disks of the order, and return whether they are of many moments."""
     key, at_rest = order["key"], order["at_rest"]
     if shutil.which("qemu-nbd") is None:
-        raise VisitFailed(NO_QEMU_NBD)
-    before = _look(host, key)
+        raise SourceRequestFailed(NO_QEMU_NBD)
+    before = _poll(host, key)
     images = _find_images(host, order, before)
     # A look reads the power and then the stamp. Only a second one shows that the guest was off
     # while it had this stamp.
-    rests = _rests(host, before) and _has_rested(host, before, _look(host, key))
+    rests = _rests(host, before) and _has_rested(host, before, _poll(host, key))
     if at_rest and not rests:
-        raise VisitFailed(f"{before.name} is not off for certain: its last copy cannot be made")
+        raise SourceRequestFailed(
+            f"{before.name} is not off for certain: its last copy cannot be made"
+        )
     for disk in order["disks"]:
         sums = link.receive(frames.SUMS)
         export = _open(images[disk["ref"]], at_rest, rests)
@@ -47,19 +49,19 @@ def copy_disks(host: Host, order: Dict[str, Any], link: VaultLink) -> Dict[str, 
             export.close()
     if not rests:
         return {"many_moments": True}
-    after = _look(host, key)
+    after = _poll(host, key)
     rests = _has_rested(host, before, after)
     if at_rest and not rests:
-        raise VisitFailed(f"{before.name} was started or written to during its last copy")
+        raise SourceRequestFailed(f"{before.name} was started or written to during its last copy")
     if at_rest and _options(_find_images(host, order, after)) != _options(images):
-        raise VisitFailed(f"{before.name} has got other disks during its last copy")
+        raise SourceRequestFailed(f"{before.name} has got other disks during its last copy")
     return {"many_moments": not rests}
 
 
-def _look(host: Host, key: str) -> VmState:
+def _poll(host: Host, key: str) -> VmState:
     state = host.states([key]).get(key)
     if state is None:
-        raise VisitFailed(f"it has no VM {key} any more")
+        raise SourceRequestFailed(f"it has no VM {key} any more")
     return state
 
 
@@ -76,20 +78,22 @@ def _options(images: Dict[str, Image]) -> Dict[str, Any]:
 
 
 def _find_images(host: Host, order: Dict[str, Any], state: VmState) -> Dict[str, Image]:
-    """Return the images by ref, if the VM has those of the order. Raises VisitFailed."""
+    """Return the images by ref, if the VM has those of the order. Raises SourceRequestFailed."""
     for code, message in state.obstacles:
         if code in ("container", "other_node", "unreadable"):
-            raise VisitFailed(f"{state.name} cannot be copied: {message}")
+            raise SourceRequestFailed(f"{state.name} cannot be copied: {message}")
     host.prepare([order["key"]])
     described: Described = host.describe(order["key"])
     asked = {disk["ref"] for disk in order["disks"]}
     obstacles = [each["message"] for each in described.vm.get("obstacles", ())]
     if obstacles and (order["at_rest"] or not asked <= set(described.images)):
-        raise VisitFailed(f"{state.name} cannot be copied: {'; '.join(obstacles)}")
+        raise SourceRequestFailed(f"{state.name} cannot be copied: {'; '.join(obstacles)}")
     present = set(described.images) | {disk["ref"] for disk in described.vm.get("disks", ())}
     if not asked <= set(described.images) or (order["at_rest"] and asked != present):
         now, then = (", ".join(sorted(refs)) or "none" for refs in (present, asked))
-        raise VisitFailed(f"{state.name} has the disks {now} now, not {then}: import it again")
+        raise SourceRequestFailed(
+            f"{state.name} has the disks {now} now, not {then}: import it again"
+        )
     return described.images
 
 
@@ -103,7 +107,7 @@ def _open(image: Image, at_rest: bool, rests: bool) -> NbdExport:
         # stay behind, and the last copy would take it for the disk's content.
         try:
             return NbdExport(options, "--cache=none")
-        except VisitFailed:
+        except SourceRequestFailed:
             pass  # its file system cannot do that, and then no guest does
     return NbdExport(options)
 
@@ -134,7 +138,7 @@ class _DiskSender:
     def send(self) -> None:
         if self._export.size > self._size:
             sizes = f"{self._export.size} bytes, more than {self._size}"
-            raise VisitFailed(f"disk {self._ref} has grown to {sizes}: import the VM again")
+            raise SourceRequestFailed(f"disk {self._ref} has grown to {sizes}: import the VM again")
         for number, reply in self._read_parts():
             if reply is None:
                 self._count(frames.ZEROS)
@@ -163,7 +167,7 @@ class _DiskSender:
     def _forgive(self, number: int, error: str) -> None:
         if not self._errors_left:
             remedy = "check the image and its storage"
-            raise VisitFailed(
+            raise SourceRequestFailed(
                 f"disk {self._ref} cannot be read at {number} MiB ({error}): {remedy}"
             )
         self._errors_left -= 1

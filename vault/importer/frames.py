@@ -26,7 +26,7 @@ ZEROS_SUM = bytes(SUM_BYTES)
 ALIVE_PERIOD_S = 5.0
 
 
-class VisitFailed(Exception):
+class SourceRequestFailed(Exception):
     """The request cannot be carried out; the message has the cause, and what to do."""
 
 

@@ -39,7 +39,7 @@ def unreadable(name: str, error: Exception) -> VmState:
 
 
 class Host(abc.ABC):
-    """A source. All methods raise VisitFailed."""
+    """A source. All methods raise SourceRequestFailed."""
 
     # Files have no guest. Only a source with guests needs the last four methods.
     has_guests = True

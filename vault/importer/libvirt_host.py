@@ -14,7 +14,7 @@ from xml.etree import ElementTree
 from vault.importer import programs
 from vault.importer.formats import libvirt_xml
 from vault.importer.formats.described import Described, Unfit
-from vault.importer.frames import VisitFailed
+from vault.importer.frames import SourceRequestFailed
 from vault.importer.host import OFF, PAUSED, RUNNING, UNKNOWN, Host, VmState, unreadable
 
 SYSTEM = "qemu:///system"
@@ -119,7 +119,7 @@ class LibvirtHost(Host):
         pool, _, volume = place.partition("/")
         try:
             return programs.run(*self._virsh("vol-path", "--pool", pool, "--vol", volume)).strip()
-        except VisitFailed as error:
+        except SourceRequestFailed as error:
             raise Unfit("missing", f"{error}; is its pool started?") from error
 
 

@@ -17,7 +17,7 @@ from vault.importer.disk_copy import copy_disks
 from vault.importer.files_host import FilesHost
 from vault.importer.formats.described import Unfit
 from vault.importer.found_vms import describe_all, look_at_guests
-from vault.importer.frames import VisitFailed
+from vault.importer.frames import SourceRequestFailed
 from vault.importer.host import FORBID_SHUTDOWN, OFF, RUNNING, Host, VmState
 from vault.importer.libvirt_host import LibvirtHost
 from vault.importer.proxmox_host import ProxmoxHost
@@ -46,7 +46,7 @@ def main() -> None:
         order = json.loads(link.receive(frames.ORDER).decode())
         result = _ORDERS[order["do"]](_host_of(order), order, link)
         kind, text = frames.RESULT, json.dumps(result, ensure_ascii=False)
-    except (VisitFailed, Unfit) as error:
+    except (SourceRequestFailed, Unfit) as error:
         kind, text = frames.FAULT, str(error)
     except Exception as error:
         kind, text = frames.FAULT, f"{type(error).__name__}: {error}"
@@ -70,7 +70,7 @@ def _host_of(order: Order) -> Host:
 
 @contextlib.contextmanager
 def _turn(order: Order, link: VaultLink) -> Iterator[None]:
-    with mutex.take_turn(order["source"], order["key"]):
+    with mutex.acquire_lock(order["source"], order["key"]):
         link.send(frames.MAY_I)
         link.receive(frames.GO, GO_LIMIT_S)
         yield
@@ -84,7 +84,7 @@ def _list(host: Host, order: Order, _: VaultLink) -> Any:
     return {"vms": describe_all(host, host.states(order["wanted"]))}
 
 
-def _look(host: Host, order: Order, link: VaultLink) -> Any:
+def _check(host: Host, order: Order, link: VaultLink) -> Any:
     for key in order["keys"] if order["is_decided"] else ():
         with _turn({**order, "key": key}, link):
             pass  # every earlier order has ended now, or will never act
@@ -105,10 +105,10 @@ def _ask_to_shut_down(host: Host, key: str, state: VmState) -> None:
     if state.power != RUNNING:
         reasons.append("resume it first, since it does not run")
     if reasons:
-        raise VisitFailed(f"{state.name} was not asked to shut down: {reasons[0]}")
+        raise SourceRequestFailed(f"{state.name} was not asked to shut down: {reasons[0]}")
     try:
         host.shut_down(key)
-    except VisitFailed:
+    except SourceRequestFailed:
         after = _state_of(host, key)
         if after is None or not after.is_stopped:  # it may have gone off by itself meanwhile
             raise
@@ -127,7 +127,7 @@ def _lock(host: Host, order: Order, link: VaultLink) -> Any:
             host.lock(key, state)
             state = _state_of(host, key)
     if state is None and not host.is_gone(key):
-        raise VisitFailed(f"{key} cannot be found: is its file system mounted?")
+        raise SourceRequestFailed(f"{key} cannot be found: is its file system mounted?")
     # Without the mutex: a storage that hangs must not keep the next order from the VM.
     return {"vms": [] if state is None else describe_all(host, {key: state})}
 
@@ -139,7 +139,7 @@ def _release(host: Host, order: Order, link: VaultLink) -> Any:
         if state is not None:
             reason = dict(state.obstacles).get("unreadable")
             if reason is not None:
-                raise VisitFailed(f"{state.name} was not released: {reason}")
+                raise SourceRequestFailed(f"{state.name} was not released: {reason}")
             host.unlock(key, state, order["autostart"])
         if state is not None and order["start"] and state.is_stopped:
             mutex.end_reader(order["source"], key)
@@ -155,7 +155,7 @@ def _copy(host: Host, order: Order, link: VaultLink) -> Any:
 
 _ORDERS: Dict[str, Callable[[Host, Order, VaultLink], Any]] = {
     "list": _list,
-    "look": _look,
+    "look": _check,
     "shut_down": _shut_down,
     "lock": _lock,
     "release": _release,

@@ -14,7 +14,7 @@ import threading
 import time
 from typing import Callable
 
-from vault.importer.frames import VisitFailed
+from vault.importer.frames import SourceRequestFailed
 
 # Starting a guest with much memory takes that long.
 WAIT_LIMIT_S = 60.0
@@ -23,7 +23,7 @@ END_LIMIT_S = 10.0
 _CREDENTIALS = struct.Struct("3i")
 
 
-def take_turn(source: str, key: str) -> socket.socket:
+def acquire_lock(source: str, key: str) -> socket.socket:
     """Wait until no other request acts on a VM; closing the result ends the turn."""
     return _bind(_name("turn", source, key), lambda: None)
 
@@ -65,7 +65,7 @@ def _bind(name: bytes, when_taken: Callable[[], None]) -> socket.socket:
             if error.errno != errno.EADDRINUSE:
                 raise
         if time.monotonic() > deadline_s:
-            raise VisitFailed(
+            raise SourceRequestFailed(
                 "an earlier request for this VM is still being carried out: look there for a "
                 "`virsh` or `qm` that hangs"
             )

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Deque, Dict, Iterable, Iterator, List, Tuple
 
 from vault.importer import programs
-from vault.importer.frames import VisitFailed
+from vault.importer.frames import SourceRequestFailed
 
 _OPTION_MAGIC, _REQUEST_MAGIC, _SIMPLE_MAGIC = 0x49484156454F5054, 0x25609513, 0x67446698
 _FIXED_NEWSTYLE = 1
@@ -53,7 +53,7 @@ class Reply:
 
 
 class NbdExport:
-    """One open disk. Raises VisitFailed with the words of qemu-nbd if that ends."""
+    """One open disk. Raises SourceRequestFailed with the words of qemu-nbd if that ends."""
 
     def __init__(self, options: Dict[str, Any], *flags: str) -> None:
         self.size = 0
@@ -120,7 +120,9 @@ class NbdExport:
             if kind & _OPTION_ERROR:
                 self.close()
                 reason = programs.last_words(bytes(body))
-                raise VisitFailed(f"qemu-nbd refuses ({reason}): it has to be 2.12 or newer")
+                raise SourceRequestFailed(
+                    f"qemu-nbd refuses ({reason}): it has to be 2.12 or newer"
+                )
             if kind == _ACK:
                 return replies
             replies.append((kind, body))
@@ -177,11 +179,13 @@ class NbdExport:
                 raise self._failure()
             view = view[count:]
 
-    def _failure(self) -> VisitFailed:
+    def _failure(self) -> SourceRequestFailed:
         with contextlib.suppress(Exception):
             self._process.wait(1.0)
         self._said.seek(0)
         # Its messages repeat the whole description of the image.
         said = self._said.read().rpartition(b"}': ")[2]
         self.close()
-        return VisitFailed(f"qemu-nbd has ended: {programs.last_words(said) or 'it was killed'}")
+        return SourceRequestFailed(
+            f"qemu-nbd has ended: {programs.last_words(said) or 'it was killed'}"
+        )

@@ -6,12 +6,12 @@ import threading
 import time
 from typing import Any, Callable, Dict, Iterable, Optional, Sequence, Set, TypeVar, Union
 
-from vault.importer.frames import VisitFailed
+from vault.importer.frames import SourceRequestFailed
 
 T = TypeVar("T")
 Word = Union[str, bytes]
 
-LOOK_LIMIT_S = 20.0
+CHECK_LIMIT_S = 20.0
 SAID_CHARACTERS_MAX = 600
 # So many VMs are looked at together. One that takes longer than ``PATIENCE_S`` no longer counts,
 # so that the VMs of a storage that hangs do not hold up the others.
@@ -24,7 +24,7 @@ _running: Set["subprocess.Popen[bytes]"] = set()
 _changing = threading.Lock()
 
 
-class ProgramFailed(VisitFailed):
+class ProgramFailed(SourceRequestFailed):
     """``output`` is what the program had printed until then."""
 
     def __init__(self, message: str, output: str = "") -> None:
@@ -49,7 +49,7 @@ def start_detached(words: Sequence[Word], **options: Any) -> "subprocess.Popen[b
         raise ProgramFailed(f"{words[0]!s} cannot be run ({error.strerror}): {remedy}") from error
 
 
-def run(*words: str, limit_s: Optional[float] = LOOK_LIMIT_S) -> str:
+def run(*words: str, limit_s: Optional[float] = CHECK_LIMIT_S) -> str:
     """Return what a program prints. Raises ProgramFailed with its own words."""
     process = start(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     title = " ".join(word for word in words if "\n" not in word)[:200]
@@ -95,7 +95,7 @@ def last_words(said: bytes) -> str:
 
 
 def for_each(
-    keys: Iterable[str], work: Callable[[str], T], limit_s: float = LOOK_LIMIT_S + 5
+    keys: Iterable[str], work: Callable[[str], T], limit_s: float = CHECK_LIMIT_S + 5
 ) -> Dict[str, Union[T, Exception]]:
     """Return the result or the error of some work for each key, also if some of it hangs."""
     results: Dict[str, Union[T, Exception]] = {}
@@ -124,7 +124,7 @@ def for_each(
             threading.Thread(target=carry_out, args=(key,), daemon=True).start()
         while count_open(limit_s):
             ended.wait(0.1)
-        late = VisitFailed(f"no answer came within {limit_s:g} s: its storage may hang")
+        late = SourceRequestFailed(f"no answer came within {limit_s:g} s: its storage may hang")
         return {key: results.get(key, late) for key in started_s}
 
 

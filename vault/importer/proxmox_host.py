@@ -15,7 +15,7 @@ from vault.importer import programs
 from vault.importer.formats import proxmox_conf
 from vault.importer.formats.described import Described, Unfit
 from vault.importer.formats.source_file import exists
-from vault.importer.frames import VisitFailed
+from vault.importer.frames import SourceRequestFailed
 from vault.importer.host import OFF, PAUSED, RUNNING, UNKNOWN, Host, VmState
 
 DEFINITIONS = Path("/etc/pve/qemu-server")
@@ -110,7 +110,7 @@ class ProxmoxHost(Host):
             if process.wait() != 0:
                 said.seek(0)
                 reason = programs.last_words(said.read()) or "it did not begin"
-                raise VisitFailed(f"`qm shutdown {key}` failed: {reason}")
+                raise SourceRequestFailed(f"`qm shutdown {key}` failed: {reason}")
 
     def lock(self, key: str, state: VmState) -> None:
         programs.change("qm", "set", key, "--lock", LOCK)
@@ -137,7 +137,7 @@ class ProxmoxHost(Host):
             if not path or (path.startswith("/dev/") and not exists(path)):
                 path = _find_paths([volume]).get(volume)
             return path or programs.run("pvesm", "path", volume).strip()
-        except VisitFailed as error:
+        except SourceRequestFailed as error:
             raise Unfit("missing", f"{error}; check its storage (`pvesm status`)") from error
 
 
@@ -148,7 +148,7 @@ def _get(query: str) -> List[Entry]:
     except ValueError:
         found = None
     if not isinstance(found, list):
-        raise VisitFailed(f"`pvesh get {query}` has printed no list: {output[:200]!r}")
+        raise SourceRequestFailed(f"`pvesh get {query}` has printed no list: {output[:200]!r}")
     return found
 
 

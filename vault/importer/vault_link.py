@@ -23,7 +23,7 @@ class VaultLink:
         self._output = os.fdopen(os.dup(1), "wb")
         os.dup2(2, 1)  # whatever else is printed must not get between the frames
         self._frames: Queue[Tuple[bytes, bytes]] = Queue()
-        self._heard_s = time.monotonic()
+        self._last_contact_s = time.monotonic()
         self._output.write(b"\n" + frames.GREETING)
         self._output.flush()
         for work in (self._listen, self._watch):
@@ -36,26 +36,30 @@ class VaultLink:
         self._output.flush()
 
     def receive(self, kind: bytes, limit_s: Optional[float] = None) -> bytes:
-        """Return the body of the next frame, which has to be of this kind. Raises VisitFailed."""
+        """Return the body of the next frame, which has to be of this kind. Raises
+        SourceRequestFailed.
+        """
         try:
             found, body = self._frames.get(timeout=limit_s)
         except Empty:
-            raise frames.VisitFailed("the vault did not answer in time; nothing was done") from None
+            raise frames.SourceRequestFailed(
+                "the vault did not answer in time; nothing was done"
+            ) from None
         if found != kind:
-            raise frames.VisitFailed(f"the vault sent {found!r} instead of {kind!r}")
+            raise frames.SourceRequestFailed(f"the vault sent {found!r} instead of {kind!r}")
         return body
 
     def _listen(self) -> None:
         try:
             while True:
                 kind, body = frames.read_frame(sys.stdin.buffer, FRAME_BYTES_MAX)
-                self._heard_s = time.monotonic()
+                self._last_contact_s = time.monotonic()
                 if kind != frames.ALIVE:
                     self._frames.put((kind, body))
         except (EOFError, OSError, ValueError):
             self._on_loss()
 
     def _watch(self) -> None:
-        while time.monotonic() < self._heard_s + SILENCE_LIMIT_S:
+        while time.monotonic() < self._last_contact_s + SILENCE_LIMIT_S:
             time.sleep(frames.ALIVE_PERIOD_S)
         self._on_loss()

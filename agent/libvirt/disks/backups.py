@@ -25,7 +25,7 @@ from agent.hypervisor.definitions import layers_of
 from agent.hypervisor.disk_names import disk_target
 from agent.hypervisor.disk_plan import WantedDisk, chain_of_disk
 from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
-from agent.hypervisor.image_pool import KEPT_FREE_BYTES
+from agent.hypervisor.image_pool import RESERVE_BYTES
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import Work
 from agent.libvirt.disks import checkpoints
@@ -75,7 +75,7 @@ _NOT_MARKED = (
     "killed"
 )
 _BROKEN = "the marks of its changes are broken: QEMU or the node stopped without closing the disk"
-_NO_ROOM = (
+_NO_SPACE = (
     "the format of its file has no room for marks of changes (if it is a qcow2 file of an earlier "
     "release, run qemu-img amend -o compat=1.1 FILE on its node while the VM is stopped)"
 )
@@ -113,7 +113,7 @@ class LibvirtBackups:
         return self._locks.setdefault(name, asyncio.Lock())
 
     async def begin(self, source: BackupSource) -> OpenDisks:
-        await self._check_room({disk.pool for disk in source.disks})
+        await self._check_space({disk.pool for disk in source.disks})
         domain = source.name
         if not source.generation:
             domain = await self.start_helper(_HELPER_PREFIX, source.name, source.disks)
@@ -152,7 +152,7 @@ class LibvirtBackups:
                 "QEMU no longer offers the disks: the VM has stopped or started since, or another "
                 "tool has ended the backup (virsh domjobabort)"
             )
-        await self._check_room({file.pool for file in self._scratch.get(name, ())})
+        await self._check_space({file.pool for file in self._scratch.get(name, ())})
 
     async def end(self, name: str, keep: Collection[str] | None) -> None:
         await self._close(name, keep)
@@ -261,13 +261,13 @@ class LibvirtBackups:
             pool, functools.partial(_free_bytes, pool=pool, directory=directory)
         )
 
-    async def _check_room(self, pools: Iterable[str]) -> None:
+    async def _check_space(self, pools: Iterable[str]) -> None:
         for pool in sorted(pools):
             free_bytes = await self.free_bytes(pool)
-            if free_bytes < KEPT_FREE_BYTES:
+            if free_bytes < RESERVE_BYTES:
                 raise HypervisorError(
                     f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and a backup needs room "
-                    f"there for what the guest overwrites meanwhile; {KEPT_FREE_BYTES / GIB:g} GiB "
+                    f"there for what the guest overwrites meanwhile; {RESERVE_BYTES / GIB:g} GiB "
                     "must stay free for guests"
                 )
 
@@ -409,7 +409,7 @@ def record_base(
 def _fault(disk: LiveDisk, base: str) -> str:
     """Return why a disk's changes since ``base`` are not known; empty if they seem to be."""
     if not disk.has_room:
-        return _NO_ROOM
+        return _NO_SPACE
     is_whole = disk.checkpoints.get(base)
     if is_whole is None:
         return _NOT_MARKED

@@ -39,7 +39,7 @@ SWITCH_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 BEGIN_LIMIT_S = 3.0 * TIMEOUT_FACTOR
 # A copy ends within moments, unless its pool hangs.
 END_LIMIT_S = 5.0 * TIMEOUT_FACTOR
-_LOOK_PERIOD_S = 0.02
+_POLL_PERIOD_S = 0.02
 # A copy has at most 16 requests under way.
 _THREADS = 24
 _NO_DIRECT_IO = (
@@ -182,7 +182,7 @@ def _knows_length(domain: libvirt.virDomain, target: str) -> bool:
         info = domain.blockJobInfo(target, 0)
         if not info or has_length(info):
             return True
-        time.sleep(_LOOK_PERIOD_S)
+        time.sleep(_POLL_PERIOD_S)
     return False
 
 
@@ -225,7 +225,7 @@ def switch(domain: libvirt.virDomain, target: str) -> None:
             is_early = error.get_error_code() == libvirt.VIR_ERR_BLOCK_COPY_ACTIVE
             if not is_early or time.monotonic() > end_s:
                 raise
-        time.sleep(_LOOK_PERIOD_S)
+        time.sleep(_POLL_PERIOD_S)
 
 
 def end(domain: libvirt.virDomain, target: str) -> None:
@@ -242,7 +242,7 @@ def end(domain: libvirt.virDomain, target: str) -> None:
     while find(domain, target) is not None:
         if time.monotonic() > end_s:
             raise PoolSilent(f"the copy of disk {target} does not end: its pool may hang")
-        time.sleep(_LOOK_PERIOD_S)
+        time.sleep(_POLL_PERIOD_S)
 
 
 def copy_marks(domain: libvirt.virDomain, path: str) -> None:

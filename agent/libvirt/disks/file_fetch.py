@@ -19,7 +19,7 @@ import libvirt
 from msgspec import Struct
 
 from agent.hypervisor.disks import OnProgress
-from agent.hypervisor.image_pool import KEPT_FREE_BYTES, ROOM_PERIOD_S
+from agent.hypervisor.image_pool import RESERVE_BYTES, SPACE_CHECK_PERIOD_S
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.connection_pool import close_quietly, is_alive, open_connection
 from agent.libvirt.disks.local_copies import copy_by_helper
@@ -108,7 +108,7 @@ class LibvirtFetch:
             for each in originals:
                 needed[each.file.copy.pool] += each.allocated_bytes
             for pool, size_bytes in needed.items():
-                await self._check_room(pool, size_bytes)
+                await self._check_space(pool, size_bytes)
             self._total_bytes = sum(each.size_bytes for each in originals)
             self._on_progress(0, self._total_bytes)
             for original in originals:
@@ -117,14 +117,14 @@ class LibvirtFetch:
         finally:
             await asyncio.shield(asyncio.to_thread(close_quietly, peer))
 
-    async def _check_room(self, pool: str, size_bytes: int = 0) -> None:
+    async def _check_space(self, pool: str, size_bytes: int = 0) -> None:
         """Raise HypervisorError unless a pool has room for more: guests pause when it is full."""
         free_bytes = await self._pools.call(pool, functools.partial(volumes.free_bytes, pool=pool))
-        if free_bytes - KEPT_FREE_BYTES < size_bytes:
+        if free_bytes - RESERVE_BYTES < size_bytes:
             taken = f", and the files take {size_bytes / GIB:.1f}" if size_bytes else " by now"
             raise HypervisorError(
                 f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free{taken}; "
-                f"{KEPT_FREE_BYTES / GIB:g} GiB must stay free for guests"
+                f"{RESERVE_BYTES / GIB:g} GiB must stay free for guests"
             )
 
     async def _fetch(self, peer: libvirt.virConnect, original: _Original) -> None:
@@ -137,7 +137,7 @@ class LibvirtFetch:
 
         await self._pools.call(pool, make)
         loop = asyncio.get_running_loop()
-        pace = _Pace(self._mib_per_s, self._cancelled)
+        pace = _Throttle(self._mib_per_s, self._cancelled)
 
         def count(more_bytes: int) -> None:
             if self._cancelled.is_set():
@@ -153,7 +153,7 @@ class LibvirtFetch:
         await self._through(peer, lambda here: work(here, peer, file, below, count, pace), pool)
         # libvirt takes the file for a raw one until it has read it again.
         with contextlib.suppress(PoolAtWork):
-            await self._check_room(pool)
+            await self._check_space(pool)
 
     async def _path_below(self, file: FileCopy) -> str | None:
         """Return the path of a copy's backing file; None if it has none."""
@@ -173,10 +173,10 @@ class LibvirtFetch:
         """
         working = asyncio.ensure_future(self._link.run_long(work))
         try:
-            while not (await asyncio.wait({working}, timeout=ROOM_PERIOD_S))[0]:
+            while not (await asyncio.wait({working}, timeout=SPACE_CHECK_PERIOD_S))[0]:
                 if pool:
                     with contextlib.suppress(PoolAtWork):
-                        await self._check_room(pool)
+                        await self._check_space(pool)
             return working.result()
         except HypervisorError as error:
             if is_alive(peer):
@@ -191,7 +191,7 @@ class LibvirtFetch:
                     await working
 
 
-class _Pace:
+class _Throttle:
     """Keeps a copy below ``mib_per_s``, unless that is 0; it waits no more once ``cancelled``."""
 
     def __init__(self, mib_per_s: int, cancelled: threading.Event) -> None:
@@ -230,7 +230,7 @@ def _copy(
     file: FileCopy,
     below: str | None,
     count: Callable[[int], None],
-    pace: _Pace,
+    pace: _Throttle,
 ) -> None:
     """Fill the volume created for a file, and verify it. Raises HypervisorError."""
     original, target = _open(here, peer, file)
@@ -247,7 +247,7 @@ def _copy_by_helper(
     file: FileCopy,
     below: str | None,
     count: Callable[[int], None],
-    pace: _Pace,
+    pace: _Throttle,
 ) -> None:
     """Do the same as ``_copy``, within this node."""
     original, target = _open(here, peer, file)

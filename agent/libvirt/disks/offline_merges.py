@@ -36,7 +36,7 @@ from shared.parts.attachments import PoolFile
 from shared.parts.spec_parts import IoLimits
 
 _TARGET = disk_target(0)
-_LOOK_PERIOD_S = 0.03
+_POLL_PERIOD_S = 0.03
 # Holds the header with any path, and is written at once.
 _PAGE_BYTES = 4096
 
@@ -116,7 +116,7 @@ def _commit(
             if not domain.blockJobInfo(_TARGET, 0):
                 raise HypervisorError(f"QEMU could not merge {upper.name!r}: is its pool full?")
             _check(cancelled)
-            time.sleep(_LOOK_PERIOD_S)
+            time.sleep(_POLL_PERIOD_S)
         domain.blockJobAbort(_TARGET, 0)
 
 

@@ -37,7 +37,7 @@ from shared.text.units import GIB
 T = TypeVar("T")
 
 HELPER_TARGET = "vda"
-_LOOK_PERIOD_S = 0.1
+_POLL_PERIOD_S = 0.1
 
 
 class _Copying:
@@ -176,7 +176,7 @@ def wait_for_copy(
             # QEMU flushes the copy before it ends the job.
             domain.blockJobAbort(HELPER_TARGET, 0)
             return
-        time.sleep(_LOOK_PERIOD_S)
+        time.sleep(_POLL_PERIOD_S)
 
 
 def _lay_over(connection: libvirt.virConnect, file: PoolFile, source: Export) -> None:

@@ -33,7 +33,7 @@ INPUT_PIECE_BYTES_MAX = 16 * KIB
 # Only a stopped libvirtd makes this wait; the thread then ends later by itself.
 CLOSE_TIMEOUT_S = 2.0
 # Enough for a 4K screen full of noise.
-PICTURE_BYTES_MAX = 32 * MIB
+SCREENSHOT_BYTES_MAX = 32 * MIB
 PNG = "image/png"
 
 _FORCE = libvirt.VIR_DOMAIN_CONSOLE_FORCE | libvirt.VIR_DOMAIN_CONSOLE_SAFE
@@ -214,7 +214,7 @@ def _screenshot(connection: libvirt.virConnect, name: str, generation: int) -> b
     picture = bytearray()
     while part := stream.recv(PART_BYTES_MAX):
         picture += part
-        if len(picture) > PICTURE_BYTES_MAX:
+        if len(picture) > SCREENSHOT_BYTES_MAX:
             stream.abort()
             raise HypervisorError(f"the screen of {name!r} is too large for a screenshot")
     stream.finish()

@@ -16,7 +16,7 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # QEMU answers within milliseconds, on a busy node within a fraction of a second.
 HUNG_AFTER_MS = 1_000 * TIMEOUT_FACTOR
-_LOOK_AGAIN_S = 0.02
+_POLL_S = 0.02
 # Untested releases between 9.0 and 11.3 count as the later one, which costs one quick call.
 _XML_WAITS_SINCE = 9_001_000
 # A command to QEMU is in progress, alone or as part of a migration, a save or a start.
@@ -44,7 +44,7 @@ def would_block(domain: libvirt.virDomain) -> bool:
         longest_ms = max(longest_ms, int(for_ms))
         if is_hung or time.monotonic() > end:
             return longest_ms > HUNG_AFTER_MS // 2
-        time.sleep(_LOOK_AGAIN_S)
+        time.sleep(_POLL_S)
 
 
 def xml_of(domain: libvirt.virDomain, flags: int = 0) -> str:

@@ -29,7 +29,7 @@ _REFUSAL = f"to OVS bridge {INTEGRATION_BRIDGE}"
 class OpenVswitch:
     def __init__(self, settings: LibvirtSettings) -> None:
         self._host = None if settings.ovn is None else OvnHost(settings.ovn, settings.network_dir)
-        self._looking = asyncio.Lock()
+        self._checking = asyncio.Lock()
         self._refusal_s = REFUSAL_FIRST_S
         self._refused_until_s = -math.inf
 
@@ -38,7 +38,7 @@ class OpenVswitch:
         host = self._host
         if host is None:
             return None
-        async with self._looking:
+        async with self._checking:
             release, faults = await asyncio.to_thread(lambda: (host.release(), host.faults()))
         if is_switch_down(faults):
             self._refused_until_s = -math.inf  # the cause shows, and so will its end

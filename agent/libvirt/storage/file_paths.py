@@ -26,7 +26,7 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # Reading a file's status takes microseconds; on a busy disk or over a network, a fraction of a
 # second.
-LOOK_LIMIT_S = 3.0 * TIMEOUT_FACTOR
+CHECK_LIMIT_S = 3.0 * TIMEOUT_FACTOR
 # More would only queue on the disks.
 DIRECTORIES_AT_ONCE_MAX = 32
 _DEVICES = "/dev"
@@ -102,13 +102,13 @@ class FilePlaces:
         left = [each for each in by_directory if each not in self._held]
         while left:
             now, left = left[:DIRECTORIES_AT_ONCE_MAX], left[DIRECTORIES_AT_ONCE_MAX:]
-            looks = [self._look_in(each, by_directory[each], look) for each in now]
+            looks = [self._scan_directory(each, by_directory[each], look) for each in now]
             waiting = [asyncio.wrap_future(each) for each in looks]
-            _, late = await asyncio.wait(waiting, timeout=LOOK_LIMIT_S)
+            _, late = await asyncio.wait(waiting, timeout=CHECK_LIMIT_S)
             for each in late:
                 each.cancel()
 
-    def _look_in(
+    def _scan_directory(
         self, directory: str, paths: list[str], look: Callable[[str], None]
     ) -> Future[None]:
         """Read a directory's files in a daemon thread, which does not delay the agent's exit."""

@@ -133,7 +133,7 @@ class FileUsers:
         for name in sorted(active | set(own)):
             try:
                 async with asyncio.timeout(limit_s):
-                    found, is_whole = await self._look(name, wait=all_pools or name in needed)
+                    found, is_whole = await self._scan(name, wait=all_pools or name in needed)
             except PoolAtWork:
                 raise
             except (TimeoutError, HypervisorError):
@@ -195,7 +195,7 @@ class FileUsers:
             file.pool, lambda connection: size_of_volume(connection, file.pool, file.name)
         )
 
-    async def _look(self, pool: str, *, wait: bool) -> tuple[dict[str, Layer], bool]:
+    async def _scan(self, pool: str, *, wait: bool) -> tuple[dict[str, Layer], bool]:
         """Return a pool's volumes, and whether the list is complete.
 
         For a pool that libvirt is working in, it returns the last known volumes unless ``wait`` is

@@ -6,7 +6,7 @@ from controlplane.cli.answers.capacity import LargestVmView, PoolRoom, RoomView
 from controlplane.cli.core import output as out
 
 
-def room_fields(room: RoomView, largest: LargestVmView | None) -> list[tuple[str, str]]:
+def capacity_fields(room: RoomView, largest: LargestVmView | None) -> list[tuple[str, str]]:
     memory, cpus = room.memory_mib, room.vcpus
     promised = f"{out.mebibytes(memory.allocated)} of {out.mebibytes(memory.capacity)}"
     return [

@@ -8,7 +8,7 @@ import click
 
 from controlplane.cli.answers.capacity import SummaryView
 from controlplane.cli.answers.cluster import FindingList
-from controlplane.cli.cluster.capacity_totals import room_fields
+from controlplane.cli.cluster.capacity_totals import capacity_fields
 from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import (
@@ -73,7 +73,7 @@ def _nodes(seen: SummaryView) -> list[tuple[str, str]]:
     }
     return [
         ("Nodes", ", ".join(f"{n} {word}" for word, n in states.items() if n) or "none"),
-        *room_fields(seen.room, seen.largest_vm),
+        *capacity_fields(seen.room, seen.largest_vm),
         ("Any node can fail", _loss(seen)),
     ]
 

@@ -65,7 +65,7 @@ def up(
             _check_cpu()
             from standalone import simulated_up
         else:
-            from standalone.preparation import Wishes
+            from standalone.preparation import CellOptions
             from standalone.service import install, uninstall
             from standalone.up import run
     except ModuleNotFoundError as error:
@@ -78,7 +78,7 @@ def up(
     elif how == "uninstall":
         uninstall(invocation.terminal)
     else:
-        wishes = Wishes(address=address, api_port=api_port or 0)
+        wishes = CellOptions(address=address, api_port=api_port or 0)
         start = install if how == "install" else run
         start(invocation.terminal, invocation.environ, wishes)
 

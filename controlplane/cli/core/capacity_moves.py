@@ -6,7 +6,7 @@ from controlplane.cli.answers.plan import RoomMovesView
 from controlplane.cli.core import output as out
 
 
-def describe_room(name: str, room: RoomMovesView, reference: str) -> str:
+def describe_capacity_moves(name: str, room: RoomMovesView, reference: str) -> str:
     """Return a line about a VM; ``reference`` is what finds it in a command."""
     if room.under_way:
         return f"{name} gets room on {room.node_name}: a rebalancing makes it (novacron op ls)"

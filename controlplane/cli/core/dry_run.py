@@ -14,7 +14,7 @@ from controlplane.cli.core.invocation import Invocation, for_each
 from controlplane.cli.core.output import NOTHING, Format, Output, Table
 
 DRY_RUN: Query = (("dry_run", "true"),)
-_MORE_ROOM = "free resources on a node, or request less"
+_MORE_CAPACITY = "free resources on a node, or request less"
 
 dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Show what would happen without changing anything."
@@ -26,7 +26,7 @@ def show_dry_runs(
     form: str | None,
     names: tuple[str, ...],
     submit: Callable[[str], Response],
-    remedy: str = _MORE_ROOM,
+    remedy: str = _MORE_CAPACITY,
 ) -> None:
     """Request the plan for each target and print all plans; raises refusals.
 
@@ -41,7 +41,7 @@ def show_dry_runs(
     check_possible([answer.decode(PlanView) for answer in answers], remedy)
 
 
-def check_possible(plans: Sequence[PlanView], remedy: str = _MORE_ROOM) -> None:
+def check_possible(plans: Sequence[PlanView], remedy: str = _MORE_CAPACITY) -> None:
     blocked = [vm for plan in plans for vm in plan.vms if vm.reasons]
     if blocked:
         causes = "; ".join(f"{vm.vm_name}: {_reasons(vm)}" for vm in blocked)

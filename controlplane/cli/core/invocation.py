@@ -80,11 +80,11 @@ class Invocation:
         """Return a new client whose requests have this command's trace; see ``Client``."""
         return Client(context, self.terminal, self.rng, token, self.traceparent)
 
-    def add_way_back(self, error: CliError) -> None:
+    def add_tenant_hint(self, error: CliError) -> None:
         """Let an error about the chosen tenant say how to choose another one."""
         if isinstance(error, Several):
             for _, failure in error.failures:
-                self.add_way_back(failure)
+                self.add_tenant_hint(failure)
         if not isinstance(error, ApiProblem) or error.problem.code != NotFound.code:
             return
         tenant, remedy = self._tenant_choice()

@@ -22,7 +22,7 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 LOST = ("lost", "true")
 # Clearing away a hundred VMs takes a second.
 CLEARED_WITHIN_S = 60.0 * TIMEOUT_FACTOR
-LOOK_AGAIN_S = 0.5
+POLL_S = 0.5
 
 
 @click.command("rm")
@@ -97,7 +97,7 @@ def _wait_until_gone(invocation: Invocation, node_id: str) -> None:
             if problem.problem.status == 404:
                 return
             raise
-        terminal.sleep(LOOK_AGAIN_S)
+        terminal.sleep(POLL_S)
     raise WaitTimedOut(
         f"the records of {node_id} are still being cleared away",
         "see `novacron node ls` in a minute; the node is shut out already",

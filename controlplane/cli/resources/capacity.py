@@ -9,9 +9,9 @@ from typing import Any
 import click
 
 from controlplane.cli.answers.capacity import CapacityView, FitView, LossFitView, NodeLossView
-from controlplane.cli.cluster.capacity_totals import room_fields
+from controlplane.cli.cluster.capacity_totals import capacity_fields
 from controlplane.cli.core import output as out
-from controlplane.cli.core.capacity_moves import describe_room
+from controlplane.cli.core.capacity_moves import describe_capacity_moves
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import (
@@ -50,7 +50,7 @@ def show(invocation: Invocation, form: str | None, watch: bool, interval: float)
         else:
             output.description(
                 [
-                    *room_fields(seen.room, seen.largest_vm),
+                    *capacity_fields(seen.room, seen.largest_vm),
                     ("Nodes that cannot be lost", str(seen.cannot_lose_count or "none")),
                     ("VMs that wait for room", str(seen.waiting_count or "none")),
                 ]
@@ -61,7 +61,7 @@ def show(invocation: Invocation, form: str | None, watch: bool, interval: float)
             if seen.waiting:
                 output.line("")
                 output.table(_waiting(seen, invocation.terminal.now()))
-            if lines := _room_moves(seen, by_id=invocation.every_tenant):
+            if lines := _capacity_moves(seen, by_id=invocation.every_tenant):
                 output.line("\n".join(("", *lines)))
 
     show_watched(invocation.terminal, view, watch=watch, interval_s=interval)
@@ -150,10 +150,10 @@ def _loss(loss: NodeLossView) -> list[tuple[str, str, str]]:
     return rows
 
 
-def _room_moves(seen: CapacityView, *, by_id: bool) -> list[str]:
+def _capacity_moves(seen: CapacityView, *, by_id: bool) -> list[str]:
     """Return which waiting VMs fit after moves; only its id finds a VM of another tenant."""
     return [
-        describe_room(vm.name, vm.fits_after, vm.vm if by_id else vm.name)
+        describe_capacity_moves(vm.name, vm.fits_after, vm.vm if by_id else vm.name)
         for vm in seen.waiting
         if vm.fits_after is not None
     ]

@@ -86,7 +86,7 @@ def move_disk(
     elif vm is not None:
         change(invocation, (vm,), form, submit, f"has disk {disk} in pool {pool}", no_wait, timeout)
     else:
-        _move_in_turn(invocation, form, tuple(disks), submit, pool, timeout)
+        _move_sequentially(invocation, form, tuple(disks), submit, pool, timeout)
 
 
 def _disks_in(invocation: Invocation, pool: str) -> dict[str, tuple[str, str]]:
@@ -102,7 +102,7 @@ def _disks_in(invocation: Invocation, pool: str) -> dict[str, tuple[str, str]]:
     }
 
 
-def _move_in_turn(
+def _move_sequentially(
     invocation: Invocation,
     form: str | None,
     names: tuple[str, ...],

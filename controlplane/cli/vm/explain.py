@@ -6,7 +6,7 @@ import click
 
 from controlplane.cli.answers.plan import CandidateView, PlacementView
 from controlplane.cli.answers.vm import VmView
-from controlplane.cli.core.capacity_moves import describe_room
+from controlplane.cli.core.capacity_moves import describe_capacity_moves
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import NOTHING, Format, Output, Table
@@ -53,7 +53,7 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
     if plan.candidates or not stays:
         show_plan(output, answer.body, plan, name)
     if plan.fits_after is not None:
-        output.line(describe_room(seen.name, plan.fits_after, name))
+        output.line(describe_capacity_moves(seen.name, plan.fits_after, name))
     if seen.status.node is None and plan.node is not None:
         held_back = [c.message for c in seen.status.conditions if c.reason == HELD_BACK]
         node = plan.node_name or plan.node

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.clone.temporary_snapshots import (
     DropTemporarySnapshot,
-    is_heard,
+    is_online,
     temporary_snapshot,
     with_temporary_snapshot,
     without_blank_overlays,
@@ -76,7 +76,7 @@ class CloneVm(Struct, frozen=True, kw_only=True, tag="clone_vm"):
         check_cloneable(original, self.snapshot_id)
         if not reason_to_wait(original):
             changeable(transaction, original.id)
-        if not is_heard(transaction, original):
+        if not is_online(transaction, original):
             raise StateConflict(
                 f"cannot clone {original.name!r} while its node does not answer: wait for it"
             )
@@ -324,7 +324,7 @@ def free_original(transaction: Transaction, operation: Operation) -> Operation:
         if (
             snapshot is not None
             and has_rested
-            and is_heard(transaction, vm)
+            and is_online(transaction, vm)
             and not disks_change(vm)
         ):
             vm = without_blank_overlays(vm, snapshot)

@@ -35,7 +35,7 @@ class DropTemporarySnapshot(Struct, frozen=True, kw_only=True):
         vm = transaction.find(Vm, self.vm_id)
         if vm is not None and (snapshot := temporary_snapshot(vm)) is not None:
             changeable(transaction, vm.id)
-            if not is_heard(transaction, vm):
+            if not is_online(transaction, vm):
                 raise StateConflict(f"the node of {vm.name!r} does not answer")
             put_vm(transaction, _changed(vm, without_snapshot(vm, snapshot)))
 
@@ -45,7 +45,7 @@ def temporary_snapshot(vm: Vm) -> VmSnapshot | None:
     return next((each for each in vm.disks.snapshots if each.temporary), None)
 
 
-def is_heard(transaction: Transaction, vm: Vm) -> bool:
+def is_online(transaction: Transaction, vm: Vm) -> bool:
     """Return whether a VM's node answers. A change that one never makes would hold the VM up."""
     node = transaction.find(Node, vm.status.node or "")
     return node is not None and node.unheard_since is None and not node.is_off

@@ -244,7 +244,7 @@ def _forget_groups(transaction: Transaction) -> bool:
     """Otherwise another way in would keep the roles of groups that its user has long left."""
     settings, now = sign_on_settings(transaction), transaction.now
     changed = []
-    for user in (each for each in transaction.all_of(User) if _has_several_ways_in(each)):
+    for user in (each for each in transaction.all_of(User) if _has_several_login_methods(each)):
         logins = tuple(
             login if (believed_until(login, settings) or now) > now else replace(login, groups=())
             for login in user.logins
@@ -256,7 +256,7 @@ def _forget_groups(transaction: Transaction) -> bool:
     return len(changed) > FORGET_MAX
 
 
-def _has_several_ways_in(user: User) -> bool:
+def _has_several_login_methods(user: User) -> bool:
     return bool(user.password) + len(user.logins) > 1
 
 

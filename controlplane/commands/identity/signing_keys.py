@@ -16,7 +16,7 @@ SIGNS_FOR = timedelta(days=30)
 # A new key does not sign until every replica, and every reader of /jwks.json, may have read it.
 PUBLISHED_BEFORE = timedelta(minutes=10)
 # The last token of an old key is valid for up to an hour after that.
-KEPT_AFTER = timedelta(hours=2)
+RETAINED_AFTER = timedelta(hours=2)
 
 
 class RotateSigningKey(Struct, frozen=True, kw_only=True):
@@ -54,4 +54,4 @@ def signing_key(known: Iterable[SigningKey], now: datetime) -> SigningKey | None
 def unneeded(known: Iterable[SigningKey], now: datetime) -> list[SigningKey]:
     """Return the keys that no longer sign, nor have signed a token that is still valid."""
     in_order = sorted(known, key=lambda each: (each.created_at, each.id))
-    return [each for each in in_order[:-1] if now - in_order[-1].created_at > KEPT_AFTER]
+    return [each for each in in_order[:-1] if now - in_order[-1].created_at > RETAINED_AFTER]

@@ -22,7 +22,7 @@ TOKENS_MAX = 1_000
 SWEPT_AT_ONCE = 20
 # A node that waits for approval keeps asking with its token, also this long after the token
 # expired.
-KEPT_AFTER_END = timedelta(days=1)
+RETAINED_AFTER_EXPIRY = timedelta(days=1)
 
 
 class MakeJoinToken(Struct, frozen=True, kw_only=True, tag="make_join_token"):
@@ -40,7 +40,9 @@ class MakeJoinToken(Struct, frozen=True, kw_only=True, tag="make_join_token"):
         if self.vault:
             require_level(transaction, HARDWARE_LEVEL, "backups")
         tokens = list(transaction.all_of(JoinToken))
-        over = [each.id for each in tokens if each.expires_at + KEPT_AFTER_END < transaction.now]
+        over = [
+            each.id for each in tokens if each.expires_at + RETAINED_AFTER_EXPIRY < transaction.now
+        ]
         for token_id in sorted(over)[:SWEPT_AT_ONCE]:
             transaction.delete(JoinToken, token_id)
         good = sum(not each.used_by and each.expires_at > transaction.now for each in tokens)

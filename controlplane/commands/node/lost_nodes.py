@@ -26,7 +26,7 @@ from controlplane.commands.vm.lost_deletions import (
 from controlplane.commands.vm.moved_disks import with_lost_switch
 from controlplane.commands.vm.releases import released
 from shared.derived.problems import named
-from shared.derived.standby_rules import kept_copies
+from shared.derived.standby_rules import usable_copies
 from shared.derived.vm_properties import (
     LOCATED,
     PLACED,
@@ -194,7 +194,7 @@ def _check_unprotected(transaction: Transaction, node: Node, vms: list[Vm]) -> N
 def _has_copies(transaction: Transaction, vm: Vm, node: Node) -> bool:
     """A VM that is being released starts from no copy: its domain may be libvirt's own already."""
     series = (each for each in transaction.standby_series_of(vm.id) if each.node != node.id)
-    return is_lost_with(vm, node) and not is_being_released(vm) and bool(kept_copies(series))
+    return is_lost_with(vm, node) and not is_being_released(vm) and bool(usable_copies(series))
 
 
 def _switches_volume(vm: Vm) -> bool:

@@ -12,7 +12,7 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.conditions import with_condition, without_condition
 from shared.derived.vm_properties import condition
 from shared.errors import StateConflict
-from shared.journals.rebalancing import TOO_BUSY, TOO_BUSY_REST
+from shared.journals.rebalancing import TOO_BUSY, TOO_BUSY_COOLDOWN
 from shared.model import Condition, Problem, Vm, VmStatus
 
 _OUTRUN = frozenset({"migration_stalled", "migration_timed_out"})
@@ -41,10 +41,10 @@ def after_failed_move(status: VmStatus, error: Problem | None, now: datetime) ->
 def has_rested(vm: Vm, now: datetime) -> bool:
     """Return whether a VM is still marked as too busy, although its rest is over."""
     busy = condition(vm, TOO_BUSY)
-    return busy is not None and now - busy.since >= TOO_BUSY_REST
+    return busy is not None and now - busy.since >= TOO_BUSY_COOLDOWN
 
 
-class EndRest(Struct, frozen=True, kw_only=True):
+class EndCooldown(Struct, frozen=True, kw_only=True):
     """Removes the condition of a VM that was too busy to move a week ago."""
 
     vm_id: str

@@ -198,7 +198,7 @@ def newcomer(source: str) -> Waiter:
     return Waiter(place=_LAST, source=source)
 
 
-def check_turn(
+def check_queue_position(
     transaction: Transaction, operation: Operation, destination: str, limits: MigrationLimits
 ) -> None:
     """Raise StateConflict while a migration that is in the queue has to wait."""
@@ -226,7 +226,7 @@ def admit(destination: str, limits: MigrationLimits) -> Effect:
         )
         if full:
             raise StateConflict(full)
-        check_turn(transaction, operation, destination, limits)
+        check_queue_position(transaction, operation, destination, limits)
         status = replace(vm.status, migration=replace(claim, destination=destination))
         put_vm(transaction, replace(vm, status=status))
         return _with_journal(operation, destination=destination, awaited=None)

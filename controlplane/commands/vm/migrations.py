@@ -138,7 +138,7 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
     ) -> str:
         vm = transaction.vm(vm_id)
         is_live = bool(companions) or self.rebalances
-        is_cold = not is_live and _moves_at_rest(transaction, vm, in_drain=parent is not None)
+        is_cold = not is_live and _moves_offline(transaction, vm, in_drain=parent is not None)
         stopped = _check_free(transaction, vm) if is_cold else None
         if not is_cold:
             check_movable(transaction, vm)
@@ -195,7 +195,7 @@ def _check_companion(transaction: Transaction, vm_id: str, vm: Vm) -> None:
         ) from conflict
 
 
-def _moves_at_rest(transaction: Transaction, vm: Vm, *, in_drain: bool) -> bool:
+def _moves_offline(transaction: Transaction, vm: Vm, *, in_drain: bool) -> bool:
     """Return whether a VM moves without running.
 
     A drain has a way of its own for those without local disks, also if they have just ended.

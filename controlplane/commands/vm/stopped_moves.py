@@ -14,7 +14,7 @@ from controlplane.commands.restored import check_recovered
 from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import without_condition
-from controlplane.commands.vm.migration_queue import check_turn
+from controlplane.commands.vm.migration_queue import check_queue_position
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.commands.vm.unpinned_vms import NodeCheck, left_node, note_rebound
 from shared.derived.standby_rules import same_node_notes
@@ -61,7 +61,7 @@ def begin_copy(
         vm, (journal, move) = _claimed(transaction, operation), journals_of(operation)
         check_recovered(transaction, vm)
         check(transaction, vm, destination)
-        check_turn(transaction, operation, destination, limits)
+        check_queue_position(transaction, operation, destination, limits)
         # It tells this cleanup from earlier ones on that node, and after a restore of the cluster
         # the new node from the old one.
         generation = vm.status.generation + 1

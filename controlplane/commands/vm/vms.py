@@ -33,7 +33,7 @@ from controlplane.commands.vm.backup_claims import deletable
 from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.lost_deletions import delete_without_nodes, waits_for_off_nodes
 from controlplane.commands.vm.vm_allocation import parts_of
-from shared.derived.standby_rules import kept_copies
+from shared.derived.standby_rules import usable_copies
 from shared.derived.states import VmAction, check_action
 from shared.derived.vm_properties import PLACED, attempt_generation, backup_tie, undeletable_data
 from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
@@ -267,7 +267,7 @@ def _delete_copies(transaction: Transaction, vm: Vm, operation_id: str) -> None:
     """Have the copies of a VM's standby deleted, and say so in the operation that deletes it."""
     series = transaction.standby_series_of(vm.id)
     operation = transaction.find(Operation, operation_id)
-    if operation is not None and kept_copies(series):
+    if operation is not None and usable_copies(series):
         note = "the copies of its standby are deleted with it"
         transaction.put(replace(operation, notes=(*operation.notes, note)))
     retire(transaction, series)

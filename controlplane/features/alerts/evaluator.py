@@ -40,7 +40,7 @@ class Fault(Struct, frozen=True):
     since: float
 
 
-class Judge:
+class RuleEvaluator:
     """``faults`` are those of the last look, also the ones that are too new to tell people of.
 
     ``judged`` are the rules for which enough was known in it: without a fault, all was well.
@@ -53,7 +53,7 @@ class Judge:
         self.faults: dict[tuple[str, Subject], Fault] = {}
         self.judged: frozenset[str] = frozenset()
 
-    def look(self, figures: Mapping[str, FigureTable], now: float) -> None:
+    def evaluate(self, figures: Mapping[str, FigureTable], now: float) -> None:
         """Judge the figures of one moment, in seconds since the epoch.
 
         With 10,000 nodes this takes tens of milliseconds: then call it in a thread.

@@ -10,7 +10,7 @@ from controlplane.feature import Feature, ReplicaSetup, TermSetup
 from controlplane.features.alerts.checks import check_alert_routes
 from controlplane.features.alerts.notifications import Composer
 from controlplane.features.alerts.port import NoReceivers, Receivers
-from controlplane.features.alerts.reconcilers.alert_sending import RecordedNews
+from controlplane.features.alerts.reconcilers.alert_sending import RecordedNotifications
 from controlplane.features.alerts.reconcilers.alerts import RecordAlerts
 from controlplane.features.alerts.reconcilers.unrecorded_alerts import AlertsWithoutStore
 from controlplane.features.alerts.route_secret import key_of, with_key
@@ -47,7 +47,7 @@ def _defaults(ports: Ports) -> None:
     ports[Receivers] = NoReceivers()
 
 
-def _sender(setup: ReplicaSetup, source: AlertsWithoutStore | RecordedNews) -> Sender:
+def _sender(setup: ReplicaSetup, source: AlertsWithoutStore | RecordedNotifications) -> Sender:
     composer = Composer(setup.cell, setup.console_url, setup.resources.clock)
     return Sender(source, setup.ports[Receivers], composer, setup.resources.rng)
 
@@ -70,7 +70,7 @@ def _on_replica(setup: ReplicaSetup) -> None:
 
 
 def _on_term(setup: TermSetup) -> None:
-    setup.tasks.create_task(_sender(setup.replica, RecordedNews(setup.term)).run())
+    setup.tasks.create_task(_sender(setup.replica, RecordedNotifications(setup.term)).run())
     setup.run_periodically(RecordAlerts(setup.term, setup.term.ports[AlertWatch]))
 
 

@@ -20,8 +20,8 @@ from controlplane.features.alerts.notifications import (
     PAUSES_S,
     TRIES_UNTIL_SHOWN,
     Composer,
-    News,
     Notice,
+    Notifications,
 )
 from controlplane.features.alerts.port import DeliveredInPart, DeliveryFailed
 from shared.errors import LeadershipLost, NovacronError
@@ -47,7 +47,9 @@ class _Repeat:
 
 
 class Repeats:
-    def __init__(self, news: News, deliver: Deliver, compose: Composer, rng: random.Random) -> None:
+    def __init__(
+        self, news: Notifications, deliver: Deliver, compose: Composer, rng: random.Random
+    ) -> None:
         self._news = news
         self._deliver = deliver
         self._compose = compose

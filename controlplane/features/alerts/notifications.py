@@ -31,7 +31,7 @@ class Notice(Struct, frozen=True):
     alerts: Mapping[str, Alert]
 
 
-class News(Protocol):
+class Notifications(Protocol):
     """Knows which route lacks which news, and records what became of them.
 
     The methods that record raise NovacronError; they are then called again.

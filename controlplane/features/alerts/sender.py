@@ -2,8 +2,8 @@
 
 News wait a few seconds, so that a storm is one message. A message is repeated unchanged, at growing
 intervals; further news take its place. Every route has its own turn, so that no receiver waits for
-another one. All state is in memory: what was delivered is recorded by ``News``, which knows after a
-restart what is left.
+another one. All state is in memory: what was delivered is recorded by ``Notifications``, which
+knows after a restart what is left.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from controlplane.features.alerts.notifications import (
     PAUSES_S,
     TRIES_UNTIL_SHOWN,
     Composer,
-    News,
     Notice,
+    Notifications,
 )
 from controlplane.features.alerts.port import DeliveredInPart, DeliveryFailed, Receivers
 from shared.errors import LeadershipLost, NovacronError
@@ -32,11 +32,11 @@ from shared.records.alerts import AlertRoute
 
 log = logging.getLogger("controlplane.alerts.sender")
 
-LOOK_S = 2.0
+POLL_S = 2.0
 GROUP_S = 10.0
 
 
-class _Turn:
+class _Batch:
     """The news for a route, of one type, from their first sight until they are delivered.
 
     ``failures`` counts the failed tries since the last news, ``failures_in_all`` all of them.
@@ -76,7 +76,7 @@ class _Turn:
 class Sender:
     def __init__(
         self,
-        news: News,
+        news: Notifications,
         receivers: Receivers,
         compose: Composer,
         rng: random.Random,
@@ -85,7 +85,7 @@ class Sender:
         self._receivers = receivers
         self._compose = compose
         self._rng = rng
-        self._turns: dict[tuple[str, MessageType], _Turn] = {}
+        self._batches: dict[tuple[str, MessageType], _Batch] = {}
         self._repeats = Repeats(news, self._deliver, compose, rng)
 
     async def run(self) -> None:
@@ -98,24 +98,24 @@ class Sender:
                     tasks.create_task(self._send(turn))
                 for key in self._repeats.due(now_s):
                     tasks.create_task(self._repeats.send(key))
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_S)
 
-    def _due(self, now_s: float) -> list[_Turn]:
+    def _due(self, now_s: float) -> list[_Batch]:
         """Take the latest news, and return the turns that have come."""
-        turns: dict[tuple[str, MessageType], _Turn] = {}
+        turns: dict[tuple[str, MessageType], _Batch] = {}
         for notice in self._news.notices():
             key = notice.route.id, notice.type
-            turn = self._turns.get(key)
+            turn = self._batches.get(key)
             if turn is None:
-                turn = _Turn(notice, now_s + GROUP_S)
+                turn = _Batch(notice, now_s + GROUP_S)
             elif not turn.is_bound:
                 turn.take(notice, now_s)
             turns[key] = turn
         # What is under way ends by itself; its news may no longer count.
-        self._turns = {k: t for k, t in self._turns.items() if t.is_bound} | turns
-        return [t for t in self._turns.values() if not t.is_sending and t.due_s <= now_s]
+        self._batches = {k: t for k, t in self._batches.items() if t.is_bound} | turns
+        return [t for t in self._batches.values() if not t.is_sending and t.due_s <= now_s]
 
-    async def _send(self, turn: _Turn) -> None:
+    async def _send(self, turn: _Batch) -> None:
         notice = turn.notice
         if turn.message is None:
             turn.message = self._compose(notice)
@@ -124,7 +124,7 @@ class Sender:
                 await self._try(turn, turn.message)
             if turn.record is not None:
                 await turn.record()
-                del self._turns[notice.route.id, notice.type]
+                del self._batches[notice.route.id, notice.type]
         except LeadershipLost:
             raise
         except NovacronError as error:
@@ -138,7 +138,7 @@ class Sender:
         finally:
             turn.is_sending = False
 
-    async def _try(self, turn: _Turn, message: Message) -> None:
+    async def _try(self, turn: _Batch, message: Message) -> None:
         notice = turn.notice
         try:
             problem = await self._deliver(notice.route, message)
@@ -159,7 +159,7 @@ class Sender:
             log.exception("cannot send to alert route %s", route.name)
             raise DeliveryFailed(f"this replica cannot send it: {error!r}") from error
 
-    async def _failed(self, turn: _Turn, failed: DeliveryFailed) -> None:
+    async def _failed(self, turn: _Batch, failed: DeliveryFailed) -> None:
         """Plan the next try, or give up."""
         turn.failures += 1
         turn.failures_in_all += 1
@@ -178,5 +178,5 @@ class Sender:
             await self._news.failing(notice, why)
             turn.is_shown = True
 
-    def _wait(self, turn: _Turn, pause_s: float) -> None:
+    def _wait(self, turn: _Batch, pause_s: float) -> None:
         turn.due_s = asyncio.get_running_loop().time() + pause_s

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from controlplane.features.alerts.alert import NO_LEADER, subject_of
-from controlplane.features.alerts.evaluator import Fault, Judge
+from controlplane.features.alerts.evaluator import Fault, RuleEvaluator
 from controlplane.features.alerts.rules import RULE_BY_NAME, RULES, AlertRule, Reduction, Subject
 from controlplane.ports.faults import FaultReport, SeenFault
 from controlplane.telemetry.figure_table import FigureTable
@@ -22,7 +22,7 @@ from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload
 
 # Three looks. A follower that has sent nothing for longer is gone, and what it knew is unknown.
-REPORT_KEPT_S = 45.0
+REPORT_TTL_S = 45.0
 
 # The rules whose figures the leader does not have from the records.
 _SENT = frozenset(rule.name for rule in RULES if rule.each_its_own and rule.name != NO_LEADER)
@@ -61,11 +61,11 @@ class AlertWatch:
         self._alerts = alerts
         self._clock = clock
         self._offload = offload
-        self._judge = Judge()
+        self._evaluator = RuleEvaluator()
         # The figures that were judged last, and the results.
         self._figures: Mapping[str, FigureTable] = {}
         self._faults: Mapping[Key, Fault] = {}
-        self._judged: frozenset[str] = frozenset()
+        self._evaluated: frozenset[str] = frozenset()
         # By replica: the date of its last report, and the report.
         self._reports: dict[str, tuple[float, FaultReport]] = {}
         self.mine = FaultReport()
@@ -76,9 +76,9 @@ class AlertWatch:
         if figures is self._figures:
             return
         # With 10,000 nodes it takes longer than the event loop may wait.
-        await self._offload(lambda: self._judge.look(figures, now))
+        await self._offload(lambda: self._evaluator.evaluate(figures, now))
         self._figures = figures
-        self._faults, self._judged = self._judge.faults, self._judge.judged
+        self._faults, self._evaluated = self._evaluator.faults, self._evaluator.judged
         sent = (alert for alert in self._alerts() if alert.rule in _SENT)
         self.mine = FaultReport(
             faults=tuple(self._faults_to_send(now)),
@@ -131,7 +131,7 @@ class AlertWatch:
         if table is None or (rule.each_its_own and not _has(table, rule, subject)):
             return FaultState.MISSING
         # Where the records have all objects, one without a figure does not exist any more.
-        return FaultState.OVER if rule.name in self._judged else FaultState.UNKNOWN
+        return FaultState.OVER if rule.name in self._evaluated else FaultState.UNKNOWN
 
     def _faults_to_send(self, now: float) -> Iterator[SeenFault]:
         """Yield the oldest faults of each rule, as many as the leader may record."""
@@ -143,7 +143,7 @@ class AlertWatch:
                 yield SeenFault(fault.rule, fault.subject, fault.value, now - fault.since)
 
     def _latest(self) -> list[tuple[float, FaultReport]]:
-        oldest = self._clock.now().timestamp() - REPORT_KEPT_S
+        oldest = self._clock.now().timestamp() - REPORT_TTL_S
         self._reports = {name: each for name, each in self._reports.items() if each[0] > oldest}
         return list(self._reports.values())
 

@@ -11,7 +11,7 @@ from controlplane.features.backups.checks import check_backups, check_overdue_ba
 from controlplane.features.backups.reconcilers.backup_index import DropLostIndexes
 from controlplane.features.backups.reconcilers.backup_plans import BackUpByPlans, VerifyByPlans
 from controlplane.features.backups.reconcilers.backup_retention import DeleteSurplusBackups
-from controlplane.features.backups.reconcilers.own_backups import KeepOwnBackups, OwnBackup
+from controlplane.features.backups.reconcilers.own_backups import BackUpControlPlane, OwnBackup
 from controlplane.features.backups.reconcilers.replaced_disks import ForgetReplaced
 from controlplane.features.backups.reconcilers.vaults import WatchVaults
 from controlplane.features.backups.routes import backups, targets
@@ -52,7 +52,7 @@ def _on_term(setup: TermSetup) -> None:
         VerifyByPlans(term),
         DeleteSurplusBackups(term),
         ForgetReplaced(term),
-        KeepOwnBackups(term, OwnBackup(back_up_control_plane, settings.keys_file)),
+        BackUpControlPlane(term, OwnBackup(back_up_control_plane, settings.keys_file)),
     )
 
 

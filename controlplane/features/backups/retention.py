@@ -33,14 +33,14 @@ def surplus(series: BackupSeries, plans: Mapping[str, BackupPlan]) -> tuple[str,
         if plan is None or plan.paused:
             kept |= {each.id for each in backups if not each.many_moments}
         else:
-            kept |= kept_ones(backups, plan.keep, plan.schedule.timezone)
+            kept |= retained_backups(backups, plan.keep, plan.schedule.timezone)
             complete = [each for each in backups if not each.missing_disks]
             if len(complete) < len(backups):
-                kept |= kept_ones(complete, plan.keep, plan.schedule.timezone)
+                kept |= retained_backups(complete, plan.keep, plan.schedule.timezone)
     return tuple(each.id for each in series.backups if each.id not in kept)
 
 
-def kept_ones(backups: Collection[Backup], keep: Keep, timezone: str) -> set[str]:
+def retained_backups(backups: Collection[Backup], keep: Keep, timezone: str) -> set[str]:
     """Return the backups that a plan keeps: the last ones, and the last of so many days, weeks and
     months that have a good one.
 

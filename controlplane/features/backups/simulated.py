@@ -130,20 +130,20 @@ class SimulatedVault:
         self.files: dict[tuple[str, str], dict[str, bytes]] = {}
         self.wrong: list[str] = []
         self.sources = SimulatedSources()
-        self._works: dict[str, _Work] = {}
+        self._jobs: dict[str, _Work] = {}
         self._copies: dict[str, _Copy] = {}
         self._tokens = 0
 
     def restart(self) -> None:
         """Lose the work under way, as a process does; what is complete stays, and so do offers."""
-        for work in self._works.values():
+        for work in self._jobs.values():
             for link in work.links.values():
                 link.close()
         for copy in self._copies.values():
             fault = problem("disconnected", "the vault was restarted during this copy")
             copy.state = WorkState(stage=Stage.FAILED, problem=fault)
-        self._works = {
-            name: work for name, work in self._works.items() if isinstance(work.request, OfferDisks)
+        self._jobs = {
+            name: work for name, work in self._jobs.items() if isinstance(work.request, OfferDisks)
         }
 
     def save(self, token: str, blocks: Blocks, marked: frozenset[int] | None) -> SimulatedLink:
@@ -187,7 +187,7 @@ class SimulatedVault:
                 return self._read(request)
             case EndWork():
                 self._copies.pop(request.work, None)
-                ended = self._works.pop(request.work, None)
+                ended = self._jobs.pop(request.work, None)
                 for link in () if ended is None else ended.links.values():
                     link.close()
             case ReadRecord():
@@ -242,7 +242,7 @@ class SimulatedVault:
             return WorkState(stage=Stage.DONE, backup=archives[request.backup].backup)
         if request.base and request.base not in archives:
             return WorkState(stage=Stage.FAILED, base_missing=True)
-        work = self._works.get(request.backup)
+        work = self._jobs.get(request.backup)
         if work is None:
             work = self._begin(request.backup, request, tuple(request.sizes_bytes))
             work.ready_s = asyncio.get_running_loop().time() + self.turn_s
@@ -292,7 +292,7 @@ class SimulatedVault:
             plan=request.plan,
         )
         archives[request.backup] = _Archive(backup, request.record, disks)
-        del self._works[request.backup]
+        del self._jobs[request.backup]
         work.state = WorkState(stage=Stage.DONE, backup=backup)
 
     def _copy(self, request: CopyDisks) -> WorkState:
@@ -342,7 +342,7 @@ class SimulatedVault:
 
     def _read(self, request: OfferDisks | VerifyBackup) -> WorkState:
         self._archive(request)
-        work = self._works.get(request.work)
+        work = self._jobs.get(request.work)
         if work is None:
             disks = request.disks if isinstance(request, OfferDisks) else ()
             work = self._begin(request.work, request, disks)
@@ -357,7 +357,7 @@ class SimulatedVault:
     ) -> _Work:
         self._tokens += 1
         tokens = {disk: f"{self._tokens:032x}{number:032x}" for number, disk in enumerate(disks)}
-        work = self._works[name] = _Work(request, tokens)
+        work = self._jobs[name] = _Work(request, tokens)
         return work
 
     def _read_file(self, request: ReadFile) -> FileRead:
@@ -391,7 +391,7 @@ class SimulatedVault:
         return archive
 
     def _admitted(self, token: str) -> _Work:
-        for work in self._works.values():
+        for work in self._jobs.values():
             is_used = token in work.links and not isinstance(work.request, OfferDisks)
             if token in work.tokens.values() and not is_used:
                 return work

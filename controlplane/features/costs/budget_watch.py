@@ -22,11 +22,11 @@ from shared.records.price_lists import PriceList
 from shared.runtime.clock import Clock
 
 # A look reads a month of the ledger, which takes a thread for about a second with 5,000 VMs.
-KEPT_S = 900.0
+CACHE_TTL_S = 900.0
 RETRY_S = 60.0
 
 
-class _Look(Struct, frozen=True):
+class _Result(Struct, frozen=True):
     today: date
     at_s: float
     tariff: Tariff
@@ -34,7 +34,7 @@ class _Look(Struct, frozen=True):
 
     def holds(self, today: date, price_list: PriceList | None, now_s: float) -> bool:
         is_same = self.today == today and self.tariff.price_list == price_list
-        return is_same and now_s - self.at_s < KEPT_S
+        return is_same and now_s - self.at_s < CACHE_TTL_S
 
 
 class BudgetWatch:
@@ -50,15 +50,15 @@ class BudgetWatch:
         self._state = state
         self._ledger = ledger
         self._clock = clock
-        self._look: _Look | None = None
+        self._result: _Result | None = None
         self._retry_at_s = 0.0
 
     async def reconcile(self) -> None:
         """Read the ledger if the last result is old, or of other prices. Raises Unavailable."""
         if not self._budgets():
-            self._look = None
+            self._result = None
             return
-        today, now_s, last = self._clock.now().date(), self._clock.boottime_s(), self._look
+        today, now_s, last = self._clock.now().date(), self._clock.boottime_s(), self._result
         price_list = list_in((each.record for each in self._state.all_of(PriceList)), today)
         if now_s < self._retry_at_s or (last is not None and last.holds(today, price_list, now_s)):
             return
@@ -68,11 +68,11 @@ class BudgetWatch:
             by_tenant = await self._ledger.read(
                 first_day_needed(today), today, lambda days: spending_by_tenant(days, tariff, today)
             )
-        self._look, self._retry_at_s = _Look(today, now_s, tariff, by_tenant), 0.0
+        self._result, self._retry_at_s = _Result(today, now_s, tariff, by_tenant), 0.0
 
     def uses(self) -> list[BudgetUse] | None:
         """Return each present budget with its use; None if the ledger has not been read yet."""
-        budgets, look = self._budgets(), self._look
+        budgets, look = self._budgets(), self._result
         if look is None:
             return None if budgets else []
         if look.tariff.price_list is None:

@@ -12,7 +12,7 @@ from controlplane.ports.ledger import LedgerReader
 from controlplane.ports.registry import Ports
 from controlplane.services.extensions import Checks
 from controlplane.services.pricing import Pricing
-from controlplane.services.report_limiter import ReportTurns
+from controlplane.services.report_limiter import ReportLimiter
 
 
 def _defaults(ports: Ports) -> None:
@@ -20,7 +20,7 @@ def _defaults(ports: Ports) -> None:
         month_price=month_price, decimals=lambda state, day: tariff_in(state, day).decimals
     )
     ports[Budgets] = Budgets()
-    ports[ReportTurns] = ReportTurns()
+    ports[ReportLimiter] = ReportLimiter()
 
 
 def _on_replica(setup: ReplicaSetup) -> None:

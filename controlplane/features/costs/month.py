@@ -17,7 +17,7 @@ from msgspec.structs import astuple, replace
 from controlplane.features.costs.coverage import Coverage, NotCounted
 from controlplane.features.costs.prices import Item, ItemKind, Tariff
 from controlplane.features.costs.shares import share_out
-from controlplane.features.costs.unused import UnusedRoom
+from controlplane.features.costs.unused import UnusedCapacity
 from shared.records.ledger import Day, Holding
 
 BY_TENANT, BY_VM, BY_FLAVOR, BY_DAY, BY_LABEL = "tenant", "vm", "flavor", "day", "label:"
@@ -97,7 +97,7 @@ def month_costs(
     share of it if nothing has cost anything.
     """
     coverage, sums = Coverage(first, now_s), _Sums(tariff, by, tenant)
-    room = UnusedRoom() if tenant is None else None
+    room = UnusedCapacity() if tenant is None else None
     for day in days:
         coverage.add(day)
         sums.add(day)

@@ -11,7 +11,7 @@ from shared.records.ledger import Day, Holding, Room
 _VCPU, _MEMORY = Item(ItemKind.VCPU), Item(ItemKind.MEMORY)
 
 
-class UnusedRoom:
+class UnusedCapacity:
     """Counts in the units of a holding times seconds, and only days whose room is known."""
 
     def __init__(self) -> None:

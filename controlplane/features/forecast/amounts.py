@@ -11,7 +11,7 @@ import numpy as np
 from msgspec import Struct
 
 from controlplane.features.forecast.simulation import YEAR, Floats, Series
-from shared.records.ledger import NodeRoom, PoolRoom, Room
+from shared.records.ledger import NodeCapacity, PoolRoom, Room
 
 # The oldest forecast that is tried is a year old, and was made of the year before it.
 DAYS_READ = 2 * YEAR + 1
@@ -43,7 +43,7 @@ class Amount(Struct, frozen=True):
     used: int | None = None
 
 
-class Past(Struct, frozen=True):
+class DemandHistory(Struct, frozen=True):
     """The days of a subject in the ledger."""
 
     promised: Series
@@ -62,7 +62,7 @@ def amounts_of(room: Room, by: str, *, keeps_spare: bool = False) -> dict[Subjec
 
     A node that is away counts: an outage is no reason to buy another.
     """
-    groups: dict[str, list[NodeRoom]] = defaultdict(list)
+    groups: dict[str, list[NodeCapacity]] = defaultdict(list)
     pools: dict[tuple[str, str, bool], list[PoolRoom]] = defaultdict(list)
     for node in room:
         group = group_of(node.labels, by)
@@ -82,7 +82,7 @@ def amounts_of(room: Room, by: str, *, keeps_spare: bool = False) -> dict[Subjec
 
 
 def _of_groups(
-    groups: Mapping[str, Sequence[NodeRoom]], keeps_spare: bool
+    groups: Mapping[str, Sequence[NodeCapacity]], keeps_spare: bool
 ) -> Iterator[tuple[Subject, Amount]]:
     for group, nodes in groups.items():
         memory = [(node.promised_memory_mib, node.memory_mib) for node in nodes]
@@ -95,9 +95,9 @@ def _of_groups(
             yield Subject(group, resource), Amount(promised, sum(sizes) - spare, spare)
 
 
-def pasts_of(
+def demand_histories(
     rooms: Iterable[tuple[date, Room]], by: str, last: date, subjects: Iterable[Subject]
-) -> dict[Subject, Past]:
+) -> dict[Subject, DemandHistory]:
     """Return the days of some subjects up to ``last``."""
     rows: dict[Subject, Floats] = {each: np.full((2, DAYS_READ), np.nan) for each in subjects}
     for day, room in rooms:
@@ -106,4 +106,7 @@ def pasts_of(
                 if subject in rows:
                     used = np.nan if amount.used is None else amount.used
                     rows[subject][:, -1 - days_ago] = amount.promised, used
-    return {each: Past(Series(last, row[0]), Series(last, row[1])) for each, row in rows.items()}
+    return {
+        each: DemandHistory(Series(last, row[0]), Series(last, row[1]))
+        for each, row in rows.items()
+    }

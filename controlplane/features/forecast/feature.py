@@ -5,12 +5,12 @@ from __future__ import annotations
 from controlplane.feature import Feature, ReplicaSetup
 from controlplane.features.forecast.reconcilers import DueOrders
 from controlplane.features.forecast.routes import ROUTES
-from controlplane.features.forecast.services.cache import KeptForecasts
+from controlplane.features.forecast.services.cache import ForecastCache
 from controlplane.ports.registry import Ports
 
 
 def _defaults(ports: Ports) -> None:
-    ports[KeptForecasts] = KeptForecasts()
+    ports[ForecastCache] = ForecastCache()
 
 
 def _on_replica(setup: ReplicaSetup) -> None:

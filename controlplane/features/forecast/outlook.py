@@ -7,18 +7,18 @@ from datetime import date
 import numpy as np
 from msgspec import Struct
 
-from controlplane.features.forecast.amounts import Past
+from controlplane.features.forecast.amounts import DemandHistory
 from controlplane.features.forecast.simulation import (
     DAYS_MIN,
-    FUTURES,
     HALF_YEAR,
+    PATHS,
     RANGE,
     WEEK,
     Accuracy,
     Floats,
     Series,
     accuracy_of,
-    draw_futures,
+    simulate_paths,
 )
 from shared.records.ledger import ONE_DAY
 
@@ -28,7 +28,7 @@ REPLAY_DAYS = 91
 # Growth below this part of the limit in about a quarter is the usual coming and going.
 GROWTH_PART_MIN = 0.01
 # Of the futures in the order in which they are full: the last of the first tenth, and of the half.
-_EARLIEST, _PROBABLE = FUTURES // 10 - 1, FUTURES // 2 - 1
+_EARLIEST, _PROBABLE = PATHS // 10 - 1, PATHS // 2 - 1
 
 # The earliest date and the probable one; None: later than the forecast looks.
 Dates = tuple[date | None, date | None]
@@ -62,7 +62,7 @@ class Outlook(Struct, frozen=True, kw_only=True):
     accuracy: tuple[Accuracy, ...] = ()
 
 
-def outlook_of(past: Past, limit: int, step: Step) -> Outlook:
+def outlook_of(past: DemandHistory, limit: int, step: Step) -> Outlook:
     """Return the forecast of what is promised, or that of what is used if this is full first."""
     series, is_of_use = past.promised, False
     if not series.horizon_days:
@@ -121,7 +121,7 @@ def drawn_dates(series: Series, limit: int, step: Step) -> Dates:
     They look a week past the horizon, so that a date near it does not come and go.
     """
     days = series.horizon_days + WEEK
-    is_full = _futures_with(series, days, step) >= limit
+    is_full = _paths_with(series, days, step) >= limit
     first = np.sort(np.where(is_full.any(axis=1), is_full.argmax(axis=1), days))
     earliest, probable = (
         series.last + (day + 1) * ONE_DAY if day < days else None
@@ -130,8 +130,8 @@ def drawn_dates(series: Series, limit: int, step: Step) -> Dates:
     return earliest, probable
 
 
-def _futures_with(series: Series, days: int, step: Step) -> Floats:
-    futures = draw_futures(series, days)
+def _paths_with(series: Series, days: int, step: Step) -> Floats:
+    futures = simulate_paths(series, days)
     futures[:, max((step.on - series.last).days - 1, 0) :] += step.amount
     return futures
 
@@ -139,7 +139,7 @@ def _futures_with(series: Series, days: int, step: Step) -> Floats:
 def _range_ahead(series: Series, step: Step) -> tuple[RangePoint, ...]:
     horizon = series.horizon_days
     columns = [*range(0, horizon - 1, WEEK), horizon - 1]
-    ranges = np.quantile(_futures_with(series, horizon, step)[:, columns], RANGE, axis=0)
+    ranges = np.quantile(_paths_with(series, horizon, step)[:, columns], RANGE, axis=0)
     return tuple(
         RangePoint(day=series.last + (column + 1) * ONE_DAY, low=low, middle=middle, high=high)
         for column, (low, middle, high) in zip(

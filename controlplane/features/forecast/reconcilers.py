@@ -59,7 +59,7 @@ async def _due(context: Context) -> Rows | None:
     rows: Rows = {}
     if (now - begun_at).days < ALERT_DAYS_MIN:
         return rows
-    forecasts = await forecasts_of(context, await context.ports[LedgerReader].room_now())
+    forecasts = await forecasts_of(context, await context.ports[LedgerReader].current_capacity())
     alerted = _alerted(context)
     for each in forecasts:
         # A name may be that of a shared pool and of local ones.

@@ -22,7 +22,7 @@ YEAR = 365
 HALF_YEAR = 182
 # Fewer than four weeks show no second way in which a week can go.
 DAYS_MIN = 4 * WEEK
-FUTURES = 400
+PATHS = 400
 # The trend goes on by a random part of it. With all of it, the range holds the truth after half a
 # year in 57 % of cases instead of 75 %.
 TREND_PARTS = (-0.5, 1.5)
@@ -58,7 +58,7 @@ class Series(Struct, frozen=True):
         return np.interp(days, known, self.values[known])
 
 
-def draw_futures(series: Series, days: int) -> Floats:
+def simulate_paths(series: Series, days: int) -> Floats:
     """Return a row for each future, and a column for each day after the series.
 
     The date seeds the random numbers, so all replicas draw the same futures.
@@ -66,10 +66,10 @@ def draw_futures(series: Series, days: int) -> Floats:
     past, rng = series.last_year(), np.random.default_rng(series.last.toordinal())
     changes = np.diff(past)
     trend = changes.mean()
-    trends = trend * rng.uniform(*TREND_PARTS, (FUTURES, 1))
+    trends = trend * rng.uniform(*TREND_PARTS, (PATHS, 1))
     weeks = np.lib.stride_tricks.sliding_window_view(changes - trend, WEEK)
-    drawn = rng.integers(0, len(weeks), (-(-days // WEEK), FUTURES)).T
-    steps = weeks[drawn].reshape(FUTURES, -1)[:, :days] + trends
+    drawn = rng.integers(0, len(weeks), (-(-days // WEEK), PATHS)).T
+    steps = weeks[drawn].reshape(PATHS, -1)[:, :days] + trends
     futures: Floats = np.maximum(past[-1] + np.cumsum(steps, axis=1), 0.0)
     return futures
 
@@ -101,7 +101,7 @@ def try_forecast(series: Series, days_ago: int) -> Iterator[Trial]:
     }
     if not truths or np.isnan(start := float(then.values[-1])):
         return
-    futures = draw_futures(then, max(truths))
+    futures = simulate_paths(then, max(truths))
     ranges = np.quantile(futures[:, [days - 1 for days in truths]], RANGE, axis=0).T.tolist()
     for (days, truth), (low, middle, high) in zip(truths.items(), ranges, strict=True):
         yield Trial(days_ahead=days, start=start, low=low, middle=middle, high=high, truth=truth)

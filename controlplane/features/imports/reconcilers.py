@@ -62,9 +62,9 @@ class WatchOldGuests:
             is_unsettled = not is_old or has_right_here(state, record)
             if is_idle and is_unsettled and record.source not in self._answered_at:
                 by_source[record.source].append(record)
-        await asyncio.gather(*map(self._look, by_source.values()))
+        await asyncio.gather(*map(self._check, by_source.values()))
 
-    async def _look(self, records: list[Import]) -> None:
+    async def _check(self, records: list[Import]) -> None:
         source = self._term.state.find(ImportSource, records[0].source)
         if source is None:
             return

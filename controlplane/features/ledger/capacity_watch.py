@@ -9,15 +9,15 @@ from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
 from controlplane.scheduler.snapshot import NodeView, build_snapshot
 from controlplane.state import ClusterState
 from shared.model import NodeState
-from shared.records.ledger import NodeRoom, PoolRoom, Room
+from shared.records.ledger import NodeCapacity, PoolRoom, Room
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload
 
 # A day stays open for a week at most, unless there is no leader.
-DAYS_KEPT = 10
+DAYS_RETAINED = 10
 
 
-class Rooms:
+class CapacityWatch:
     """Runs on every replica, so that a new leader knows the day, too.
 
     VMs that are off at night would be missing at the hour at which a day is closed.
@@ -53,14 +53,16 @@ class Rooms:
 
             def make() -> Room:
                 views = build_snapshot(nodes, vms, settings).nodes
-                return tuple(_room_of(views[each]) for each in sorted(views) if views[each].known)
+                return tuple(
+                    _capacity_of(views[each]) for each in sorted(views) if views[each].known
+                )
 
             room = await self._offload(make)
             self._latest = revision, room
         today = self._clock.now().date()
-        if _promised_mib(room) >= _promised_mib(self._fullest.get(today, ())):
+        if _allocated_mib(room) >= _allocated_mib(self._fullest.get(today, ())):
             self._fullest[today] = room
-        if len(self._fullest) > DAYS_KEPT:
+        if len(self._fullest) > DAYS_RETAINED:
             del self._fullest[min(self._fullest)]
         return room
 
@@ -70,13 +72,13 @@ class Rooms:
         return self._fullest.get(day) or present
 
 
-def _promised_mib(room: Room) -> int:
+def _allocated_mib(room: Room) -> int:
     return sum(node.promised_memory_mib for node in room)
 
 
-def _room_of(node: NodeView) -> NodeRoom:
+def _capacity_of(node: NodeView) -> NodeCapacity:
     pages = node.hugepages.values()
-    return NodeRoom(
+    return NodeCapacity(
         id=node.id,
         name=node.name,
         labels=node.labels,

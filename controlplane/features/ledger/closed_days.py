@@ -16,7 +16,7 @@ from typing import Protocol
 from controlplane.features.ledger.day_file import DayFile, decoded, file_of
 from controlplane.features.ledger.files import OwnFiles
 from controlplane.features.ledger.notes import Notes
-from controlplane.features.ledger.replay import Sheet, Step, replay, unknown_after
+from controlplane.features.ledger.replay import ReplayedDay, Step, replay, unknown_after
 from controlplane.state import ClusterState
 from shared.errors import NovacronError, RecordUnreadable, Unavailable
 from shared.records.ledger import DAY_S, ONE_DAY, Closing, Note, Seen, day_of, days_from, start_of
@@ -44,8 +44,8 @@ def first_day(head: LedgerHead) -> date:
 
 
 def whole_day(
-    head: LedgerHead, before: Sheet, steps: Sequence[Step], seen: Seen, day: date
-) -> Sheet:
+    head: LedgerHead, before: ReplayedDay, steps: Sequence[Step], seen: Seen, day: date
+) -> ReplayedDay:
     """Return a day that is over."""
     start_s = start_of(day)
     return replay(before, steps, seen, day, max(start_s, head.begun_s), start_s + DAY_S)

@@ -15,7 +15,7 @@ from datetime import date
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.features.ledger.replay import Sheet
+from controlplane.features.ledger.replay import ReplayedDay
 from shared.errors import RecordUnreadable
 from shared.records.ledger import Room
 from shared.runtime.codec import pack, unpack
@@ -36,12 +36,12 @@ class DayFile(Struct, frozen=True, kw_only=True):
     def room(self) -> Room:
         return unpack(_inflated(self.packed_room), Room)
 
-    def sheet(self) -> Sheet:
+    def sheet(self) -> ReplayedDay:
         """Return the day with its room. Raises RecordUnreadable unless it has this digest."""
         room, body = _inflated(self.packed_room), _inflated(self.packed_sheet)
         if _digest(self.day, self.previous, room, body) != self.digest:
             raise RecordUnreadable(f"the ledger's file of {self.day} does not match its digest")
-        sheet = unpack(body, Sheet)
+        sheet = unpack(body, ReplayedDay)
         return replace(sheet, day=replace(sheet.day, room=unpack(room, Room), is_closed=True))
 
     def encoded(self) -> bytes:
@@ -53,7 +53,7 @@ def packed_room(room: Room) -> bytes:
     return zlib.compress(pack(room))
 
 
-def file_of(sheet: Sheet, room: bytes, previous: bytes) -> DayFile:
+def file_of(sheet: ReplayedDay, room: bytes, previous: bytes) -> DayFile:
     """Return the file of a day; ``room`` is a result of ``packed_room``."""
     day, body = sheet.day.day, pack(sheet)
     return DayFile(

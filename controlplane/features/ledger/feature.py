@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from controlplane.feature import Feature, ReplicaSetup, TermSetup
-from controlplane.features.ledger.capacity_watch import Rooms
+from controlplane.features.ledger.capacity_watch import CapacityWatch
 from controlplane.features.ledger.checks import check_ledger
 from controlplane.features.ledger.files import LedgerMemory, LedgerStorage
 from controlplane.features.ledger.ledger import Ledger
 from controlplane.features.ledger.reconcilers import CloseDays, OpenLedger
-from controlplane.features.ledger.retention import KeepLedger
+from controlplane.features.ledger.retention import MaintainLedgerFiles
 from controlplane.features.ledger.times import LedgerTimes
 from controlplane.ports.ledger import LedgerReader, LedgerReplication, NoLedger
 from controlplane.ports.registry import Ports
@@ -26,11 +26,11 @@ def _defaults(ports: Ports) -> None:
 def _on_replica(setup: ReplicaSetup) -> None:
     state, resources, ports = setup.state, setup.resources, setup.ports
     clock, storage = resources.clock, ports[LedgerStorage]
-    capacity = Rooms(state, setup.settings.scheduler, clock, resources.offload)
+    capacity = CapacityWatch(state, setup.settings.scheduler, clock, resources.offload)
     ledger = Ledger(
         state, storage.files, resources.history, setup.peer_reads, capacity, clock, storage.offload
     )
-    retention = KeepLedger(state, ledger, clock, ports[LedgerTimes].period_s)
+    retention = MaintainLedgerFiles(state, ledger, clock, ports[LedgerTimes].period_s)
     ports[Ledger] = ports[LedgerReader] = ledger
     ports[LedgerReplication] = LedgerReplication(
         filed_seq=retention.filed_seq, day_file=ledger.encoded

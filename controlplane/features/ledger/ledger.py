@@ -13,12 +13,12 @@ from typing import Protocol, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.features.ledger.capacity_watch import Rooms
+from controlplane.features.ledger.capacity_watch import CapacityWatch
 from controlplane.features.ledger.closed_days import ClosedDays, PeerDays, first_day
 from controlplane.features.ledger.day_file import DayFile
 from controlplane.features.ledger.files import LedgerFiles, OwnFiles
 from controlplane.features.ledger.notes import Notes
-from controlplane.features.ledger.replay import Sheet, Step, replay, unknown_after
+from controlplane.features.ledger.replay import ReplayedDay, Step, replay, unknown_after
 from controlplane.ports.ledger import LedgerFaults
 from controlplane.state import ClusterState
 from controlplane.store.history import History
@@ -62,7 +62,7 @@ class OpenPart(Struct, frozen=True, kw_only=True):
     """
 
     head: LedgerHead
-    before: Sheet
+    before: ReplayedDay
     steps: Sequence[Step]
     seen: int
     is_partial: bool
@@ -73,7 +73,7 @@ class OpenPart(Struct, frozen=True, kw_only=True):
         """The first day that is not closed."""
         return first_day(self.head) if self.head.day is None else self.head.day + ONE_DAY
 
-    def sheets(self, now_s: int) -> Iterator[Sheet]:
+    def sheets(self, now_s: int) -> Iterator[ReplayedDay]:
         """Yield the days until now, as far as they are known. It takes long."""
         sheet = self.before
         for day in days_from(self.day, day_of(now_s)):
@@ -92,7 +92,7 @@ class Ledger:
         files: LedgerFiles,
         history: History,
         peers: Peers,
-        rooms: Rooms,
+        rooms: CapacityWatch,
         clock: Clock,
         offload: Offload,
     ) -> None:
@@ -100,8 +100,8 @@ class Ledger:
         self._clock = clock
         self._notes_after = partial(Notes, HistoryReader(state, history, peers))
         self._notes: Notes | None = None
-        self._newest: tuple[bytes, Sheet] | None = None
-        self._turn = asyncio.Lock()
+        self._newest: tuple[bytes, ReplayedDay] | None = None
+        self._lock = asyncio.Lock()
         self.rooms = rooms
         self.offload = offload
         self.own_files = OwnFiles(files)
@@ -124,14 +124,14 @@ class Ledger:
         newest = head.day or first_day(head)
         return newest - (settings.keep_days - 1) * ONE_DAY
 
-    def kept_since(self, head: LedgerHead) -> date:
+    def retained_since(self, head: LedgerHead) -> date:
         return max(first_day(head), self.expires_before(head))
 
     def begun_at(self) -> datetime | None:
         head = self.head()
         if head is None:
             return None
-        return moment_of(max(head.begun_s, start_of(self.kept_since(head))))
+        return moment_of(max(head.begun_s, start_of(self.retained_since(head))))
 
     async def read(self, first: date, last: date, work: Callable[[Iterator[Day]], T]) -> T:
         try:
@@ -150,25 +150,27 @@ class Ledger:
         still_open: Iterator[Day] = iter(())
         if head.day is None or last > head.day:
             part = await self.open_part()
-            head, rooms = part.head, await self._open_rooms(part.day, day_of(now_s))
+            head, rooms = part.head, await self._open_capacities(part.day, day_of(now_s))
             days = (sheet.day for sheet in part.sheets(now_s) if first <= sheet.day.day <= last)
             still_open = (replace(each, room=rooms[each.day]) for each in days)
         there = await self._gather(head, first, last)
         closed = (self._closed_day(head, day, is_there=there[day]) for day in there)
         return await self.offload(lambda: work(chain(closed, still_open)))
 
-    async def read_rooms(self, first: date, work: Callable[[Iterator[tuple[date, Room]]], T]) -> T:
+    async def read_capacities(
+        self, first: date, work: Callable[[Iterator[tuple[date, Room]]], T]
+    ) -> T:
         head, today = self.head(), self._clock.now().date()
         if head is None:
             return await self.offload(lambda: work(iter(())))
         there = await self._gather(head, first, today)
         first_open = first_day(head) if head.day is None else head.day + ONE_DAY
-        still_open = await self._open_rooms(max(first, first_open), today)
+        still_open = await self._open_capacities(max(first, first_open), today)
         closed = ((day, self._file(day).room()) for day in there if there[day])
         both = chain(closed, still_open.items())
         return await self.offload(lambda: work(each for each in both if each[1]))
 
-    async def room_now(self) -> Room:
+    async def current_capacity(self) -> Room:
         return await self.rooms.now()
 
     def faults(self) -> LedgerFaults:
@@ -200,7 +202,7 @@ class Ledger:
             self.missing.discard(day)
         return file
 
-    async def newest(self, head: LedgerHead) -> Sheet | None:
+    async def newest(self, head: LedgerHead) -> ReplayedDay | None:
         """Return the day before the open ones; None if no replica has it. Raises Unavailable."""
         if head.day is None:
             return unknown_after(head.first_seq)
@@ -212,7 +214,7 @@ class Ledger:
 
     async def open_part(self) -> OpenPart:
         """Return what the open days are made of, up to this moment. Raises Unavailable."""
-        async with self._turn:
+        async with self._lock:
             head = self.head()
             assert head is not None, "the caller has seen that the ledger has begun"
             before = await self.newest(head)
@@ -230,14 +232,14 @@ class Ledger:
                 has_holes=before is None or notes.has_holes,
             )
 
-    async def _open_rooms(self, first: date, today: date) -> dict[date, Room]:
+    async def _open_capacities(self, first: date, today: date) -> dict[date, Room]:
         return {day: await self.rooms.of(day) for day in days_from(first, today)}
 
     async def _gather(self, head: LedgerHead, first: date, last: date) -> dict[date, bool]:
         """Get the closed days between two to this replica; return of each whether it is there."""
         if head.day is None:
             return {}
-        days = days_from(max(first, self.kept_since(head)), min(last, head.day))
+        days = days_from(max(first, self.retained_since(head)), min(last, head.day))
         there = await self.offload(
             lambda: {day: self.own_files.get(day) is not None for day in days}
         )

@@ -41,7 +41,7 @@ class Notes:
 
     async def read_on(self, until: int, *, past_losses: bool = True) -> None:
         """Read up to a ``seq`` that this replica has heard of, or else to the first loss."""
-        await self._look_into_losses()
+        await self._retry_gaps()
         while self.seen < until and (past_losses or self.first_loss() is None):
             entries = await self._reader.next(self.seen, until)
             if not entries:
@@ -57,7 +57,7 @@ class Notes:
             ]
             self.seen = entries[-1].seq
 
-    async def _look_into_losses(self) -> None:
+    async def _retry_gaps(self) -> None:
         """Go back to a hole of which some replica has entries after all."""
         for hole in self._holes:
             if await self._can_be_filled(hole):

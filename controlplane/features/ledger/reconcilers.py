@@ -13,7 +13,7 @@ from controlplane.features.ledger.closed_days import whole_day
 from controlplane.features.ledger.commands import BeginBalance, CloseDay, ContinueBalance
 from controlplane.features.ledger.day_file import DayFile, file_of, packed_room
 from controlplane.features.ledger.ledger import Ledger, OpenPart
-from controlplane.features.ledger.replay import Sheet
+from controlplane.features.ledger.replay import ReplayedDay
 from controlplane.features.ledger.times import LedgerTimes
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.telemetry.windows import Rates
@@ -163,11 +163,11 @@ class CloseDays:
             head, part.day, lambda file: file.previous == head.digest
         )
 
-    async def _made(self, part: OpenPart) -> tuple[Sheet, DayFile]:
+    async def _made(self, part: OpenPart) -> tuple[ReplayedDay, DayFile]:
         room = await self._ledger.rooms.of(part.day)
         seen = Seen(part.seen, seconds_of(self._term.clock.now()))
 
-        def make() -> tuple[Sheet, DayFile]:
+        def make() -> tuple[ReplayedDay, DayFile]:
             sheet = whole_day(part.head, part.before, part.steps, seen, part.day)
             is_blank = sheet.day.gaps == (Gap(sheet.day.start_s, sheet.day.end_s),)
             return sheet, file_of(sheet, packed_room(() if is_blank else room), part.head.digest)

@@ -50,7 +50,7 @@ class Carry(Struct, frozen=True, kw_only=True):
     out: tuple[str, ...] = ()
 
 
-class Sheet(Struct, frozen=True, kw_only=True):
+class ReplayedDay(Struct, frozen=True, kw_only=True):
     """A day, made of the notes that were ``seen``."""
 
     day: Day
@@ -63,14 +63,16 @@ _Timed = tuple[int, Step, Note | None]
 _Outages = dict[str, list[tuple[int, float]]]
 
 
-def unknown_after(seq: int) -> Sheet:
+def unknown_after(seq: int) -> ReplayedDay:
     """Return what stands in for the day before where there is none."""
-    return Sheet(day=Day(day=date.min, start_s=0, end_s=0), carry=Carry(seq=seq), seen=Seen(seq, 0))
+    return ReplayedDay(
+        day=Day(day=date.min, start_s=0, end_s=0), carry=Carry(seq=seq), seen=Seen(seq, 0)
+    )
 
 
 def replay(
-    before: Sheet, steps: Iterable[Step], seen: Seen, day: date, start_s: int, end_s: int
-) -> Sheet:
+    before: ReplayedDay, steps: Iterable[Step], seen: Seen, day: date, start_s: int, end_s: int
+) -> ReplayedDay:
     """Return a day from ``start_s`` to ``end_s``, which lie within it; it has no room yet."""
     wanted = (step for step in steps if before.carry.seq < step.seq <= seen.seq)
     timed = list(_timed(wanted, start_s, seen.at_s + AHEAD_MAX_S))
@@ -86,7 +88,7 @@ def replay(
         else:
             tally.take(note, at_s)
     lines, gaps = tally.finish(end_s)
-    return Sheet(
+    return ReplayedDay(
         day=Day(day=day, start_s=start_s, end_s=end_s, lines=lines, gaps=gaps),
         carry=tally.carry(seq),
         seen=seen,
@@ -134,7 +136,7 @@ class _Count(Struct, gc=False):
 class _Tally:
     """Counts the seconds of each holding, note by note."""
 
-    def __init__(self, before: Sheet, start_s: int, outages: _Outages) -> None:
+    def __init__(self, before: ReplayedDay, start_s: int, outages: _Outages) -> None:
         self._outages = outages
         self._unknown_since = None if before.carry.is_known else start_s
         self._is_opening = before.carry.is_opening

@@ -19,7 +19,7 @@ CHECK_PERIOD_S = 86_400.0
 SEARCH_PERIOD_S = 600.0
 
 
-class KeepLedger:
+class MaintainLedgerFiles:
     """Runs on every replica."""
 
     name = "ledger's files"
@@ -60,7 +60,7 @@ class KeepLedger:
         """Follow the digests back from the newest day, to one that was ``checked`` before."""
         assert head.day is not None, "a day is closed"
         digest: bytes | None = head.digest
-        first = self._ledger.kept_since(head)
+        first = self._ledger.retained_since(head)
         self._ledger.missing = {day for day in self._ledger.missing if day >= first}
         for day in reversed(days_from(first, head.day)):
             if checked is not None and (day, digest) == (checked.day, checked.digest):

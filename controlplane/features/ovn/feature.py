@@ -11,7 +11,7 @@ from controlplane.feature import Feature, ReplicaSetup, TermSetup
 from controlplane.features.ovn.checks import check_ovn
 from controlplane.features.ovn.port import Databases, NoOvn
 from controlplane.features.ovn.reconcilers.connections import Connections
-from controlplane.features.ovn.reconcilers.copies import KeepOvnCopy
+from controlplane.features.ovn.reconcilers.copies import ReplicateOvnDatabase
 from controlplane.features.ovn.reconcilers.service import ServeOvn
 from controlplane.features.ovn.reconcilers.status import RecordOvnStatus
 from controlplane.ports.registry import Ports
@@ -32,8 +32,10 @@ def _defaults(ports: Ports) -> None:
 
 def _on_replica(setup: ReplicaSetup) -> None:
     databases = setup.ports[Databases]
-    copy = KeepOvnCopy(setup.settings.name, setup.state, databases, lambda: setup.informer.replicas)
-    setup.ports[KeepOvnCopy] = copy
+    copy = ReplicateOvnDatabase(
+        setup.settings.name, setup.state, databases, lambda: setup.informer.replicas
+    )
+    setup.ports[ReplicateOvnDatabase] = copy
     setup.jobs.append(copy.run)
     setup.registration.append(
         lambda replica: replace(replica, ovn_port=databases.copy_port, has_ovn_copy=copy.has_copy)
@@ -46,7 +48,9 @@ def _on_term(setup: TermSetup) -> None:
     def led_before(seconds: float) -> bool:
         return setup.elected.lasts_at(term.clock.boottime_s() - seconds)
 
-    service = ServeOvn(term.state, ports[Databases], ports[KeepOvnCopy].reserved, led_before)
+    service = ServeOvn(
+        term.state, ports[Databases], ports[ReplicateOvnDatabase].reserved, led_before
+    )
     status = RecordOvnStatus(term, service, setup.replica.settings.name)
     setup.tasks.create_task(service.run())
     setup.tasks.create_task(loop.run(status, service.changes))

@@ -24,7 +24,7 @@ from controlplane.scheduler.balance.plans import BalancePlan
 from controlplane.scheduler.planner import Planner
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.history.operations import find_operation, list_operations, show_operation
-from controlplane.services.operation_starts import check_room, start_operation
+from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.placement.placement import snapshot_now
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.record_views import view_from
@@ -44,7 +44,7 @@ async def rebalance(context: Context, principal: Principal, new: NewRebalance) -
     Raises Forbidden, ValidationFailed, NotFound, StateConflict, UpgradeUnfinished, StoreFull.
     """
     order = _order(context, principal, new)
-    check_room(context)
+    check_capacity(context)
     request = RequestRebalance(order=order, steps=REBALANCING.names, by=principal.author)
     return await start_operation(context, request)
 

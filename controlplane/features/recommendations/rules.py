@@ -16,7 +16,7 @@ from controlplane.features.recommendations.sizes import (
     right_size,
     with_flavor,
 )
-from controlplane.features.recommendations.usage_history import Past
+from controlplane.features.recommendations.usage_history import UsageHistory
 from controlplane.telemetry.vm_days import DAYS, Usage
 from shared.model import Vm
 from shared.parts.attachments import VmSnapshot
@@ -48,7 +48,7 @@ class Recommendation(Struct, frozen=True, kw_only=True):
     at_most: bool = False
 
 
-def for_volume(volume: Volume, past: Past) -> Iterator[Recommendation]:
+def for_volume(volume: Volume, past: UsageHistory) -> Iterator[Recommendation]:
     premise = premise_of(RecommendationKind.UNATTACHED, volume)
     if past.was_unused(volume.id) and not why_outdated(premise, volume):
         nothing = Holding(id=volume.id, tenant=volume.tenant, name=volume.name)
@@ -57,7 +57,7 @@ def for_volume(volume: Volume, past: Past) -> Iterator[Recommendation]:
 
 
 def for_vm(
-    vm: Vm, past: Past, usage: Usage | None, flavors: Sequence[Flavor], now: datetime
+    vm: Vm, past: UsageHistory, usage: Usage | None, flavors: Sequence[Flavor], now: datetime
 ) -> Iterator[Recommendation]:
     found = [*_about_disks(vm, past, now)]
     if usage is not None and has_enough_figures(usage):
@@ -66,13 +66,13 @@ def for_vm(
 
 
 def _about_use(
-    vm: Vm, past: Past, usage: Usage, flavors: Sequence[Flavor]
+    vm: Vm, past: UsageHistory, usage: Usage, flavors: Sequence[Flavor]
 ) -> Iterator[Recommendation]:
     held, spec = holding_of(vm), vm.spec
     if is_quiet(usage) and _is_all_measured(vm):
         premise = premise_of(RecommendationKind.IDLE, vm)
         yield Recommendation(premise=premise, before=held, after=held, usage=usage)
-    if vm.adoption is not None or not past.kept_size(vm.id, spec.vcpus, spec.memory_mib):
+    if vm.adoption is not None or not past.had_one_size(vm.id, spec.vcpus, spec.memory_mib):
         return
     size = Size(spec.vcpus, spec.memory_mib, vm.flavor)
     sockets = spec.socket_count if spec.sockets else 1
@@ -91,7 +91,7 @@ def _is_all_measured(vm: Vm) -> bool:
     return not vm.spec.devices and not (vm.adoption is not None and vm.adoption.ties)
 
 
-def _about_disks(vm: Vm, past: Past, now: datetime) -> Iterator[Recommendation]:
+def _about_disks(vm: Vm, past: UsageHistory, now: datetime) -> Iterator[Recommendation]:
     if past.was_unused(vm.id):
         nothing = Holding(id=vm.id, tenant=vm.tenant, name=vm.name)
         premise = premise_of(RecommendationKind.OFF, vm)

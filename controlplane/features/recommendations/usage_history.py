@@ -11,7 +11,7 @@ from controlplane.telemetry.vm_days import DAYS
 from shared.records.ledger import DAY_S, ONE_DAY, Day, seconds_of, start_of
 
 
-class ObjectPast(Struct, gc=False):
+class ObjectHistory(Struct, gc=False):
     """The seconds for which the ledger has a VM or volume, and in which it ran or was attached.
 
     ``size`` is its vCPUs and memory; None if it has had several.
@@ -22,12 +22,12 @@ class ObjectPast(Struct, gc=False):
     used_s: int = 0
 
 
-class Past(Struct, frozen=True, kw_only=True):
+class UsageHistory(Struct, frozen=True, kw_only=True):
     """``length_s`` is the time looked at, of which the ledger lacks ``unknown_s``."""
 
     length_s: int
     unknown_s: int
-    objects: dict[str, ObjectPast]
+    objects: dict[str, ObjectHistory]
 
     def was_unused(self, object_id: str) -> bool:
         """Return whether a VM was off all the time, or no VM has had a volume."""
@@ -41,7 +41,7 @@ class Past(Struct, frozen=True, kw_only=True):
         found = self.objects.get(vm_id)
         return found is not None and found.used_s >= (DAYS - 1) * DAY_S
 
-    def kept_size(self, vm_id: str, vcpus: int, memory_mib: int) -> bool:
+    def had_one_size(self, vm_id: str, vcpus: int, memory_mib: int) -> bool:
         """Return whether a VM has had no other size, with at most a day that nobody knows."""
         found = self.objects.get(vm_id)
         return found is not None and found.size == (vcpus, memory_mib) and self.unknown_s <= DAY_S
@@ -51,9 +51,9 @@ def first_day(today: date) -> date:
     return today - DAYS * ONE_DAY
 
 
-def past_of(days: Iterable[Day], now: datetime) -> Past:
+def usage_history_of(days: Iterable[Day], now: datetime) -> UsageHistory:
     """Return what the days from ``first_day`` on say."""
-    objects: dict[str, ObjectPast] = {}
+    objects: dict[str, ObjectHistory] = {}
     known_s, end_s = 0, seconds_of(now)
     for day in days:
         end_s = max(end_s, day.end_s)
@@ -65,7 +65,7 @@ def past_of(days: Iterable[Day], now: datetime) -> Past:
             size = (holding.vcpus, holding.memory_mib)
             found = objects.get(holding.id)
             if found is None:
-                found = objects[holding.id] = ObjectPast(size)
+                found = objects[holding.id] = ObjectHistory(size)
             elif found.size != size:
                 found.size = None
             found.held_s += line.held_s
@@ -74,4 +74,4 @@ def past_of(days: Iterable[Day], now: datetime) -> Past:
             used_s = line.held_s if holding.attached else line.run_s + line.lost_s
             found.used_s += max(used_s, is_used)
     length_s = end_s - start_of(first_day(now.date()))
-    return Past(length_s=length_s, unknown_s=max(0, length_s - known_s), objects=objects)
+    return UsageHistory(length_s=length_s, unknown_s=max(0, length_s - known_s), objects=objects)

@@ -8,7 +8,7 @@ from controlplane.encryption import Encryptor
 from controlplane.feature import Feature, ReplicaSetup
 from controlplane.features.sign_on.checks import check_sign_on
 from controlplane.features.sign_on.client_secret import client_secret, sealed_secret
-from controlplane.features.sign_on.port import NoWire, Wire
+from controlplane.features.sign_on.port import NoTransport, ProviderTransport
 from controlplane.features.sign_on.providers import Providers
 from controlplane.features.sign_on.reconcilers import CheckProviders
 from controlplane.features.sign_on.routes import ROUTES
@@ -28,14 +28,16 @@ def _reseal(encryptor: Encryptor, provider: IdentityProvider) -> IdentityProvide
 
 
 def _defaults(ports: Ports) -> None:
-    ports[Wire] = NoWire()
+    ports[ProviderTransport] = NoTransport()
     ports[ExternalLogins] = ExternalLogins(
         open_session=open_provider_session, check_password=check_directory_password
     )
 
 
 def _on_replica(setup: ReplicaSetup) -> None:
-    providers = Providers(setup.ports[Wire], setup.resources.clock, setup.resources.encryptor)
+    providers = Providers(
+        setup.ports[ProviderTransport], setup.resources.clock, setup.resources.encryptor
+    )
     setup.ports[Providers] = providers
     setup.run_periodically(CheckProviders(setup.state, providers))
 

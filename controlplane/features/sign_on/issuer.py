@@ -20,7 +20,7 @@ from controlplane.features.sign_on.id_tokens import (
     read_keys,
     verified,
 )
-from controlplane.features.sign_on.port import HttpCall, HttpReply, Wire
+from controlplane.features.sign_on.port import HttpCall, HttpReply, ProviderTransport
 from controlplane.features.sign_on.urls import LOOPBACK, parse_url
 from shared.errors import ProviderFailed
 from shared.records.sign_on import IdentityProvider
@@ -30,7 +30,7 @@ T = TypeVar("T")
 
 DISCOVERY = "/.well-known/openid-configuration"
 # A key that the provider has withdrawn counts no longer than this.
-KEPT_S = 3600.0
+CACHE_TTL_S = 3600.0
 # Strangers can send tokens of unknown keys.
 NEW_KEYS_PERIOD_S = 60.0
 
@@ -57,10 +57,10 @@ class Issuer:
     """All methods raise ProviderFailed."""
 
     def __init__(
-        self, provider: IdentityProvider, wire: Wire, breaker: Breaker, clock: Clock
+        self, provider: IdentityProvider, wire: ProviderTransport, breaker: Breaker, clock: Clock
     ) -> None:
         self._provider = provider
-        self._wire = wire
+        self._transport = wire
         self._breaker = breaker
         self._clock = clock
         self._endpoints: Endpoints | None = None
@@ -69,7 +69,7 @@ class Issuer:
         self._reading: asyncio.Task[Endpoints] | None = None
         self._renewing = asyncio.Lock()
 
-    async def endpoints(self, newer_than_s: float = KEPT_S) -> Endpoints:
+    async def endpoints(self, newer_than_s: float = CACHE_TTL_S) -> Endpoints:
         """Return the endpoints; all who ask at one time share one request."""
         if self._endpoints is not None and self._age_s(self._endpoints_at_s) < newer_than_s:
             return self._endpoints
@@ -79,7 +79,7 @@ class Issuer:
             self._reading.add_done_callback(lambda task: task.cancelled() or task.exception())
         return await asyncio.shield(self._reading)
 
-    async def keys(self, newer_than_s: float = KEPT_S) -> tuple[jwt.PyJWK, ...]:
+    async def keys(self, newer_than_s: float = CACHE_TTL_S) -> tuple[jwt.PyJWK, ...]:
         if self._provider.keys or self._age_s(self._keys_at_s) < newer_than_s:
             return self._keys
         url = (await self.endpoints()).jwks_uri
@@ -124,7 +124,7 @@ class Issuer:
         return found
 
     async def _get(self, url: str) -> bytes:
-        reply = await self._wire.fetch(HttpCall(url, self._provider.ca))
+        reply = await self._transport.fetch(HttpCall(url, self._provider.ca))
         if reply.status != HTTPStatus.OK:
             raise unexpected(reply, url)
         return reply.body

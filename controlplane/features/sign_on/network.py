@@ -24,7 +24,7 @@ CONNECT_LIMIT_S = 3.0
 ANSWER_BYTES_MAX = MIB
 
 
-class NetworkWire:
+class NetworkTransport:
     """Implements ``Wire``."""
 
     async def fetch(self, call: HttpCall) -> HttpReply:

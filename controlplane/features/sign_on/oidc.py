@@ -22,7 +22,7 @@ from controlplane.features.sign_on.breaker import Breaker
 from controlplane.features.sign_on.client_secret import client_secret
 from controlplane.features.sign_on.id_tokens import BadToken, Claims, printable
 from controlplane.features.sign_on.issuer import Endpoints, Issuer, decoded, unexpected
-from controlplane.features.sign_on.port import HttpCall, PartialFailure, Wire
+from controlplane.features.sign_on.port import HttpCall, PartialFailure, ProviderTransport
 from controlplane.features.sign_on.urls import parse_url, with_query
 from shared.errors import ProviderFailed, SignOnPending, SignOnRefused, SlowDown
 from shared.records.sign_on import IdentityProvider, Person
@@ -102,14 +102,14 @@ class OidcClient:
         self,
         provider: IdentityProvider,
         issuer: Issuer,
-        wire: Wire,
+        wire: ProviderTransport,
         breaker: Breaker,
         clock: Clock,
         encryptor: Encryptor | None,
     ) -> None:
         self._provider = provider
         self._issuer = issuer
-        self._wire = wire
+        self._transport = wire
         self._breaker = breaker
         self._clock = clock
         self._encryptor = encryptor
@@ -252,7 +252,7 @@ class OidcClient:
 
     async def _send(self, call: HttpCall, has_foreign_code: bool) -> bytes | _Refusal:
         """``has_foreign_code``: a stranger may have written it, so a refusal is no failure."""
-        url, reply = call.url, await self._wire.fetch(call)
+        url, reply = call.url, await self._transport.fetch(call)
         if reply.status == HTTPStatus.OK:
             return reply.body
         if HTTPStatus(400) <= reply.status < HTTPStatus.TOO_MANY_REQUESTS:
@@ -295,7 +295,7 @@ class OidcClient:
         if not (tokens.access_token.isascii() and tokens.access_token.isprintable()):
             raise ProviderFailed("its access token is not fit for a header")
         bearer = f"Bearer {tokens.access_token}"
-        reply = await self._wire.fetch(HttpCall(url, provider.ca, authorization=bearer))
+        reply = await self._transport.fetch(HttpCall(url, provider.ca, authorization=bearer))
         if reply.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
             return claims  # as AD FS does: it has no more for this client than the ID token
         if reply.status != HTTPStatus.OK:

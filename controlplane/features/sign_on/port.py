@@ -43,7 +43,7 @@ class AccountUnusable(SignOnRefused):
     """A directory refuses an account, such as an expired one, and counts no wrong password."""
 
 
-class Wire(Protocol):
+class ProviderTransport(Protocol):
     """Each call ends within seconds. All raise ProviderFailed, whose text says what to do."""
 
     async def fetch(self, call: HttpCall) -> HttpReply:
@@ -66,8 +66,8 @@ class Wire(Protocol):
         ...
 
 
-class NoWire:
-    """Implements ``Wire`` for a simulated replica, which reaches nothing."""
+class NoTransport:
+    """Implements ``ProviderTransport`` for a simulated replica, which reaches nothing."""
 
     async def fetch(self, call: HttpCall) -> HttpReply:
         raise ProviderFailed("a simulated cluster reaches no provider")

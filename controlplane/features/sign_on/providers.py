@@ -11,7 +11,7 @@ from controlplane.encryption import Encryptor
 from controlplane.features.sign_on.breaker import Breaker
 from controlplane.features.sign_on.issuer import Issuer
 from controlplane.features.sign_on.oidc import OidcClient
-from controlplane.features.sign_on.port import Wire
+from controlplane.features.sign_on.port import ProviderTransport
 from shared.errors import ProviderFailed
 from shared.records.sign_on import IdentityProvider, Person
 from shared.runtime.clock import Clock
@@ -21,10 +21,14 @@ class Contact:
     """The way to one provider, as long as its record stays. All methods raise ProviderFailed."""
 
     def __init__(
-        self, provider: IdentityProvider, wire: Wire, clock: Clock, encryptor: Encryptor | None
+        self,
+        provider: IdentityProvider,
+        wire: ProviderTransport,
+        clock: Clock,
+        encryptor: Encryptor | None,
     ) -> None:
         self.provider = provider
-        self._wire = wire
+        self._transport = wire
         self.breaker = Breaker(clock)
         self.issuer = Issuer(provider, wire, self.breaker, clock)
         self.oidc = OidcClient(provider, self.issuer, wire, self.breaker, clock, encryptor)
@@ -33,14 +37,14 @@ class Contact:
         """Return the URL of a server of the directory that answers."""
         assert self.provider.directory is not None, "the caller has checked its kind"
         with self.breaker.step("reach"):
-            return await self._wire.reach(self.provider.directory, self.provider.ca)
+            return await self._transport.reach(self.provider.directory, self.provider.ca)
 
     async def bind(self, url: str, name: str, password: str) -> Person:
         """Return whose password it is. Raises WrongPassword, SignOnRefused, too."""
         directory = self.provider.directory
         assert directory is not None, "the caller has checked its kind"
         with self.breaker.step("bind"):
-            return await self._wire.bind(directory, self.provider.ca, url, name, password)
+            return await self._transport.bind(directory, self.provider.ca, url, name, password)
 
     async def look(self) -> None:
         """Ask the provider for all that needs no person."""
@@ -52,8 +56,8 @@ class Contact:
 
 
 class Providers:
-    def __init__(self, wire: Wire, clock: Clock, encryptor: Encryptor | None) -> None:
-        self._wire = wire
+    def __init__(self, wire: ProviderTransport, clock: Clock, encryptor: Encryptor | None) -> None:
+        self._transport = wire
         self._clock = clock
         self._encryptor = encryptor
         self._contacts: dict[str, Contact] = {}
@@ -65,7 +69,7 @@ class Providers:
         ``anew``: nothing counts that is known of it, and this is forgotten if all goes well.
         """
         known = None if anew else self._known(provider)
-        contact = known or Contact(provider, self._wire, self._clock, self._encryptor)
+        contact = known or Contact(provider, self._transport, self._clock, self._encryptor)
         if not anew:
             self._contacts[provider.id] = contact
         try:

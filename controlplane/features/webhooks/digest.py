@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from controlplane.features.alerts.chat import TEXT_CHARS_MAX
 from controlplane.features.webhooks.event_text import (
     EVENTS_PAGE,
-    is_bad_news,
+    is_problem,
     kind_in_words,
     page_of,
     period,
@@ -48,7 +48,7 @@ class Digest:
             self.first.append(event)
         if event.kind == GAP:
             self._add_gap(event)
-        elif len(self._bad) < BAD_IN_WORDS_MAX and is_bad_news(event.kind):
+        elif len(self._bad) < BAD_IN_WORDS_MAX and is_problem(event.kind):
             self._bad.append(event)
         if event.kind in self._kinds or len(self._kinds) < KINDS_MAX:
             self._kinds[event.kind] += 1
@@ -71,7 +71,7 @@ class Digest:
     def counts(self) -> str:
         """Return a text that has nothing which a user has chosen; bad news come first."""
         assert self._times is not None, "a message has an event"
-        kinds = sorted(self._kinds.items(), key=lambda it: (not is_bad_news(it[0]), -it[1], it[0]))
+        kinds = sorted(self._kinds.items(), key=lambda it: (not is_problem(it[0]), -it[1], it[0]))
         shown = kinds[:KINDS_SHOWN_MAX]
         parts = [f"{kind_in_words(kind)} ({count:,})" for kind, count in shown]
         if others := self.count - sum(count for _, count in shown):

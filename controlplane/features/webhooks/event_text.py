@@ -218,7 +218,7 @@ def kind_in_words(kind: str) -> str:
     return f"{_noun(subject)} {_spaced(word)}".rstrip()
 
 
-def is_bad_news(kind: str) -> bool:
+def is_problem(kind: str) -> bool:
     return kind == GAP or kind.endswith(_BAD_ENDS)
 
 

@@ -7,14 +7,14 @@ from collections.abc import Iterable
 from controlplane.encryption import Encryptor
 from controlplane.feature import Feature, ReplicaSetup, TermSetup
 from controlplane.features.webhooks.checks import check_subscriptions, seconds_behind
-from controlplane.features.webhooks.port import NoWebhooks, WebhookWire
+from controlplane.features.webhooks.port import NoWebhooks, WebhookTransport
 from controlplane.features.webhooks.reconcilers.dispatcher import SendEvents
-from controlplane.features.webhooks.reconcilers.sender import Outside
+from controlplane.features.webhooks.reconcilers.sender import SenderDependencies
 from controlplane.features.webhooks.routes import sinks, webhooks
 from controlplane.features.webhooks.secrets import secret_of, with_secret
 from controlplane.features.webhooks.services.sinks import EVENT_SINKS
 from controlplane.features.webhooks.services.webhooks import WEBHOOKS
-from controlplane.features.webhooks.sink_port import NoSinks, SinkWire
+from controlplane.features.webhooks.sink_port import NoSinks, SinkTransport
 from controlplane.features.webhooks.sink_secret import sink_password, with_sink_password
 from controlplane.ports.registry import Ports
 from controlplane.reconcilers.identity.resealing import Secrets
@@ -39,8 +39,8 @@ def _reseal_sink(encryptor: Encryptor, sink: EventSink) -> EventSink:
 
 
 def _defaults(ports: Ports) -> None:
-    ports[WebhookWire] = NoWebhooks()
-    ports[SinkWire] = NoSinks()
+    ports[WebhookTransport] = NoWebhooks()
+    ports[SinkTransport] = NoSinks()
 
 
 def _on_replica(setup: ReplicaSetup) -> None:
@@ -51,10 +51,10 @@ def _on_replica(setup: ReplicaSetup) -> None:
 
 def _on_term(setup: TermSetup) -> None:
     replica = setup.replica
-    dependencies = Outside(
+    dependencies = SenderDependencies(
         reader=HistoryReader(replica.state, replica.resources.history, replica.peer_reads),
-        webhooks=replica.ports[WebhookWire],
-        sinks=replica.ports[SinkWire],
+        webhooks=replica.ports[WebhookTransport],
+        sinks=replica.ports[SinkTransport],
         cell=replica.cell,
         console=replica.console_url,
     )

@@ -17,7 +17,7 @@ from nats.js import api
 from nats.js.errors import APIError, NoStreamResponseError, NotFoundError, ServiceUnavailableError
 
 from controlplane.features.alerts.webhook import TIME_LIMIT_S
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.sink_messages import subject_matches
 from controlplane.features.webhooks.sink_port import StreamEnd, StreamMoved
 from controlplane.features.webhooks.sink_urls import SinkUrl, origin_of
@@ -32,7 +32,7 @@ _DAY_S = 86400
 
 
 class JetStream:
-    """Implements ``StreamLine``."""
+    """Implements ``StreamConnection``."""
 
     def __init__(self, sink: EventSink, password: str) -> None:
         self._sink = sink
@@ -46,7 +46,7 @@ class JetStream:
         self._why = ""
 
     async def connect(self, target: SinkUrl, address: str, tls: ssl.SSLContext | None) -> JetStream:
-        """Raises OSError if the address cannot be used, NotTaken if its server refuses."""
+        """Raises OSError if the address cannot be used, NotDelivered if its server refuses."""
         self._origin = target.origin
         try:
             await self._client.connect(
@@ -64,9 +64,11 @@ class JetStream:
         except BaseException as error:
             await self.close()
             if tls is None and isinstance(error, ssl.SSLError):
-                raise NotTaken(f"{self._origin} wants TLS: begin the URL with nats://") from error
+                raise NotDelivered(
+                    f"{self._origin} wants TLS: begin the URL with nats://"
+                ) from error
             if isinstance(error, errors.Error | ValueError) and not isinstance(error, OSError):
-                raise NotTaken(self._refusal(error)) from error
+                raise NotDelivered(self._refusal(error)) from error
             raise
         self._is_connecting = False
         return self
@@ -120,7 +122,7 @@ class JetStream:
         )
 
     def _check(self, config: api.StreamConfig) -> None:
-        """Raise NotTaken for a stream that cannot be used; its settings are never changed."""
+        """Raise NotDelivered for a stream that cannot be used; its settings are never changed."""
         faults = []
         if not any(subject_matches(self._sink.subject, each) for each in config.subjects or ()):
             faults.append(f"lacks the subject {self._sink.subject}")
@@ -129,36 +131,36 @@ class JetStream:
         if max(config.max_bytes or 0, config.max_age or 0, config.max_msgs or 0) <= 0:
             faults.append("has no bound on size or age")
         if faults:
-            raise NotTaken(
+            raise NotDelivered(
                 f"the stream {self._sink.stream} {', and '.join(faults)}: change or delete it, or "
                 "create the sink with another --stream"
             )
 
     @contextlib.asynccontextmanager
     async def _asking(self) -> AsyncIterator[None]:
-        """Turn each failure of the requests within into NotTaken."""
+        """Turn each failure of the requests within into NotDelivered."""
         try:
             async with asyncio.timeout(TIME_LIMIT_S) as self._limit:
                 yield
                 _raise_if_cancelled()
         except TimeoutError:
             why = self._why or f"has not answered within {TIME_LIMIT_S:g} s"
-            raise NotTaken(f"{self._origin} {why}") from None
+            raise NotDelivered(f"{self._origin} {why}") from None
         except NoStreamResponseError:
             raise StreamMoved(f"the stream {self._sink.stream} does not answer") from None
         except APIError as error:
             if error.err_code == _WRONG_LAST_SEQUENCE:
                 raise StreamMoved(f"somebody else writes to {self._sink.stream}") from None
             if isinstance(error, ServiceUnavailableError) and not error.description:
-                raise NotTaken(f"{self._origin} has no JetStream: start it with -js") from None
+                raise NotDelivered(f"{self._origin} has no JetStream: start it with -js") from None
             if error.err_code == _SUBJECTS_OVERLAP:
-                raise NotTaken(
+                raise NotDelivered(
                     f"another stream at {self._origin} has the subject {self._sink.subject}: "
                     "create the sink with that stream's name as --stream"
                 ) from None
-            raise NotTaken(f"{self._origin} refuses: {error.description}") from error
+            raise NotDelivered(f"{self._origin} refuses: {error.description}") from error
         except (errors.Error, OSError, ValueError) as error:
-            raise NotTaken(f"{self._origin} {self._why or f'fails: {error}'}") from error
+            raise NotDelivered(f"{self._origin} {self._why or f'fails: {error}'}") from error
         finally:
             self._limit = None
 

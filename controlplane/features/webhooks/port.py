@@ -11,7 +11,7 @@ from controlplane.features.alerts.port import DeliveryFailed
 Hosts = tuple[str, ...] | None
 
 
-class NotTaken(DeliveryFailed):
+class NotDelivered(DeliveryFailed):
     """A receiver has not taken a message. ``status`` is that of its answer; 0 without one.
 
     ``is_reached``: the message was sent, so it may itself be the cause. The text of a tenant's
@@ -35,28 +35,29 @@ class NotTaken(DeliveryFailed):
         self.is_reached = is_reached or status > 0
 
 
-class WebhookLine(Protocol):
+class WebhookConnection(Protocol):
     """Connections to one URL that stay open; each message under way has one for itself."""
 
     async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
-        """Return when the receiver has taken a message, signed with each key. Raises NotTaken."""
+        """Return when the receiver has taken a message, signed with each key. Raises NotDelivered.
+        """
         ...
 
     async def probe(self) -> None:
-        """Check the URL, open a connection, and close it. Raises NotTaken."""
+        """Check the URL, open a connection, and close it. Raises NotDelivered."""
         ...
 
     def close(self) -> None: ...
 
 
-class WebhookWire(Protocol):
+class WebhookTransport(Protocol):
     """The webhooks that a replica may send to."""
 
     def url_fault(self, url: str, hosts: Hosts) -> str:
         """Return why nothing may be sent to a URL, and what to change; empty if it may."""
         ...
 
-    def line(self, url: str, hosts: Hosts) -> WebhookLine:
+    def line(self, url: str, hosts: Hosts) -> WebhookConnection:
         """Return a line, which connects when it is used, and checks the URL then."""
         ...
 
@@ -67,14 +68,14 @@ class NoWebhooks:
     def url_fault(self, url: str, hosts: Hosts) -> str:
         return ""
 
-    def line(self, url: str, hosts: Hosts) -> WebhookLine:
+    def line(self, url: str, hosts: Hosts) -> WebhookConnection:
         return self
 
     async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
-        raise NotTaken("this replica sends to no webhooks")
+        raise NotDelivered("this replica sends to no webhooks")
 
     async def probe(self) -> None:
-        raise NotTaken("this replica sends to no webhooks")
+        raise NotDelivered("this replica sends to no webhooks")
 
     def close(self) -> None:
         """It has no connection."""

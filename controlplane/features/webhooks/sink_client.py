@@ -7,9 +7,9 @@ from collections.abc import AsyncIterator
 from datetime import datetime
 
 from controlplane.encryption import Encryptor
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.sink_messages import EVENT, position_in, syslog_message
-from controlplane.features.webhooks.sink_port import SinkWire, StreamLine
+from controlplane.features.webhooks.sink_port import SinkTransport, StreamConnection
 from controlplane.features.webhooks.sink_secret import sink_password
 from shared.errors import NovacronError
 from shared.records.event_sinks import EventSink, SinkType
@@ -17,13 +17,13 @@ from shared.records.event_sinks import EventSink, SinkType
 
 @contextlib.asynccontextmanager
 async def open_stream(
-    wire: SinkWire, encryptor: Encryptor | None, sink: EventSink
-) -> AsyncIterator[StreamLine]:
-    """Yield a connection to a sink's stream. Raises NotTaken."""
+    wire: SinkTransport, encryptor: Encryptor | None, sink: EventSink
+) -> AsyncIterator[StreamConnection]:
+    """Yield a connection to a sink's stream. Raises NotDelivered."""
     try:
         password = sink_password(encryptor, sink)
     except NovacronError as error:
-        raise NotTaken(f"this replica cannot read the sink's password: {error}") from error
+        raise NotDelivered(f"this replica cannot read the sink's password: {error}") from error
     line = await wire.stream(sink, password)
     try:
         yield line
@@ -32,9 +32,9 @@ async def open_stream(
 
 
 async def try_sink(
-    wire: SinkWire, encryptor: Encryptor | None, sink: EventSink, cell: str, now: datetime
+    wire: SinkTransport, encryptor: Encryptor | None, sink: EventSink, cell: str, now: datetime
 ) -> None:
-    """Send a log server a message; check a stream, which gets none. Raises NotTaken."""
+    """Send a log server a message; check a stream, which gets none. Raises NotDelivered."""
     if sink.type is SinkType.NATS:
         async with open_stream(wire, encryptor, sink) as stream:
             position_in(await stream.end(), cell, sink)

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.sink_port import StreamEnd
 from shared.records.event_sinks import EventSink
 from shared.records.webhooks import Position
@@ -106,18 +106,18 @@ def stream_headers(cell: str, sink: EventSink, after: Position, last: Position) 
 def position_in(end: StreamEnd, cell: str, sink: EventSink) -> Position | None:
     """Return how far a stream has a sink's events; None if it has no message that says so.
 
-    Raises NotTaken if its last message is somebody else's.
+    Raises NotDelivered if its last message is somebody else's.
     """
     if end.headers is None:
         return None
     writer, position = end.headers.get(SINK), _position(end.headers)
     if writer is None or position is None:
-        raise NotTaken(
+        raise NotDelivered(
             f"message {end.found} of the stream {sink.stream} is not NovaCron's: remove it, and "
             f"let nobody else publish to {sink.subject}"
         )
     if writer != _writer(cell, sink):
-        raise NotTaken(
+        raise NotDelivered(
             f"the stream {sink.stream} belongs to another cell or sink ({writer[:100]}): create "
             "this sink with another --stream, or delete that one"
         )

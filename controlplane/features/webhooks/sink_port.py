@@ -1,6 +1,6 @@
 """Defines the interface by which history reaches log servers and NATS.
 
-Each coroutine ends within a time limit of its own, and raises NotTaken if it fails.
+Each coroutine ends within a time limit of its own, and raises NotDelivered if it fails.
 """
 
 from __future__ import annotations
@@ -10,15 +10,15 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from shared.records.event_sinks import EventSink
 
 
-class StreamMoved(NotTaken):
+class StreamMoved(NotDelivered):
     """A stream has refused a message, since it does not end with the expected one."""
 
 
-class SyslogLine(Protocol):
+class SyslogConnection(Protocol):
     """One connection to a log server."""
 
     async def send(self, messages: Sequence[bytes]) -> None:
@@ -26,7 +26,7 @@ class SyslogLine(Protocol):
         ...
 
     def check(self) -> None:
-        """Raise NotTaken if the connection is known to have ended."""
+        """Raise NotDelivered if the connection is known to have ended."""
         ...
 
     async def finish(self) -> None:
@@ -49,7 +49,7 @@ class StreamEnd(Struct, frozen=True, kw_only=True):
     room: int
 
 
-class StreamLine(Protocol):
+class StreamConnection(Protocol):
     """One connection to the stream of a sink."""
 
     async def end(self) -> StreamEnd:
@@ -65,26 +65,26 @@ class StreamLine(Protocol):
         ...
 
 
-class SinkWire(Protocol):
+class SinkTransport(Protocol):
     """The sinks that a replica may send to."""
 
     def url_fault(self, url: str) -> str:
         """Return why nothing may be sent to a URL, and what to change; empty if it may."""
         ...
 
-    async def syslog(self, url: str) -> SyslogLine: ...
+    async def syslog(self, url: str) -> SyslogConnection: ...
 
-    async def stream(self, sink: EventSink, password: str) -> StreamLine: ...
+    async def stream(self, sink: EventSink, password: str) -> StreamConnection: ...
 
 
 class NoSinks:
-    """Implements ``SinkWire`` for a replica that reaches nothing."""
+    """Implements ``SinkTransport`` for a replica that reaches nothing."""
 
     def url_fault(self, url: str) -> str:
         return ""
 
-    async def syslog(self, url: str) -> SyslogLine:
-        raise NotTaken("this replica sends to no sinks")
+    async def syslog(self, url: str) -> SyslogConnection:
+        raise NotDelivered("this replica sends to no sinks")
 
-    async def stream(self, sink: EventSink, password: str) -> StreamLine:
-        raise NotTaken("this replica sends to no sinks")
+    async def stream(self, sink: EventSink, password: str) -> StreamConnection:
+        raise NotDelivered("this replica sends to no sinks")

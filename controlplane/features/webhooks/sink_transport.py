@@ -15,18 +15,18 @@ from typing import TypeVar
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.alerts.webhook import CONNECT_LIMIT_S, TIME_LIMIT_S
 from controlplane.features.webhooks.lookups import NameLookups, Resolver, system_resolver
-from controlplane.features.webhooks.port import NotTaken
-from controlplane.features.webhooks.sink_port import StreamLine, SyslogLine
+from controlplane.features.webhooks.port import NotDelivered
+from controlplane.features.webhooks.sink_port import StreamConnection, SyslogConnection
 from controlplane.features.webhooks.sink_urls import SinkRefused, SinkUrl, is_loopback, sink_target
 from controlplane.features.webhooks.syslog_connection import TcpSyslog
 from controlplane.http_client import is_usable, tls_trusting
 from shared.records.event_sinks import EventSink
 
-Line = TypeVar("Line")
+SinkConnection = TypeVar("Line")
 
 
 class NetworkSinks:
-    """Implements ``SinkWire``. Raises ConfigInvalid if the file of CAs cannot be read."""
+    """Implements ``SinkTransport``. Raises ConfigInvalid if the file of CAs cannot be read."""
 
     def __init__(self, settings: AlertSettings, resolver: Resolver = system_resolver) -> None:
         self._settings = settings
@@ -40,10 +40,10 @@ class NetworkSinks:
             return str(refused)
         return ""
 
-    async def syslog(self, url: str) -> SyslogLine:
+    async def syslog(self, url: str) -> SyslogConnection:
         return await self._connect(url, TcpSyslog.connect)
 
-    async def stream(self, sink: EventSink, password: str) -> StreamLine:
+    async def stream(self, sink: EventSink, password: str) -> StreamConnection:
         # The client of NATS is loaded only for a sink, and not on the event loop.
         await asyncio.to_thread(importlib.import_module, "nats")
         from controlplane.features.webhooks.jetstream import JetStream
@@ -51,12 +51,14 @@ class NetworkSinks:
         return await self._connect(sink.url, JetStream(sink, password).connect)
 
     async def _connect(
-        self, url: str, connect: Callable[[SinkUrl, str, ssl.SSLContext | None], Awaitable[Line]]
-    ) -> Line:
+        self,
+        url: str,
+        connect: Callable[[SinkUrl, str, ssl.SSLContext | None], Awaitable[SinkConnection]],
+    ) -> SinkConnection:
         try:
             target = sink_target(url, self._settings)
         except SinkRefused as refused:
-            raise NotTaken(f"the URL cannot be used: {refused}") from refused
+            raise NotDelivered(f"the URL cannot be used: {refused}") from refused
         why = ""
         for address in await self._addresses(target):
             try:
@@ -66,7 +68,7 @@ class NetworkSinks:
                 why = _why(target, error)
                 if isinstance(error, ssl.SSLError):
                     break
-        raise NotTaken(why)
+        raise NotDelivered(why)
 
     async def _addresses(self, target: SinkUrl) -> list[str]:
         try:
@@ -74,16 +76,16 @@ class NetworkSinks:
                 found = await self._lookups.addresses(target.host)
         except OSError as error:
             why = error.strerror or str(error) or "the resolver does not answer"
-            raise NotTaken(f"the name {target.host} cannot be looked up: {why}") from error
+            raise NotDelivered(f"the name {target.host} cannot be looked up: {why}") from error
         usable = [each for each in found if is_usable(target.host, each)]
         if not usable:
-            raise NotTaken(
+            raise NotDelivered(
                 f"the name {target.host} means {', '.join(found)}, an address that only the "
                 "replica's machine or its network segment has: use that address in the URL, and "
                 "in hosts of [alerts], if it is meant"
             )
         if not (target.has_tls or all(map(is_loopback, usable))):
-            raise NotTaken(f"the name {target.host} leads away from loopback: use 127.0.0.1")
+            raise NotDelivered(f"the name {target.host} leads away from loopback: use 127.0.0.1")
         return usable
 
 

@@ -9,18 +9,18 @@ from collections.abc import AsyncIterator, Sequence
 from typing import cast
 
 from controlplane.features.alerts.webhook import TIME_LIMIT_S
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.sink_urls import SinkUrl
 
 
 class TcpSyslog(asyncio.Protocol):
-    """Implements ``SyslogLine``. A log server says nothing; what it sends is dropped."""
+    """Implements ``SyslogConnection``. A log server says nothing; what it sends is dropped."""
 
     def __init__(self, target: SinkUrl) -> None:
         self._target = target
         self._transport: asyncio.Transport
-        self._has_room, self._has_ended = asyncio.Event(), asyncio.Event()
-        self._has_room.set()
+        self._has_space, self._has_ended = asyncio.Event(), asyncio.Event()
+        self._has_space.set()
         self._is_broken = False
 
     @classmethod
@@ -39,7 +39,7 @@ class TcpSyslog(asyncio.Protocol):
         self.check()
         self._transport.write(b"".join(b"%d %b" % (len(each), each) for each in messages))
         async with self._in_time():
-            await self._has_room.wait()
+            await self._has_space.wait()
         self.check()
 
     def check(self) -> None:
@@ -65,8 +65,8 @@ class TcpSyslog(asyncio.Protocol):
         if not self._has_ended.is_set():
             self._transport.abort()
 
-    def _ended(self) -> NotTaken:
-        return NotTaken(
+    def _ended(self) -> NotDelivered:
+        return NotDelivered(
             f"{self._target.origin} has ended the connection: see its log, and check that it takes "
             + ("TLS without a client's certificate" if self._target.has_tls else "plain TCP")
         )
@@ -77,7 +77,7 @@ class TcpSyslog(asyncio.Protocol):
             async with asyncio.timeout(TIME_LIMIT_S):
                 yield
         except TimeoutError:
-            raise NotTaken(
+            raise NotDelivered(
                 f"{self._target.origin} has not read its messages within {TIME_LIMIT_S:g} s"
             ) from None
 
@@ -87,12 +87,12 @@ class TcpSyslog(asyncio.Protocol):
         self._transport = cast("asyncio.Transport", transport)
 
     def pause_writing(self) -> None:
-        self._has_room.clear()
+        self._has_space.clear()
 
     def resume_writing(self) -> None:
-        self._has_room.set()
+        self._has_space.set()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._is_broken = exc is not None
         self._has_ended.set()
-        self._has_room.set()
+        self._has_space.set()

@@ -5,7 +5,12 @@ from __future__ import annotations
 from datetime import datetime
 
 from controlplane.encryption import Encryptor
-from controlplane.features.webhooks.port import Hosts, NotTaken, WebhookLine, WebhookWire
+from controlplane.features.webhooks.port import (
+    Hosts,
+    NotDelivered,
+    WebhookConnection,
+    WebhookTransport,
+)
 from controlplane.features.webhooks.secrets import WebhookSecret, secret_of
 from controlplane.state import ClusterState
 from shared.errors import NovacronError
@@ -33,20 +38,23 @@ def standard_body(kind: str, at: datetime, data: object) -> bytes:
 class WebhookClient:
     """Its owner closes it."""
 
-    def __init__(self, state: ClusterState, wire: WebhookWire, encryptor: Encryptor | None) -> None:
+    def __init__(
+        self, state: ClusterState, wire: WebhookTransport, encryptor: Encryptor | None
+    ) -> None:
         self._state = state
-        self._wire = wire
+        self._transport = wire
         self._encryptor = encryptor
         self._secret: tuple[bytes, WebhookSecret] | None = None
-        self._line: tuple[Hosts, WebhookLine] | None = None
+        self._line: tuple[Hosts, WebhookConnection] | None = None
 
     async def post(self, webhook: Webhook, now: datetime, name: str, body: bytes) -> None:
-        """Return when the receiver has taken the message with the id ``name``. Raises NotTaken."""
+        """Return when the receiver has taken the message with the id ``name``. Raises NotDelivered.
+        """
         keys = self._opened(webhook).keys(webhook, now)
         await self._line_to(webhook).post(keys, name, body)
 
     async def probe(self, webhook: Webhook) -> None:
-        """Do all that a message needs, up to the connection. Raises NotTaken."""
+        """Do all that a message needs, up to the connection. Raises NotDelivered."""
         await self._line_to(webhook).probe()
 
     def close(self) -> None:
@@ -54,11 +62,11 @@ class WebhookClient:
             self._line[1].close()
             self._line = None
 
-    def _line_to(self, webhook: Webhook) -> WebhookLine:
+    def _line_to(self, webhook: Webhook) -> WebhookConnection:
         secret, hosts = self._opened(webhook), hosts_for(self._state, webhook.tenant)
         if self._line is None or self._line[0] != hosts:
             self.close()
-            self._line = hosts, self._wire.line(secret.url, hosts)
+            self._line = hosts, self._transport.line(secret.url, hosts)
         return self._line[1]
 
     def _opened(self, webhook: Webhook) -> WebhookSecret:
@@ -67,5 +75,5 @@ class WebhookClient:
                 self._secret = webhook.secret, secret_of(self._encryptor, webhook)
             except NovacronError as error:
                 why = "the replica that sends lacks the key of this webhook's secret"
-                raise NotTaken(why if webhook.tenant else f"{why}: {error}") from error
+                raise NotDelivered(why if webhook.tenant else f"{why}: {error}") from error
         return self._secret[1]

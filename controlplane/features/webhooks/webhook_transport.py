@@ -27,7 +27,7 @@ from controlplane.features.alerts.webhook import (
     target_of,
 )
 from controlplane.features.webhooks.lookups import NameLookups, Resolver, system_resolver
-from controlplane.features.webhooks.port import Hosts, NotTaken
+from controlplane.features.webhooks.port import Hosts, NotDelivered
 from controlplane.http_client import (
     Connection,
     HttpAnswer,
@@ -56,7 +56,7 @@ _LABELS = re.compile(r"([a-z0-9_-]+\.)+")
 
 
 class HttpWebhooks:
-    """Implements ``WebhookWire``. Raises ConfigInvalid if the file of CAs cannot be read."""
+    """Implements ``WebhookTransport``. Raises ConfigInvalid if the file of CAs cannot be read."""
 
     def __init__(
         self, settings: AlertSettings, clock: Clock, resolver: Resolver = system_resolver
@@ -74,8 +74,8 @@ class HttpWebhooks:
             return str(refused)
         return ""
 
-    def line(self, url: str, hosts: Hosts) -> HttpLine:
-        return HttpLine(self, url, hosts)
+    def line(self, url: str, hosts: Hosts) -> HttpConnection:
+        return HttpConnection(self, url, hosts)
 
     def target(self, url: str, hosts: Hosts) -> HttpUrl:
         """Parse a URL. Raises WebhookRefused unless its host is allowed."""
@@ -97,15 +97,15 @@ class HttpWebhooks:
         return target
 
     async def connect(self, target: HttpUrl, *, is_tenants: bool) -> Connection:
-        """Return a new connection to an address that has passed the check. Raises NotTaken."""
+        """Return a new connection to an address that has passed the check. Raises NotDelivered."""
         try:
             addresses = await self._lookups.addresses(target.host)
         except OSError as error:
             why = error.strerror or error
-            raise NotTaken(f"the name {target.host} cannot be looked up: {why}") from error
+            raise NotDelivered(f"the name {target.host} cannot be looked up: {why}") from error
         usable = [address for address in addresses if is_usable(target.host, address)]
         if not usable:
-            raise NotTaken(
+            raise NotDelivered(
                 f"the name {target.host} leads to an address to which webhooks may not be sent"
                 if is_tenants
                 else f"the name {target.host} means {', '.join(addresses)}, an address that only "
@@ -125,16 +125,16 @@ class HttpWebhooks:
                 "[alerts] of the replicas' configuration"
             )
             why = f"the certificate of {target.origin} is not trusted ({error.verify_message})"
-            raise NotTaken(f"{why}: {remedy}") from error
+            raise NotDelivered(f"{why}: {remedy}") from error
         except OSError as error:
-            raise NotTaken(f"{target.origin} cannot be reached: {_cause(error)}") from error
+            raise NotDelivered(f"{target.origin} cannot be reached: {_cause(error)}") from error
 
 
-class HttpLine:
-    """Implements ``WebhookLine``."""
+class HttpConnection:
+    """Implements ``WebhookConnection``."""
 
     def __init__(self, wire: HttpWebhooks, url: str, hosts: Hosts) -> None:
-        self._wire = wire
+        self._transport = wire
         self._url = url
         self._allowed = hosts
         self._target: HttpUrl | None = None
@@ -144,7 +144,7 @@ class HttpLine:
 
     async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
         target = self._allowed_target()
-        headers = message_headers(target, keys, message_id, self._wire.clock.now(), body)
+        headers = message_headers(target, keys, message_id, self._transport.clock.now(), body)
         request = request_bytes(f"POST {target.target}", headers, body)
         end_s = asyncio.get_running_loop().time() + TIME_LIMIT_S
         answer = await self._on_kept(target, request, end_s)
@@ -162,18 +162,18 @@ class HttpLine:
 
     def _allowed_target(self) -> HttpUrl:
         try:
-            self._target = self._target or self._wire.target(self._url, self._allowed)
+            self._target = self._target or self._transport.target(self._url, self._allowed)
         except WebhookRefused as refused:
-            raise NotTaken(f"the URL is not allowed ({refused})") from refused
+            raise NotDelivered(f"the URL is not allowed ({refused})") from refused
         return self._target
 
     async def _connect(self, target: HttpUrl, end_s: float) -> Connection:
         try:
             async with asyncio.timeout_at(end_s):
-                return await self._wire.connect(target, is_tenants=self._allowed is not None)
+                return await self._transport.connect(target, is_tenants=self._allowed is not None)
         except TimeoutError:
             why = f"{target.origin} cannot be reached within {TIME_LIMIT_S:g} s"
-            raise NotTaken(why) from None
+            raise NotDelivered(why) from None
 
     async def _on_kept(self, target: HttpUrl, request: bytes, end_s: float) -> HttpAnswer | None:
         """Return the answer; None without a kept connection that the receiver still serves."""
@@ -194,7 +194,7 @@ class HttpLine:
             return await self._exchange(target, connection, request, end_s, is_kept=False)
         except Disconnected as error:
             why = f"{target.origin} has closed the connection without an answer"
-            raise NotTaken(why, is_reached=True) from error
+            raise NotDelivered(why, is_reached=True) from error
 
     async def _exchange(
         self,
@@ -205,7 +205,8 @@ class HttpLine:
         *,
         is_kept: bool,
     ) -> HttpAnswer:
-        """Return the answer, and keep or close the connection. Raises NotTaken, Disconnected."""
+        """Return the answer, and keep or close the connection. Raises NotDelivered, Disconnected.
+        """
         reader, writer = connection
         answer, is_reusable = HttpAnswer(reader, ANSWER_BYTES_MAX), False
         try:
@@ -217,12 +218,12 @@ class HttpLine:
             is_reusable = answer.keeps_open and await _read_body(answer)
         except TimeoutError:
             why = f"{target.origin} has not answered within {TIME_LIMIT_S:g} s"
-            raise NotTaken(why, is_reached=True) from None
+            raise NotDelivered(why, is_reached=True) from None
         except SourceFailed as error:
             # A valid head counts, whatever follows it.
             if answer.status < HTTPStatus.OK:
                 why = f"the answer of {target.origin} is not valid HTTP, or its head is too large"
-                raise NotTaken(why, is_reached=True) from error
+                raise NotDelivered(why, is_reached=True) from error
         finally:
             if is_reusable and not self._is_closed and len(self._kept) < KEPT_MAX:
                 loop = asyncio.get_running_loop()
@@ -236,12 +237,12 @@ class HttpLine:
         connection[1].transport.abort()
 
     def _check(self, target: HttpUrl, answer: HttpAnswer) -> None:
-        """Raise NotTaken unless the receiver has taken the message."""
+        """Raise NotDelivered unless the receiver has taken the message."""
         status = answer.status
         if HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
             return
         if status == HTTPStatus.GONE:
-            raise NotTaken(
+            raise NotDelivered(
                 f"{target.origin} wants no more messages (status 410): delete the webhook, or mend "
                 "the receiver and test the webhook",
                 status=status,
@@ -250,7 +251,9 @@ class HttpLine:
         why = f"{target.origin} answered with status {status}"
         if HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.BAD_REQUEST:
             why += ", a redirect, which is not followed: create the webhook with the final URL"
-        raise NotTaken(why, status=status, pause_s=pause_after(answer, self._wire.clock.now()))
+        raise NotDelivered(
+            why, status=status, pause_s=pause_after(answer, self._transport.clock.now())
+        )
 
 
 def _is_below(host: str, name: str) -> bool:

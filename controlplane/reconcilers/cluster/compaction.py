@@ -12,7 +12,7 @@ from controlplane.state import ClusterState
 from controlplane.store.port import Store
 
 # A rewritten record costs 2 kB until compaction: five minutes of 1,000 writes a second are 0.6 GB.
-KEPT_S = 300.0
+RETAINED_S = 300.0
 
 
 class CompactStore:
@@ -29,7 +29,7 @@ class CompactStore:
         now_s = asyncio.get_running_loop().time()
         self._seen.append((now_s, self._state.revision))
         old = 0
-        while self._seen and now_s - self._seen[0][0] >= KEPT_S:
+        while self._seen and now_s - self._seen[0][0] >= RETAINED_S:
             old = self._seen.popleft()[1]
         if old > self._compacted:
             await self._store.compact(old)

@@ -18,10 +18,10 @@ from shared.records.history_entries import HistoryEntry
 from shared.runtime.clock import Clock
 
 # The newest entries stay in etcd: followers that lag a little find them there.
-KEPT_IN_ETCD = 500
+RETAINED_IN_ETCD = 500
 COPY_MAX = 1000
 # At about 430 bytes an entry: a cluster with an entry a second comes to 1.1 GB.
-KEPT_DAYS = 30
+RETENTION_DAYS = 30
 
 
 class CopyHistory:
@@ -80,7 +80,7 @@ class TrimCopiedHistory:
         self._copied = copied
 
     async def reconcile(self) -> None:
-        limit = min(self._copied(), self._term.state.last_seq - KEPT_IN_ETCD)
+        limit = min(self._copied(), self._term.state.last_seq - RETAINED_IN_ETCD)
         while True:
             old = sorted(seq for seq in self._term.state.history if seq <= limit)[:TRIM_MAX]
             # Trimming each entry as it ages would double the number of commits.
@@ -94,7 +94,8 @@ async def _no_ledger() -> int | None:
 
 
 class ForgetHistory:
-    """Deletes entries older than ``KEPT_DAYS`` that the ledger no longer needs, on every replica.
+    """Deletes entries older than ``RETENTION_DAYS`` that the ledger no longer needs, on every
+    replica.
 
     Audit records move to the replica's archive, for as long as the cluster's settings say.
     """
@@ -117,7 +118,7 @@ class ForgetHistory:
 
     async def reconcile(self) -> None:
         now, cluster = self._clock.now(), self._state.cluster()
-        before = now - timedelta(days=KEPT_DAYS)
+        before = now - timedelta(days=RETENTION_DAYS)
         below = min(self._state.history, default=self._state.last_seq + 1)
         if (filed := await self._filed_seq()) is not None:
             below = min(below, filed + 1)

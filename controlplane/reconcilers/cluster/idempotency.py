@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from controlplane.commands.preconditions import FORGET_MAX, ForgetKeys, still_kept
+from controlplane.commands.preconditions import FORGET_MAX, ForgetKeys, is_retained
 from controlplane.reconcilers.term_parts import TermParts
 
 
@@ -20,7 +20,7 @@ class ForgetOldKeys:
         old = [
             record_id
             for record_id, stored in self._term.state.idempotency.items()
-            if not still_kept(stored.record, now)
+            if not is_retained(stored.record, now)
         ]
         for first in range(0, len(old), FORGET_MAX):
             await self._term.applier.submit(ForgetKeys(ids=tuple(old[first : first + FORGET_MAX])))

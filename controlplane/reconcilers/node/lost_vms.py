@@ -25,11 +25,11 @@ from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.node_refusals import refusal_of
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.rules.masks import PlacementRules
-from controlplane.scheduler.evacuation import Restart, is_to_restart, plan_restarts, turn
+from controlplane.scheduler.evacuation import Restart, is_to_restart, plan_restarts, restart_order
 from controlplane.scheduler.moves import loss_blocker, needs_standby
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Ruled
-from shared.derived.standby_rules import kept_copies, standby_of, why_not_by_itself
+from shared.derived.standby_rules import standby_of, usable_copies, why_not_by_itself
 from shared.derived.vm_properties import PLACED, condition
 from shared.errors import NotFound, StateConflict
 from shared.model import AttemptState, Node, Vm
@@ -43,7 +43,7 @@ PLANNED_MAX = 100
 # A node that has refused a VM may accept it later, for example once its pool is mounted.
 REFUSAL_HOLDS = timedelta(seconds=30)
 # Nodes that may refuse a VM before others get their turn: asking all of them can take minutes.
-REFUSALS_IN_TURN = 3
+REFUSALS_IN_A_ROW = 3
 # A released VM that has not started by then no longer counts as starting.
 START_LIMIT = timedelta(seconds=60)
 
@@ -86,7 +86,7 @@ class RestartLostVms:
             await self._empty_leftovers(node)
         waiting = [(vm, node) for node in lost for vm in self._to_restart(node)]
         free = [(vm, node) for vm, node in waiting if self._may_leave(vm, node)]
-        free.sort(key=self._turn)
+        free.sort(key=self._priority)
         room = self._settings().restarts_at_once - len(self._released)
         if free and room > 0:
             await self._release(free, room)
@@ -98,7 +98,7 @@ class RestartLostVms:
         """Return what a VM waits for that does not start elsewhere by itself."""
         state, now = self._term.state, self._term.clock.now()
         series = [each for each in state.standby_series_of(vm.id) if each.node != lost.id]
-        if not kept_copies(series):
+        if not usable_copies(series):
             return f"{why}; it starts when the node returns"
         standby = standby_of((stored.record for stored in state.all_of(Standby)), vm)
         return (
@@ -111,10 +111,10 @@ class RestartLostVms:
         is_begun = vm.id in self._released and needs_standby(vm, lost)
         return not is_begun and not loss_blocker(vm, lost)
 
-    def _turn(self, waiting: tuple[Vm, Node]) -> tuple[bool, tuple[int, str]]:
+    def _priority(self, waiting: tuple[Vm, Node]) -> tuple[bool, tuple[int, str]]:
         """Sort as any loss is planned, but VMs that fit nowhere must not keep others waiting."""
         vm, _ = waiting
-        return vm.id in self._unplaced, turn(vm)
+        return vm.id in self._unplaced, restart_order(vm)
 
     async def _empty_leftovers(self, node: Node) -> None:
         """Record that earlier guests of VMs that have left the node do not run there any more."""
@@ -155,7 +155,7 @@ class RestartLostVms:
         if why:
             until = self._term.clock.now() + REFUSAL_HOLDS
             self._refusals[vm.id, new_node] = _Refusal(why, until)
-            if sum(vm_id == vm.id for vm_id, _ in self._refusals) >= REFUSALS_IN_TURN:
+            if sum(vm_id == vm.id for vm_id, _ in self._refusals) >= REFUSALS_IN_A_ROW:
                 self._unplaced[vm.id] = until
             return
         release = LetVmGo(

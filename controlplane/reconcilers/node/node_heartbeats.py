@@ -24,7 +24,7 @@ class MarkSilentNodes:
         # The time of each node's last heartbeat, also once its session has ended: that of a machine
         # without power ends some seconds late. A new leader has none yet, and gives every node the
         # full limit.
-        self._heard_s: dict[str, float] = {}
+        self._last_contact_s: dict[str, float] = {}
 
     async def reconcile(self) -> None:
         now_s = asyncio.get_running_loop().time()
@@ -39,9 +39,9 @@ class MarkSilentNodes:
     def _is_silent(self, node_id: str, now_s: float) -> bool:
         silent_s = self._term.sessions.silent_for_s(node_id)
         if silent_s is not None:
-            self._heard_s[node_id] = now_s - silent_s
+            self._last_contact_s[node_id] = now_s - silent_s
             return silent_s >= self._limit_s
-        return now_s - self._heard_s.setdefault(node_id, now_s) >= self._limit_s
+        return now_s - self._last_contact_s.setdefault(node_id, now_s) >= self._limit_s
 
     async def _mark_ready(self, node_id: str) -> None:
         """Mark a node as ready when its session continues after a pause, without a new hello."""

@@ -31,7 +31,7 @@ from shared.runtime.clock import Clock
 log = logging.getLogger(__name__)
 
 # How soon changed devices are asked.
-LOOK_S = 5.0
+POLL_S = 5.0
 PERIOD = timedelta(minutes=10)
 # A device that fails is asked again sooner: it may only have restarted.
 PERIOD_AFTER_FAILURE = timedelta(minutes=1)
@@ -40,7 +40,7 @@ AT_ONCE_MAX = 2
 # Devices that have never answered for their connected node are asked sooner, as after an upgrade.
 UNHEARD_AT_ONCE_MAX = 8
 # Silence is recorded after about 10 s, or 10 s after the election of a new leader.
-STILL_HEARD_S = 30.0
+STILL_ONLINE_S = 30.0
 
 AskNode = Callable[[str, Query], Awaitable[bytes]]
 
@@ -90,7 +90,7 @@ class CheckPowerDevices:
                 for node in self._due():
                     self._asking.add(node.id)
                     tasks.create_task(self._check(node))
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_S)
 
     def _spread(self) -> None:
         """Spread the first checks, so that replicas that start together do not ask together."""
@@ -184,8 +184,8 @@ class CheckPowerDevices:
         is_off = {name: False for name, on in said.items() if not on}
         if connection is None or not self._is_new(node_id, is_off):
             return
-        await asyncio.sleep(STILL_HEARD_S)
-        if await self._is_heard(node_id):
+        await asyncio.sleep(STILL_ONLINE_S)
+        if await self._is_online(node_id):
             await self._write(node_id, devices, why, is_off, connection)
 
     def _is_new(self, node_id: str, said: Mapping[str, bool]) -> bool:
@@ -193,7 +193,7 @@ class CheckPowerDevices:
         power = None if stored is None else stored.record.power
         return power is not None and answers_after(power, said, self._clock.now()) != power.answers
 
-    async def _is_heard(self, node_id: str) -> bool:
+    async def _is_online(self, node_id: str) -> bool:
         """Return whether a node's agent answers; what it says does not matter."""
         query = Query(
             id=f"power-{self._replica}-{node_id}",

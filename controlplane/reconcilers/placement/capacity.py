@@ -20,13 +20,13 @@ from controlplane.scheduler.moves import (
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.reasons import Reason
 from controlplane.scheduler.request import (
-    HeldRoom,
     PlacementRequest,
+    ReservedCapacity,
     request_of,
 )
-from controlplane.scheduler.reserved_capacity import held_room
+from controlplane.scheduler.reserved_capacity import reserved_capacity
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
-from controlplane.services.snapshot_cache import KeptSnapshot, has_others
+from controlplane.services.snapshot_cache import SnapshotCache, has_others
 from shared.derived.vm_properties import nodes_of
 from shared.errors import StateConflict
 from shared.journals.rebalancing import REBALANCE
@@ -43,7 +43,7 @@ class DoesNotFit(StateConflict):
         self.lasting = what + "; ".join(reason.lasting for reason in reasons)
 
 
-class Capacity(KeptSnapshot):
+class Capacity(SnapshotCache):
     """The leader's snapshot, with the checks of single nodes."""
 
     def check(self, transaction: Transaction, vm: Vm, node_id: str) -> None:
@@ -72,7 +72,9 @@ class Capacity(KeptSnapshot):
         lost = transaction.node(vm.status.node or "")
         self._check(transaction, vm, node_id, standby_request(vm, lost, node_id))
 
-    def check_room(self, transaction: Transaction, node_id: str, more_gib: dict[str, int]) -> None:
+    def check_capacity(
+        self, transaction: Transaction, node_id: str, more_gib: dict[str, int]
+    ) -> None:
         """Raise StateConflict unless the node's pools can promise so much more to a standby."""
         snapshot = self._alone(transaction, transaction.node(node_id))
         snapshot = snapshot.with_held(self._held_in(transaction))
@@ -102,10 +104,12 @@ class Capacity(KeptSnapshot):
         if reasons := reasons_against(snapshot, request, node_id):
             raise DoesNotFit(vm, node, reasons)
 
-    def _held_in(self, transaction: Transaction) -> HeldRoom | None:
-        return held_room(transaction, (*self._runs, *transaction.written_operation_ids(REBALANCE)))
+    def _held_in(self, transaction: Transaction) -> ReservedCapacity | None:
+        return reserved_capacity(
+            transaction, (*self._runs, *transaction.written_operation_ids(REBALANCE))
+        )
 
-    def _held_against(self, transaction: Transaction, vm: Vm) -> HeldRoom | None:
+    def _held_against(self, transaction: Transaction, vm: Vm) -> ReservedCapacity | None:
         """Return the room that a VM must leave to another one; one of a lost node need not."""
         held = self._held_in(transaction)
         if held is None or held.vm.id == vm.id:
@@ -137,7 +141,7 @@ class Capacity(KeptSnapshot):
         return self._planner.snapshot.shares
 
     def _shared_gib(
-        self, transaction: Transaction, vm: Vm, held: HeldRoom | None
+        self, transaction: Transaction, vm: Vm, held: ReservedCapacity | None
     ) -> dict[str, int]:
         """Return the space in shared pools promised to all VMs but ``vm``, with the draft's
         changes.

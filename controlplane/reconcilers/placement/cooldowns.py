@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from controlplane.commands.vm.balanced_guests import EndRest, has_rested
+from controlplane.commands.vm.balanced_guests import EndCooldown, has_rested
 from controlplane.reconcilers.term_parts import TermParts
 
 
-class EndRests:
+class EndCooldowns:
     """Runs on a timer only, and seldom: the balancer reads the condition's age by itself."""
 
     name = "rests of busy guests"
@@ -18,4 +18,4 @@ class EndRests:
     async def reconcile(self) -> None:
         now, vms = self._term.clock.now(), self._term.state.vms
         for vm_id in [vm_id for vm_id, stored in vms.items() if has_rested(stored.record, now)]:
-            await self._term.applier.submit(EndRest(vm_id=vm_id))
+            await self._term.applier.submit(EndCooldown(vm_id=vm_id))

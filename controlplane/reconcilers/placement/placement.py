@@ -22,7 +22,7 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.rules.masks import PlacementRules
 from controlplane.scheduler.planner import Placement, Planner
 from controlplane.scheduler.request import Ruled, request_of
-from controlplane.scheduler.spare import SpareRoom
+from controlplane.scheduler.spare import SpareCapacity
 from controlplane.telemetry.exporter import Metrics
 from shared.derived.vm_properties import HELD_BACK, PLACED, condition
 from shared.errors import NotFound, NovacronError, StateConflict
@@ -38,7 +38,7 @@ PLACEMENTS_PER_PASS_MAX = 1000
 PLANNED_TOGETHER = 200
 # Also without a change that is known to help.
 RETRY_AFTER = timedelta(minutes=1)
-LOOK_AGAIN_AFTER = timedelta(seconds=5)
+RECHECK_AFTER = timedelta(seconds=5)
 # To try a VM again takes a twentieth of this.
 PAUSE_FOR_EACH = timedelta(milliseconds=1)
 
@@ -63,7 +63,7 @@ class PlaceVms:
 
         self._refused: dict[str, _Refused] = {}
         self._rules = PlacementRules(term.state)
-        self._spare = SpareRoom()
+        self._spare = SpareCapacity()
         self._turn = 0
         # What the last look at all waiting VMs saw, and when: until it changes, none can be placed.
         self._seen: tuple[object, ...] = ()
@@ -75,7 +75,7 @@ class PlaceVms:
         recovers = is_recovering(self._term.state.cluster())
         seen = (self._capacity.reliefs, self._term.state.unbound_changes, recovers)
         now = self._term.clock.now()
-        if seen == self._seen and timedelta() <= now - self._seen_at < LOOK_AGAIN_AFTER:
+        if seen == self._seen and timedelta() <= now - self._seen_at < RECHECK_AFTER:
             return
         self._seen, self._seen_at = seen, now
         waiting = [
@@ -85,7 +85,7 @@ class PlaceVms:
             notes = [NotePlacement(vm_id=vm.id, message=RECOVERING) for vm in waiting]
             await submit_together(self._term.applier, notes)
             return
-        vms = self._next_in_turn(waiting, now)
+        vms = self._next_candidates(waiting, now)
         if vms:
             await self._place(vms)
 
@@ -145,7 +145,7 @@ class PlaceVms:
         others = [stored.record for stored in self._term.state.vms.values()]
         return lambda: self._spare.place(planner, vms, nodes, others, ruled)
 
-    def _next_in_turn(self, waiting: list[Vm], now: datetime) -> list[Vm]:
+    def _next_candidates(self, waiting: list[Vm], now: datetime) -> list[Vm]:
         """Return the VMs to try, so that those that fit nowhere do not starve the others."""
         known = {vm.id: self._refused[vm.id] for vm in waiting if vm.id in self._refused}
         self._refused = known
@@ -162,7 +162,7 @@ class PlaceVms:
     def _may_fit(self, vm: Vm, now: datetime) -> bool:
         """Whether a VM is new, or has changed, or something that could help it has."""
         refused = self._refused.get(vm.id)
-        if refused is None or _wishes(refused.vm) != _wishes(vm):
+        if refused is None or _placement_inputs(refused.vm) != _placement_inputs(vm):
             return True
         waited = now - refused.at
         if not timedelta() <= waited < RETRY_AFTER:  # The clock may have been put back.
@@ -206,7 +206,7 @@ class PlaceVms:
         return {"vm": vm.id, **fields_of(self._term.state.newest_operation_on(vm.id))}
 
 
-def _wishes(vm: Vm) -> tuple[object, ...]:
+def _placement_inputs(vm: Vm) -> tuple[object, ...]:
     """Return the parts of a waiting VM that decide where it fits."""
     return vm.spec, vm.ports, vm.tenant, vm.status.leftovers, vm.status.kept_gib
 

@@ -22,11 +22,11 @@ from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.node_refusals import refusal_of
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.rules.masks import PlacementRules, applied_to_node
-from controlplane.scheduler.evacuation import turn
+from controlplane.scheduler.evacuation import restart_order
 from controlplane.scheduler.moves import cold_request
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.planner import Placement, Planner
-from controlplane.scheduler.request import HeldRoom, Load, Ruled
+from controlplane.scheduler.request import Load, ReservedCapacity, Ruled
 from shared.derived.unpinned_vms import (
     NODES_TRIED_MAX,
     is_at_rest,
@@ -114,7 +114,7 @@ class SeekOtherNodes:
             vm = self._term.state.vms[vm_id].record
             if vm_id not in self._given_up and (found := self._want(vm, now)) is not None:
                 wanted.append(found)
-        wanted.sort(key=lambda each: turn(each.vm))
+        wanted.sort(key=lambda each: restart_order(each.vm))
         free = []
         for each in wanted[:SOUGHT_MAX]:
             if why := _why_it_waits(each, now):
@@ -287,7 +287,7 @@ def _plan(
     return found
 
 
-def _put_back(planner: Planner, loads: dict[str, Load], held: HeldRoom | None) -> None:
+def _put_back(planner: Planner, loads: dict[str, Load], held: ReservedCapacity | None) -> None:
     planner.put_back(loads)
     if held is not None:
         planner.hold(held)

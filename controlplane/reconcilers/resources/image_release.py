@@ -38,7 +38,7 @@ class ReleaseImages:
         self._replicas = replicas
 
     async def reconcile(self) -> None:
-        self._term.sessions.look_for_replicas()
+        self._term.sessions.refresh_replica_addresses()
         for image_id in self._term.state.unready_image_ids():
             stored = self._term.state.images.get(image_id)
             if stored is not None:

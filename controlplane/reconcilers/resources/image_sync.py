@@ -26,7 +26,7 @@ from shared.runtime.tracing import bind, fields_of
 log = logging.getLogger("controlplane.reconcilers.resources.image_keeping")
 
 # A changed record is noticed at once, a change on the disk alone within this time.
-LOOK_AGAIN_S = 5.0
+POLL_S = 5.0
 PAUSE_AFTER_FAILURE_S = 1.0
 # They share the link and the disk with the images that nodes and replicas read.
 IMPORTS_MAX = 2
@@ -35,7 +35,7 @@ COPIES_MAX = 2
 UNCLAIMED_S = 60.0
 
 
-class KeepImages:
+class SyncImages:
     def __init__(
         self,
         replica: str,
@@ -60,7 +60,7 @@ class KeepImages:
         self._work: dict[str, tuple[ImageTask, asyncio.Task[None]]] = {}
         self._unclaimed: dict[str, float] = {}
         # The last problem of each image, so that it is logged once.
-        self._troubles: dict[str, str] = {}
+        self._failures: dict[str, str] = {}
         state.observe(self._record_changed)
 
     async def run(self) -> None:
@@ -72,14 +72,14 @@ class KeepImages:
                 # one.
                 changed = self._changed.next()
                 try:
-                    has_looked = has_looked or await self._look()
+                    has_looked = has_looked or await self._check()
                     if has_looked:
                         self._pass(tasks)
-                    await asyncio.wait([changed], timeout=LOOK_AGAIN_S)
+                    await asyncio.wait([changed], timeout=POLL_S)
                 finally:
                     changed.cancel()
 
-    async def _look(self) -> bool:
+    async def _check(self) -> bool:
         """Read the contents on the disk; return False while that fails."""
         try:
             await self._contents.look(lambda each: self._next_task(each) is ImageTask.COPY)
@@ -113,7 +113,7 @@ class KeepImages:
         del self._work[image_id]
         if image_id not in self._state.images:
             self._imports.forget(image_id)
-            self._troubles.pop(image_id, None)
+            self._failures.pop(image_id, None)
         self._changed.notify()
 
     def _next_task(self, image_id: str) -> ImageTask | None:
@@ -141,10 +141,10 @@ class KeepImages:
                 self._unclaimed.pop(image_id, None)
             elif stored is not None:
                 await _HANDLERS[image_task](self, stored.record)
-            self._troubles.pop(image_id, None)
+            self._failures.pop(image_id, None)
         except NovacronError as error:
-            if self._troubles.get(image_id) != str(error):
-                self._troubles[image_id] = str(error)
+            if self._failures.get(image_id) != str(error):
+                self._failures[image_id] = str(error)
                 log.warning("%s: cannot %s, and will retry: %s", image_id, image_task.value, error)
             await asyncio.sleep(PAUSE_AFTER_FAILURE_S)
 
@@ -161,7 +161,7 @@ class KeepImages:
                 await self._contents.remove(image.id)
 
     async def _report_absence(self, image: Image) -> None:
-        await self._contents.look_again(image.id)
+        await self._contents.poll_again(image.id)
         if image.id not in self._contents.held:
             await self._report_copy(image)
 
@@ -180,9 +180,9 @@ class KeepImages:
             self._changed.notify()
 
 
-_HANDLERS: dict[ImageTask, Callable[[KeepImages, Image], Awaitable[None]]] = {
-    ImageTask.IMPORT: KeepImages._import,
-    ImageTask.COPY: KeepImages._copy,
-    ImageTask.REPORT_PRESENT: KeepImages._report_copy,
-    ImageTask.REPORT_ABSENT: KeepImages._report_absence,
+_HANDLERS: dict[ImageTask, Callable[[SyncImages, Image], Awaitable[None]]] = {
+    ImageTask.IMPORT: SyncImages._import,
+    ImageTask.COPY: SyncImages._copy,
+    ImageTask.REPORT_PRESENT: SyncImages._report_copy,
+    ImageTask.REPORT_ABSENT: SyncImages._report_absence,
 }

@@ -6,7 +6,7 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.scheduler.balance.exclusions import why_stays
+from controlplane.scheduler.balance.exclusions import why_excluded
 from controlplane.scheduler.balance.loads import Loads
 from controlplane.scheduler.balance.plans import Situation, StayReason
 from controlplane.scheduler.balance.rules import GroupRules, has_groups, lifted
@@ -45,7 +45,9 @@ class Draft:
     def stays(self, purpose: MovePurpose) -> list[StayReason | None]:
         """Return for each VM why it must not be moved."""
         if purpose not in self._stays:
-            self._stays[purpose] = [why_stays(self.situation, v, purpose) for v in self.loads.vms]
+            self._stays[purpose] = [
+                why_excluded(self.situation, v, purpose) for v in self.loads.vms
+            ]
         return self._stays[purpose]
 
     def request(self, number: int) -> PlacementRequest:

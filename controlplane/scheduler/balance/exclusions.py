@@ -17,12 +17,12 @@ from shared.derived.vm_properties import (
     may_run_elsewhere,
     migration_blocker,
 )
-from shared.journals.rebalancing import MOVES_MAX, TOO_BUSY, TOO_BUSY_REST, MovePurpose
+from shared.journals.rebalancing import MOVES_MAX, TOO_BUSY, TOO_BUSY_COOLDOWN, MovePurpose
 from shared.model import Node, NodeState, Vm, VmPhase
 from shared.parts.placement_policies import PlacementPolicy
 from shared.parts.virtualization import KVM
 
-MOVED_REST = timedelta(days=1)
+MOVE_COOLDOWN = timedelta(days=1)
 NAMES_MAX = 5
 
 _LIVE = frozenset({VmPhase.RUNNING, VmPhase.PAUSED})
@@ -101,7 +101,7 @@ def has_cpu_figures(situation: Situation) -> bool:
     return bool(situation.moments.at and situation.moments.cpus)
 
 
-def why_stays(situation: Situation, vm: Vm, purpose: MovePurpose) -> StayReason | None:
+def why_excluded(situation: Situation, vm: Vm, purpose: MovePurpose) -> StayReason | None:
     """Return why a VM must not be moved for a purpose; None if it may, given a node for it.
 
     Reasons that last come before those that pass.
@@ -128,12 +128,12 @@ def why_stays(situation: Situation, vm: Vm, purpose: MovePurpose) -> StayReason 
     if vm.id in situation.at_work or _is_changing(vm):
         return StayReason.AT_WORK
     busy = condition(vm, TOO_BUSY)
-    if busy is not None and situation.now - busy.since < TOO_BUSY_REST:
+    if busy is not None and situation.now - busy.since < TOO_BUSY_COOLDOWN:
         return StayReason.TOO_BUSY
     if situation.order.automatic:
         if runs_under(vm, node) != KVM:
             return StayReason.EMULATED
-        if situation.now - attempt.permitted_at < MOVED_REST:
+        if situation.now - attempt.permitted_at < MOVE_COOLDOWN:
             return StayReason.RESTING
     return StayReason.NO_FIGURES if _lacks_figures(situation, vm, purpose) else None
 

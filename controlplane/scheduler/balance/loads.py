@@ -53,7 +53,7 @@ class Loads:
         self.of_vm: Floats = np.column_stack((self.memory_mib, cpus)) / self._unit
         self.carried: Floats = np.zeros_like(self.sizes)
         np.add.at(self.carried, self.seats, self.of_vm)
-        self.carried[:, 0] = self._promised_mib(situation, vms) / self._unit[0]
+        self.carried[:, 0] = self._allocated_mib(situation, vms) / self._unit[0]
 
     def levels(self) -> Floats:
         return self.carried / self.sizes
@@ -89,7 +89,7 @@ class Loads:
         parts = np.maximum(self.carried * self._unit / self._own, 0.0).tolist()
         return [(memory, max(cpus, default=None)) for memory, *cpus in parts]
 
-    def _promised_mib(self, situation: Situation, vms: Sequence[Vm]) -> Floats:
+    def _allocated_mib(self, situation: Situation, vms: Sequence[Vm]) -> Floats:
         """Return the memory that nodes have promised once all migrations have ended."""
         views = situation.planner.views
         promised = np.array([view.allocated_memory_mib for view in views], np.float64)

@@ -15,7 +15,7 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.scheduler.balance.exclusions import takes_part, why_stays
+from controlplane.scheduler.balance.exclusions import takes_part, why_excluded
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.scheduler.balance.rules import GroupRules
 from controlplane.scheduler.evacuation import request_elsewhere, restarting
@@ -25,8 +25,8 @@ from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.reasons import ReasonCode
 from controlplane.scheduler.request import PlacementRequest, request_of
-from controlplane.scheduler.reserved_capacity import room_for, waits_for_room
-from controlplane.scheduler.spare import SpareRoom
+from controlplane.scheduler.reserved_capacity import capacity_for, waits_for_capacity
+from controlplane.scheduler.spare import SpareCapacity
 from shared.derived.unpinned_vms import is_proven_stopped, tie_to_node
 from shared.journals.rebalancing import MOVES_MAX, MovePurpose, PlannedMove
 from shared.model import Vm
@@ -53,7 +53,7 @@ _ROOM = frozenset(
 _Amounts = tuple[float, ...]
 
 
-class RoomPlan(Struct, frozen=True):
+class CapacityPlan(Struct, frozen=True):
     """The VM fits on ``node`` after the ``moves``; without a node, ``why_not`` is a sentence."""
 
     node: str = ""
@@ -78,14 +78,14 @@ class _Leaver(Struct, frozen=True):
     copy_gib: float
 
 
-def plan_room(situation: Situation) -> RoomPlan:
+def plan_capacity(situation: Situation) -> CapacityPlan:
     """Return the moves that make room for the order's VM; none if it fits without any.
 
     The situation's planner stays as it is.
     """
     vm = next((each for each in situation.vms if each.id == situation.order.for_vm), None)
-    if vm is None or not waits_for_room(vm, situation.nodes.get(vm.status.node or "")):
-        return RoomPlan(why_not="the VM does not wait for room")
+    if vm is None or not waits_for_capacity(vm, situation.nodes.get(vm.status.node or "")):
+        return CapacityPlan(why_not="the VM does not wait for room")
     return _Search(situation, vm).best()
 
 
@@ -106,18 +106,18 @@ class _Search:
         self._losses = Losses()
         self._cannot_lose: int | None = None
 
-    def best(self) -> RoomPlan:
+    def best(self) -> CapacityPlan:
         targets = sorted(self._targets(), key=lambda each: (each.lacks, self._row_of[each.node]))
         if not targets:
-            return RoomPlan(why_not="no node would take the VM if other VMs left it")
+            return CapacityPlan(why_not="no node would take the VM if other VMs left it")
         plans = self._plans(targets)
         if not plans:
-            return RoomPlan(why_not=_no_moves(self._situation))
+            return CapacityPlan(why_not=_no_moves(self._situation))
         why_not = ""
         for plan in plans[:PLANS_CHECKED_MAX]:
             if not (why_not := self._risk(plan)):
                 return plan
-        return RoomPlan(why_not=why_not)
+        return CapacityPlan(why_not=why_not)
 
     def _requests(self) -> Iterator[PlacementRequest]:
         """Yield what the leader's loops ask of nodes for the VM."""
@@ -155,9 +155,9 @@ class _Search:
                 if all(r.code in _ROOM for r in reasons_against(planner.snapshot, quick, node_id)):
                     yield _Target(node_id, request, tuple(np.maximum(lacks[:, row], 0).tolist()))
 
-    def _plans(self, targets: Sequence[_Target]) -> list[RoomPlan]:
+    def _plans(self, targets: Sequence[_Target]) -> list[CapacityPlan]:
         """Return plans for the nodes that lack least, the cheapest one first."""
-        plans: list[RoomPlan] = []
+        plans: list[CapacityPlan] = []
         tried = 0
         for target in targets:
             is_enough = len(plans) >= PLANS_CHECKED_MAX
@@ -167,7 +167,7 @@ class _Search:
             if not _is_covered(target.lacks, leavers):
                 continue
             if (moves := self._clear(target, leavers)) is not None:
-                plans = sorted((*plans, RoomPlan(target.node, moves)), key=_price)
+                plans = sorted((*plans, CapacityPlan(target.node, moves)), key=_price)
             tried += 1
             if tried == NODES_TRIED_MAX:
                 break
@@ -178,7 +178,7 @@ class _Search:
         situation, wanted = self._situation, target.request
         found = []
         for vm in self._vms_on[target.node]:
-            if why_stays(situation, vm, MovePurpose.ROOM) is not None:
+            if why_excluded(situation, vm, MovePurpose.ROOM) is not None:
                 continue
             request = situation.move_request(vm)
             is_same_pages = wanted.hugepages_mib and request.hugepages_mib == wanted.hugepages_mib
@@ -202,7 +202,7 @@ class _Search:
         while (chosen := _cheapest(target.lacks, leavers)) is not None:
             chosen.sort(key=lambda each: (-each.frees[0], each.vm.id))
             for is_tight in (False, True):
-                planner.hold(room_for(self._vm, self._own, target.node))
+                planner.hold(capacity_for(self._vm, self._own, target.node))
                 moves = tuple(self._moves(target, chosen, is_tight=is_tight))
                 planner.hold(None)
                 fits = planner.fitting(target.request)[self._row_of[target.node]]
@@ -239,7 +239,7 @@ class _Search:
                 copy_gib=each.copy_gib,
             )
 
-    def _risk(self, plan: RoomPlan) -> str:
+    def _risk(self, plan: CapacityPlan) -> str:
         """Return what a plan would cost of the room for the loss of a node; empty if nothing."""
         situation, planner = self._situation, self._planner.copy()
         moved = {move.vm: move.destination for move in plan.moves}
@@ -260,7 +260,7 @@ class _Search:
         if self._own is not None or planner.snapshot.settings.spare_nodes is not SpareNodes.REFUSE:
             return ""
         nodes = list(situation.nodes.values())
-        (placement,) = SpareRoom().place(planner, [self._vm], nodes, vms, situation.ruled)
+        (placement,) = SpareCapacity().place(planner, [self._vm], nodes, vms, situation.ruled)
         return "" if placement.node is not None else placement.reason()
 
     def _count_losses(self, planner: Planner, vms: Sequence[Vm]) -> int:
@@ -285,7 +285,7 @@ def _moved_to(vm: Vm, node_id: str) -> Vm:
     )
 
 
-def _price(plan: RoomPlan) -> float:
+def _price(plan: CapacityPlan) -> float:
     return sum(move.copy_gib + MOVE_PRICE_GIB for move in plan.moves)
 
 

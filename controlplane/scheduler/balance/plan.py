@@ -8,9 +8,9 @@ import numpy as np
 from msgspec import Struct
 
 from controlplane.scheduler.balance.draft import Draft, Step
-from controlplane.scheduler.balance.exclusions import has_cpu_figures, summed_up, why_stays
+from controlplane.scheduler.balance.exclusions import has_cpu_figures, summed_up, why_excluded
 from controlplane.scheduler.balance.leveling import Evening
-from controlplane.scheduler.balance.make_capacity import plan_room
+from controlplane.scheduler.balance.make_capacity import plan_capacity
 from controlplane.scheduler.balance.plans import BalancePlan, NodeBalance, Situation, StayReason
 from controlplane.scheduler.balance.relief import relieve
 from controlplane.scheduler.balance.repairs import described, find_broken, repair, why_unrepaired
@@ -20,17 +20,17 @@ from shared.journals.rebalancing import MOVES_MAX, MovePurpose
 from shared.model import Vm
 
 ONLY_MEMORY = "Only memory counts: there is less than a day of figures on the use of CPUs."
-KEEPS_SPARE_ROOM = (
+KEEPS_SPARE_CAPACITY = (
     "Some moves are not made, since fewer nodes could be lost after them (novacron capacity show)."
 )
-REPAIRS_COST_SPARE_ROOM = (
+REPAIRS_COST_SPARE_CAPACITY = (
     "After the repairs, fewer nodes can be lost than now (novacron capacity show)."
 )
 USES_SPARE_CAPACITY = (
     "After these moves, fewer nodes can be lost than now (novacron capacity show)."
 )
 # The notes that say what a plan costs; a run repeats them.
-WARNINGS = (REPAIRS_COST_SPARE_ROOM, USES_SPARE_CAPACITY)
+WARNINGS = (REPAIRS_COST_SPARE_CAPACITY, USES_SPARE_CAPACITY)
 
 
 class _Outcome(Struct, kw_only=True):
@@ -56,7 +56,7 @@ def plan_balance(situation: Situation) -> BalancePlan:
     before, unevenness = draft.loads.parts(), draft.loads.unevenness()
     broken = find_broken(draft)
     if order.for_vm:
-        outcome = _make_room(draft)
+        outcome = _make_capacity(draft)
     elif order.relieves:
         outcome = _relieve(draft)
     else:
@@ -90,8 +90,8 @@ def plan_balance(situation: Situation) -> BalancePlan:
     )
 
 
-def _make_room(draft: Draft) -> _Outcome:
-    room, loads = plan_room(draft.situation), draft.loads
+def _make_capacity(draft: Draft) -> _Outcome:
+    room, loads = plan_capacity(draft.situation), draft.loads
     for move in room.moves:
         draft.make(Step(loads.number_of[move.vm], loads.row_of[move.destination], move.purpose))
     notes = [f"{room.why_not[0].upper()}{room.why_not[1:]}."] if room.why_not else []
@@ -107,7 +107,7 @@ def _repair_and_even_out(draft: Draft, broken: Collection[int]) -> _Outcome:
     outcome = _Outcome(purpose=MovePurpose.REPAIR if order.rules_only else MovePurpose.EVEN)
     repair(draft, broken, MOVES_MAX)
     if draft.steps and not order.use_spare_capacity and not SpareCheck(draft, 0).holds():
-        outcome.notes.append(REPAIRS_COST_SPARE_ROOM)
+        outcome.notes.append(REPAIRS_COST_SPARE_CAPACITY)
     if not order.rules_only:
         evening = Evening(draft, 0)
         evening.run()
@@ -124,7 +124,7 @@ def _repair_and_even_out(draft: Draft, broken: Collection[int]) -> _Outcome:
 
 def _notes_on_spare_capacity(draft: Draft, outcome: _Outcome) -> Iterator[str]:
     if outcome.held - {step.number for step in draft.steps}:
-        yield KEEPS_SPARE_ROOM
+        yield KEEPS_SPARE_CAPACITY
     may_use = draft.situation.order.use_spare_capacity
     if may_use and draft.steps and not SpareCheck(draft, 0).holds():
         yield USES_SPARE_CAPACITY
@@ -159,7 +159,7 @@ def _staying(
     for vm in situation.vms:
         number = loads.number_of.get(vm.id)
         if number is None:
-            yield vm, why_stays(situation, vm, purpose) or StayReason.NOT_RUNNING
+            yield vm, why_excluded(situation, vm, purpose) or StayReason.NOT_RUNNING
         elif number in moved:
             continue
         elif why := stays[number] or (number in broken and why_unrepaired(draft, number)):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from controlplane.scheduler.balance.exclusions import WORDS, takes_part, why_stays
+from controlplane.scheduler.balance.exclusions import WORDS, takes_part, why_excluded
 from controlplane.scheduler.balance.loads import TINY, Loads, recent_use
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.scheduler.balance.relief import CALM
@@ -37,7 +37,7 @@ def why_dropped(situation: Situation, move: PlannedMove) -> str:
         return "the VM was deleted"
     if vm.status.node != move.source:
         return "the VM has left its node"
-    if why := why_stays(situation, vm, move.purpose):
+    if why := why_excluded(situation, vm, move.purpose):
         return WORDS[why]
     if destination is None or not takes_part(destination):
         return "its destination was removed, is silent or cordoned, or cannot run guests"

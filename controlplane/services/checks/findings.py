@@ -32,7 +32,7 @@ from controlplane.services.history.failed_operations import failed_operations
 from controlplane.services.placement.headroom import headroom_now
 from controlplane.services.schemas.finding_views import FindingCode, FindingList, FindingVerdict
 from controlplane.services.scope import needs, owners_seen
-from controlplane.services.ttl_cache import Recent
+from controlplane.services.ttl_cache import TtlCache
 from controlplane.services.vms_and_nodes import VmAndNode, vms_and_nodes
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import is_deleted
@@ -40,12 +40,12 @@ from shared.errors import Unavailable
 from shared.parts.placement_policies import SpareNodes
 
 # Short, so that a fixed problem disappears on the next refresh.
-KEPT_S = 3.0
+CACHE_TTL_S = 3.0
 # Callers with all three see findings about the cluster.
 CELL = frozenset({Permission.CLUSTER_READ, Permission.NODES_READ, Permission.METRICS_READ})
 
-_recent: WeakKeyDictionary[ClusterState, Recent[FindingList]] = WeakKeyDictionary()
-_recent_ends: WeakKeyDictionary[ClusterState, Recent[list[KeyEnd]]] = WeakKeyDictionary()
+_recent: WeakKeyDictionary[ClusterState, TtlCache[FindingList]] = WeakKeyDictionary()
+_recent_ends: WeakKeyDictionary[ClusterState, TtlCache[list[KeyEnd]]] = WeakKeyDictionary()
 
 
 @needs(Permission.VMS_READ)
@@ -61,7 +61,7 @@ async def list_findings(context: Context, principal: Principal) -> FindingList:
     async def find_ends() -> list[KeyEnd]:
         return near_ends(context.state, context.clock.now())
 
-    recent = _recent_ends.setdefault(context.state, Recent(KEPT_S))
+    recent = _recent_ends.setdefault(context.state, TtlCache(CACHE_TTL_S))
     ends = await recent.get(context.clock, None, find_ends)
     own = findings_of(check_key_ends(context, principal, ends, context.clock.now()))
     own += findings_of(check_keys_at_proxies(context, principal))
@@ -76,7 +76,7 @@ async def _of_scope(context: Context, principal: Principal) -> FindingList:
     scope = principal.scope
     sees_cell = principal.permissions >= CELL
     sees_operations = Permission.OPERATIONS_READ in principal.permissions
-    recent = _recent.setdefault(context.state, Recent(KEPT_S))
+    recent = _recent.setdefault(context.state, TtlCache(CACHE_TTL_S))
 
     async def make() -> FindingList:
         issues = await _cell(context, principal) if sees_cell else []

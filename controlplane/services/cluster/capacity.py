@@ -6,12 +6,12 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import asdict
 
-from controlplane.scheduler.evacuation import turn
+from controlplane.scheduler.evacuation import restart_order
 from controlplane.scheduler.headroom import Loss
 from controlplane.scheduler.moves import loss_blocker
-from controlplane.services.cluster.capacity_totals import node_rows, room_of
+from controlplane.services.cluster.capacity_totals import capacity_of, node_rows
 from controlplane.services.context import Context, Permission, Principal, Scope
-from controlplane.services.placement.capacity_moves import room_moves_of_first
+from controlplane.services.placement.capacity_moves import capacity_moves_of_first
 from controlplane.services.placement.headroom import headroom_now
 from controlplane.services.schemas.capacity_views import (
     CapacityView,
@@ -40,10 +40,10 @@ async def get_capacity(context: Context, principal: Principal) -> CapacityView:
     rows = await node_rows(context)
     vms = vms_and_nodes(context.state, scope)
     waiting = await context.offload(lambda: _waiting(vms))
-    moves = await room_moves_of_first(context, principal, (vm for vm, _ in waiting))
+    moves = await capacity_moves_of_first(context, principal, (vm for vm, _ in waiting))
     return CapacityView(
         at=headroom.at,
-        room=room_of(rows),
+        room=capacity_of(rows),
         largest_vm=(
             None if headroom.largest is None else LargestVmView(**asdict(headroom.largest))
         ),
@@ -77,11 +77,11 @@ def _loss(loss: Loss, scope: Scope) -> NodeLossView:
 
 def _waiting(vms: Iterable[VmAndNode]) -> Sequence[tuple[Vm, Condition]]:
     """Return the VMs that wait for room, in the order in which they get it."""
-    found = [(vm, noted) for vm, node in vms if (noted := lack_of_room(vm, node)) is not None]
-    return sorted(found, key=lambda each: turn(each[0]))
+    found = [(vm, noted) for vm, node in vms if (noted := lack_of_capacity(vm, node)) is not None]
+    return sorted(found, key=lambda each: restart_order(each[0]))
 
 
-def lack_of_room(vm: Vm, node: Node | None) -> Condition | None:
+def lack_of_capacity(vm: Vm, node: Node | None) -> Condition | None:
     """Return what is noted of a VM that no node has room for at present; None for all others.
 
     One whose own node is off waits for room only if it may start elsewhere.

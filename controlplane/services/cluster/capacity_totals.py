@@ -25,7 +25,7 @@ async def node_rows(context: Context) -> list[NodeRow]:
     return rows
 
 
-def room_of(rows: Iterable[NodeRow]) -> RoomView:
+def capacity_of(rows: Iterable[NodeRow]) -> RoomView:
     """Return the resources of all nodes that are not proven off."""
     on = [each for each in rows if each.off_at is None]
     pools: dict[tuple[str, bool], PoolRoom] = {}

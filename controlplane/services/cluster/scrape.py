@@ -12,7 +12,7 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.node.node_rows import allocated
 from controlplane.services.schemas.node_views import Allocated
 from controlplane.services.scope import needs
-from controlplane.services.ttl_cache import Recent
+from controlplane.services.ttl_cache import TtlCache
 from controlplane.state import ClusterState
 from controlplane.telemetry.cluster_metrics import NodeFigures, VmFigures, cluster_text
 from controlplane.telemetry.exporter import Metrics
@@ -22,11 +22,11 @@ from shared.model import Node, NodeState, Vm
 from shared.text.units import MIB
 
 # Prometheis that scrape a replica one soon after the other get the same figures of nodes and VMs.
-KEPT_S = 5.0
+CACHE_TTL_S = 5.0
 # Nodes and their VMs that are summed up before other tasks run: 2 ms.
 SUMMED_AT_ONCE = 200
 
-_recent: WeakKeyDictionary[ClusterState, Recent[tuple[bytes, ...]]] = WeakKeyDictionary()
+_recent: WeakKeyDictionary[ClusterState, TtlCache[tuple[bytes, ...]]] = WeakKeyDictionary()
 
 
 class TargetGroup(Struct, frozen=True, kw_only=True):
@@ -42,7 +42,7 @@ async def scrape(context: Context, principal: Principal, metrics: Metrics) -> As
 
     Raises Forbidden for principals who do not see the cell: a scrape has all tenants' VMs.
     """
-    recent = _recent.setdefault(context.state, Recent(KEPT_S))
+    recent = _recent.setdefault(context.state, TtlCache(CACHE_TTL_S))
 
     async def cluster() -> tuple[bytes, ...]:
         return await recent.get(context.clock, "", lambda: _cluster(context, metrics.windows))

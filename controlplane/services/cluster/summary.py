@@ -8,7 +8,7 @@ from weakref import WeakKeyDictionary
 
 from msgspec.structs import asdict, replace
 
-from controlplane.services.cluster.capacity_totals import node_rows, room_of
+from controlplane.services.cluster.capacity_totals import capacity_of, node_rows
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.history.failed_operations import failed_operations
 from controlplane.services.placement.headroom import Headroom, headroom_now
@@ -22,7 +22,7 @@ from controlplane.services.schemas.summary_views import (
     VmCounts,
 )
 from controlplane.services.scope import needs, owners_seen
-from controlplane.services.ttl_cache import Recent
+from controlplane.services.ttl_cache import TtlCache
 from controlplane.services.vms_and_nodes import VmAndNode, vms_and_nodes
 from controlplane.state import ClusterState
 from controlplane.store.history_filter import owner_of
@@ -32,19 +32,19 @@ from shared.errors import Unavailable
 from shared.model import NodeState
 
 # Who follows the cluster's changes asks anew after each of them.
-KEPT_S = 1.0
+CACHE_TTL_S = 1.0
 NODE_NAMES_MAX = 100
 
 
-class _Kept:
+class _Cached:
     """The last answers about one cluster."""
 
     def __init__(self) -> None:
-        self.summaries: Recent[SummaryView] = Recent(KEPT_S)
+        self.summaries: TtlCache[SummaryView] = TtlCache(CACHE_TTL_S)
         self.last: dict[object, SummaryView] = {}
 
 
-_of_state: WeakKeyDictionary[ClusterState, _Kept] = WeakKeyDictionary()
+_of_state: WeakKeyDictionary[ClusterState, _Cached] = WeakKeyDictionary()
 
 
 @needs(Permission.VMS_READ, Permission.OPERATIONS_READ)
@@ -55,7 +55,7 @@ async def get_summary(context: Context, principal: Principal) -> SummaryView:
     """
     sees_nodes = principal.sees_cell and Permission.NODES_READ in principal.permissions
     key = (principal.scope, sees_nodes)
-    kept = _of_state.setdefault(context.state, _Kept())
+    kept = _of_state.setdefault(context.state, _Cached())
 
     async def make() -> SummaryView:
         new = await _summary(context, principal, sees_nodes=sees_nodes)
@@ -83,7 +83,7 @@ async def _summary(context: Context, principal: Principal, *, sees_nodes: bool) 
         vms=counts,
         nodes=_node_states(rows) if sees_nodes else None,
         operations=operations,
-        room=room_of(rows) if sees_nodes else None,
+        room=capacity_of(rows) if sees_nodes else None,
         largest_vm=(
             None
             if headroom is None or headroom.largest is None

@@ -12,7 +12,7 @@ from msgspec.structs import astuple
 from controlplane.services.cluster.usage_history import (
     DIGITS,
     KEPT,
-    KEPT_BY_PROMETHEUS,
+    PROMETHEUS_RETENTION,
     Subject,
     begin_of,
     series_since,
@@ -86,7 +86,7 @@ async def list_usage(context: Context, principal: Principal, query: UsageQuery) 
 
 async def _series(context: Context, subject: Subject, since: str | None) -> SeriesView:
     now = context.clock.now()
-    kept = KEPT if context.prometheus is None else KEPT_BY_PROMETHEUS
+    kept = KEPT if context.prometheus is None else PROMETHEUS_RETENTION
     begin = None if since is None else begin_of(since, now, kept)
     if begin is not None and now - begin > timedelta(seconds=WINDOW_S):
         return await series_since(context, subject, begin, now)

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 KEPT = timedelta(days=30)
 # With a Prometheus; few keep more.
-KEPT_BY_PROMETHEUS = timedelta(days=5 * 365)
+PROMETHEUS_RETENTION = timedelta(days=5 * 365)
 # The replicas have minutes for a day and quarters of an hour for 30 days.
 PERIODS_MIN = (1, 2, 15, 60, 180, 360, 720, 1440, 4320)
 # Gaps of shorter periods are over within a day.

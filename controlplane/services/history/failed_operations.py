@@ -16,7 +16,7 @@ from shared.model import Operation, OperationState
 from shared.records.history_entries import FinishedOperation, HistoryEntry
 from shared.runtime.ids import created_at_of
 
-KEPT_FOR = timedelta(days=1)
+RETENTION = timedelta(days=1)
 # A drain may take a day before it fails; the order of ids is that of the beginnings.
 BEGAN_BEFORE = timedelta(days=1)
 # Far more than anybody reads; 10 MB.
@@ -46,7 +46,7 @@ class FailedOperations:
         if self._seq is not None:
             return
         found: dict[str, Operation] = {}
-        since = context.clock.now() - KEPT_FOR - BEGAN_BEFORE
+        since = context.clock.now() - RETENTION - BEGAN_BEFORE
         before: str | None = None
         while before is None or created_at_of(before) > since:
             wanted = OperationFilter(owners=_EVERYTHING, before=before, limit=_PAGE)
@@ -66,7 +66,7 @@ class FailedOperations:
 
     def count(self, owners: Owners, now: datetime) -> int:
         """Return how many have failed in the last day, as far as ``owners`` may see them."""
-        since = now - KEPT_FOR
+        since = now - RETENTION
         return sum(
             each.updated_at >= since and owners.include(owner_of(each.tenant, each.kind))
             for each in self._failed.values()
@@ -74,7 +74,7 @@ class FailedOperations:
 
     def unrepeated(self, owners: Owners, now: datetime) -> Iterator[Operation]:
         """Yield the failures after which no operation of that kind succeeded on the same object."""
-        since = now - KEPT_FOR
+        since = now - RETENTION
         for each in self._last.values():
             if each.updated_at >= since and owners.include(owner_of(each.tenant, each.kind)):
                 yield each

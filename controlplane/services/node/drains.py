@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from controlplane.commands.node.drains import DRAIN, RequestDrain
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.rules.masks import PlacementRules
-from controlplane.sagas.drain import DRAINING, action_at_rest
+from controlplane.sagas.drain import DRAINING, action_when_stopped
 from controlplane.sagas.drain_action import DrainAction, DrainActionKind, grouped, move_together
 from controlplane.scheduler.moves import plan_moves
 from controlplane.scheduler.planner import Planner
@@ -59,7 +59,9 @@ async def plan_drain(
 
     def plan_at_rest() -> list[DrainAction | None]:
         planner = Planner(snapshot)
-        return [action_at_rest(node, vm, planner, now, rules.applied, copies=copies) for vm in here]
+        return [
+            action_when_stopped(node, vm, planner, now, rules.applied, copies=copies) for vm in here
+        ]
 
     at_rest = await context.offload(plan_at_rest)
     chosen = [

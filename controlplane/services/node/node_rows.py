@@ -23,7 +23,7 @@ from shared.parts.inventory import Inventory
 from shared.text.names import Labels
 
 # Twice as many nodes as the largest cell has.
-NODES_KEPT_MAX = 20_000
+NODES_CACHED_MAX = 20_000
 
 
 class _Part(Struct, frozen=True, gc=False):
@@ -117,7 +117,7 @@ def node_row(
 
 
 def _summed(node_id: str, vms: list[Versioned[Vm]]) -> _Sums:
-    if len(_parts) >= NODES_KEPT_MAX and node_id not in _parts:
+    if len(_parts) >= NODES_CACHED_MAX and node_id not in _parts:
         _parts.clear()
         _sums.clear()
     known = _parts.get(node_id, {})
@@ -151,7 +151,7 @@ def _limits_of(node: Node, inventory: Inventory, settings: SchedulerSettings) ->
         and (kept.labels, kept.settings) == (node.labels, settings)
     ):
         return kept
-    if len(_limits) >= NODES_KEPT_MAX:
+    if len(_limits) >= NODES_CACHED_MAX:
         _limits.clear()
     view = build_snapshot((node,), (), settings).nodes[node.id]
     kept = _Limits(inventory, node.labels, settings, view.vcpus_limit, view.memory_limit_mib)

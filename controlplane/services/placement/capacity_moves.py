@@ -11,35 +11,35 @@ from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.rules.situation import situation_of
-from controlplane.scheduler.balance.exclusions import why_stays
-from controlplane.scheduler.balance.make_capacity import plan_room
+from controlplane.scheduler.balance.exclusions import why_excluded
+from controlplane.scheduler.balance.make_capacity import plan_capacity
 from controlplane.scheduler.balance.plans import Situation, StayReason
 from controlplane.scheduler.planner import Planner
-from controlplane.scheduler.reserved_capacity import held_room, waits_for_room
+from controlplane.scheduler.reserved_capacity import reserved_capacity, waits_for_capacity
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.schemas.views import RoomMovesView
-from controlplane.services.ttl_cache import Recent
+from controlplane.services.ttl_cache import TtlCache
 from controlplane.state import ClusterState
 from shared.derived.busy_moments import BusyMoments
 from shared.journals.rebalancing import MovePurpose, RebalanceOrder
 from shared.model import Node, Vm
 
 # A plan reads all VMs: 0.9 s for 20,000. A costly one is kept for longer.
-KEPT_S = 15.0
+CACHE_TTL_S = 15.0
 COST_FACTOR = 20.0
 # Of a list of VMs the first ones are planned, and none begins later than this.
 PLANS_MAX = 5
 PLANS_WITHIN_S = 2.0
 
 
-class _Kept:
+class _Cached:
     def __init__(self) -> None:
-        self.answers: Recent[RoomMovesView | None] = Recent(KEPT_S, COST_FACTOR)
+        self.answers: TtlCache[RoomMovesView | None] = TtlCache(CACHE_TTL_S, COST_FACTOR)
         # However many VMs are asked about, their plans take one thread.
         self.planning = asyncio.Lock()
 
 
-_of_state: WeakKeyDictionary[ClusterState, _Kept] = WeakKeyDictionary()
+_of_state: WeakKeyDictionary[ClusterState, _Cached] = WeakKeyDictionary()
 
 
 async def room_moves(context: Context, principal: Principal, vm: Vm) -> RoomMovesView | None:
@@ -50,12 +50,12 @@ async def room_moves(context: Context, principal: Principal, vm: Vm) -> RoomMove
     state = context.state
     if Permission.NODES_READ not in principal.permissions or not has_level(state, STORAGE_LEVEL):
         return None
-    if not waits_for_room(vm, state.find(Node, vm.status.node or "")):
+    if not waits_for_capacity(vm, state.find(Node, vm.status.node or "")):
         return None
-    held = held_room(state, state.saga_ids())
+    held = reserved_capacity(state, state.saga_ids())
     if held is not None and held.vm.id == vm.id and (node := state.find(Node, held.node)):
         return RoomMovesView(node=node.id, node_name=node.name, under_way=True)
-    kept = _of_state.setdefault(state, _Kept())
+    kept = _of_state.setdefault(state, _Cached())
 
     async def make() -> RoomMovesView | None:
         async with kept.planning:
@@ -64,7 +64,7 @@ async def room_moves(context: Context, principal: Principal, vm: Vm) -> RoomMove
     return await kept.answers.get(context.clock, (vm.id, vm.updated_at), make)
 
 
-async def room_moves_of_first(
+async def capacity_moves_of_first(
     context: Context, principal: Principal, vms: Iterable[Vm]
 ) -> dict[str, RoomMovesView | None]:
     """Return the moves for the first of some VMs, by id; each is planned as if it alone waited."""
@@ -84,14 +84,14 @@ async def _plan(context: Context, vm_id: str) -> RoomMovesView | None:
 
 
 def _moves_with_disks(situation: Situation) -> RoomMovesView | None:
-    reasons = (why_stays(situation, vm, MovePurpose.ROOM) for vm in situation.vms)
+    reasons = (why_excluded(situation, vm, MovePurpose.ROOM) for vm in situation.vms)
     if StayReason.LOCAL_DISKS not in reasons:
         return None
     return _moves_in(replace(situation, order=replace(situation.order, copy_disks=True)))
 
 
 def _moves_in(situation: Situation) -> RoomMovesView | None:
-    plan = plan_room(situation)
+    plan = plan_capacity(situation)
     if not plan.moves:
         return None
     return RoomMovesView(

@@ -15,12 +15,12 @@ from controlplane.scheduler.request import Ruled, unruled
 from controlplane.scheduler.snapshot import Snapshot
 from controlplane.services.context import Context
 from controlplane.services.placement.placement import snapshot_now
-from controlplane.services.ttl_cache import Recent
+from controlplane.services.ttl_cache import TtlCache
 from controlplane.state import ClusterState
 from shared.records.placement_rules import PlacementRule
 
 # Planning reads the whole cluster: 0.3 s for 50,000 VMs.
-HEADROOM_KEPT_S = 15.0
+HEADROOM_TTL_S = 15.0
 # Where nodes are nearly full, each VM is placed again, 5,000 in a second. Such an answer is kept
 # for longer, so that it takes at most a twentieth of a thread.
 COST_FACTOR = 20.0
@@ -42,18 +42,18 @@ class _Planned(Struct, frozen=True):
     losses: tuple[Loss, ...]
 
 
-class _Kept:
+class _Cached:
     def __init__(self) -> None:
         self.losses = Losses()
-        self.planned: Recent[_Planned] = Recent(HEADROOM_KEPT_S, COST_FACTOR)
+        self.planned: TtlCache[_Planned] = TtlCache(HEADROOM_TTL_S, COST_FACTOR)
 
 
-_of_state: WeakKeyDictionary[ClusterState, _Kept] = WeakKeyDictionary()
+_of_state: WeakKeyDictionary[ClusterState, _Cached] = WeakKeyDictionary()
 
 
 async def headroom_now(context: Context, tenant: str) -> Headroom:
     """Return the room for a tenant's VMs and for the loss of a node, at most some seconds old."""
-    kept = _of_state.setdefault(context.state, _Kept())
+    kept = _of_state.setdefault(context.state, _Cached())
     planned = await kept.planned.get(context.clock, "", lambda: _plan(context, kept.losses))
     largest = await context.offload(lambda: largest_vm(planned.snapshot, tenant))
     return Headroom(planned.at, largest, planned.losses)

@@ -13,7 +13,7 @@ from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
 from controlplane.scheduler.moves import copied_disks, loss_blocker
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
-from controlplane.services.operation_starts import check_room
+from controlplane.services.operation_starts import check_capacity
 from controlplane.services.placement.placement import hypothetical_vm, planned
 from controlplane.services.pricing import Pricing
 from controlplane.services.revisions import cluster_revision
@@ -29,7 +29,7 @@ from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import check_new_vm
 from controlplane.services.spec.vm_changes import check_change
 from shared.derived.qemu_bugs import MENDED_RELEASES, loses_writes
-from shared.derived.standby_rules import kept_copies, same_node_notes
+from shared.derived.standby_rules import same_node_notes, usable_copies
 from shared.derived.states import VmAction
 from shared.derived.unpinned_vms import is_at_rest
 from shared.model import Node, Power, Vm
@@ -44,7 +44,7 @@ NODES_LISTED_MAX = 8
 async def plan_create(context: Context, principal: Principal, new: NewVm) -> PlanView:
     """Return the plan for creating a VM. Raises what ``create_vm`` raises."""
     check_new_vm(context.state, principal.scope.tenant, new)
-    check_room(context)
+    check_capacity(context)
     revision = cluster_revision(context.state)
     command = CreateVm(
         name=new.name,
@@ -144,7 +144,7 @@ async def plan_delete(context: Context, principal: Principal, reference: str) ->
     revision = cluster_revision(context.state)
     await dry_run(context, DeleteVm(vm_id=vm.id, by=principal.author))
     planned_one = planned_vm(context, vm, VmAction.DELETE, None)
-    if kept_copies(context.state.standby_series_of(vm.id)):
+    if usable_copies(context.state.standby_series_of(vm.id)):
         planned_one = replace(planned_one, notes=("the copies of its standby are deleted with it",))
     return plan_view("vm.delete", (planned_one,), revision)
 

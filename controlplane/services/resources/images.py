@@ -12,7 +12,7 @@ from controlplane.commands.resources.images import (
     has_content,
 )
 from controlplane.services.context import Context, Principal, write_permission
-from controlplane.services.operation_starts import check_room, start_operation
+from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.resources.named_resources import (
     ResourceKind,
     find_item,
@@ -37,7 +37,7 @@ async def make_image(context: Context, principal: Principal, new: NewImage) -> O
     raises.
     """
     check_name(new.name)
-    check_room(context)
+    check_capacity(context)
     image_id, source = context.new_id("image"), new.source
     command = RegisterImage(
         id=image_id,

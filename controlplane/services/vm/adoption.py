@@ -9,7 +9,7 @@ from controlplane.commands.vm.adoption import AdoptDomain, ManageVm, plugged
 from controlplane.commands.vm.releases import ReleaseVm, release_notes
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
-from controlplane.services.operation_starts import check_room, start_operation
+from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.placement.plans import plan_view, planned_vm
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.record_views import view_from
@@ -17,7 +17,7 @@ from controlplane.services.schemas.requests import AdoptOrder
 from controlplane.services.schemas.views import OperationView, PlanView
 from controlplane.services.scope import authorize, find_node, find_vm, needs, shown
 from shared.derived.adoption_ties import data_ties
-from shared.derived.standby_rules import kept_copies
+from shared.derived.standby_rules import usable_copies
 from shared.errors import NotFound
 from shared.messages.foreign_domains import ForeignDomain, ForeignDomains
 from shared.messages.protocol import Query, QueryKind
@@ -92,7 +92,7 @@ async def adopt_domain(
     Raises Forbidden, NotFound, StateConflict, NodeUnreachable, and what committing raises.
     """
     node = find_node(context, reference).record
-    check_room(context)
+    check_capacity(context)
     found = await _unrecorded(context, principal, node.id)
     domain = next((each for each in found if order.domain in (each.name, each.uuid)), None)
     if domain is None:
@@ -136,7 +136,7 @@ def _standby_notes(context: Context, vm: Vm) -> list[str]:
     """Return what the release of a VM does to its standby."""
     own = (each.record for each in context.state.all_of(Standby) if each.record.vm == vm.id)
     notes = [f"its standby {standby.name} is deleted" for standby in own]
-    if kept_copies(context.state.standby_series_of(vm.id)):
+    if usable_copies(context.state.standby_series_of(vm.id)):
         notes.append("the copies of its disks on other nodes are deleted")
     return notes
 

@@ -21,7 +21,7 @@ from controlplane.commands.vm.vms import CreateVm
 from controlplane.sagas.clone import CLONING
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.dry_run import dry_run
-from controlplane.services.operation_starts import check_room, start_operation
+from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.placement.placement import hypothetical_vm, planned
 from controlplane.services.placement.plans import plan_view, planned_vm
 from controlplane.services.revisions import cluster_revision
@@ -133,7 +133,7 @@ def _checked(context: Context, principal: Principal, reference: str, order: Clon
     faults += _faults(context, new, vm, order)
     if faults:
         raise ValidationFailed(tuple(dict.fromkeys(faults)))
-    check_room(context)
+    check_capacity(context)
     return _Clone(acting, original, snapshot_id, node_id, new, vm)
 
 

@@ -11,7 +11,7 @@ from controlplane.commands.vm.consoles import RecordConsole
 from controlplane.services.authentication import still_allows
 from controlplane.services.console_tickets import TICKET_LIFETIME_S
 from controlplane.services.context import (
-    ConsoleLine,
+    ConsoleConnection,
     Context,
     OpenConsole,
     Permission,
@@ -30,8 +30,8 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.units import MIB
 
 # The PNG of a 4K screen full of noise has 24 MiB.
-PICTURE_BYTES_MAX = 32 * MIB
-PICTURE_TIMEOUT_S = 20.0 * TIMEOUT_FACTOR
+SCREENSHOT_BYTES_MAX = 32 * MIB
+SCREENSHOT_TIMEOUT_S = 20.0 * TIMEOUT_FACTOR
 # QEMU notices a new client of a serial port within a second.
 SERIAL_TIMEOUT_S = 5.0 * TIMEOUT_FACTOR
 # Of a guest's output, the end that is searched for an answer.
@@ -82,7 +82,7 @@ async def redeem(context: Context, ticket: str) -> ConsolePass:
     return allowed
 
 
-async def reach(context: Context, allowed: ConsolePass) -> ConsoleLine:
+async def reach(context: Context, allowed: ConsolePass) -> ConsoleConnection:
     """Open the console that a pass allows. Raises NodeUnreachable, Unavailable."""
     stored = context.state.vms.get(allowed.vm_id)
     if stored is None:
@@ -131,10 +131,10 @@ async def screenshot(context: Context, principal: Principal, reference: str) -> 
     if not vm.spec.display:
         raise StateConflict(f"{vm.name!r} has no screen: it was created without a display")
     _pass(vm, principal, ConsoleKind.SCREENSHOT)
-    return await take_picture(context.consoles.open, vm)
+    return await take_screenshot(context.consoles.open, vm)
 
 
-async def take_picture(open_line: OpenConsole, vm: Vm) -> bytes:
+async def take_screenshot(open_line: OpenConsole, vm: Vm) -> bytes:
     """Return a running VM's screen as a PNG. Raises NodeUnreachable, PayloadTooLarge."""
     attempt = vm.status.attempt
     if vm.status.node is None or attempt is None:
@@ -142,12 +142,12 @@ async def take_picture(open_line: OpenConsole, vm: Vm) -> bytes:
     line = await open_line(vm, vm.status.node, ConsoleKind.SCREENSHOT, attempt.generation)
     picture = bytearray()
     try:
-        async with asyncio.timeout(PICTURE_TIMEOUT_S):
+        async with asyncio.timeout(SCREENSHOT_TIMEOUT_S):
             while part := await line.receive():
                 picture += part
-                if len(picture) > PICTURE_BYTES_MAX:
+                if len(picture) > SCREENSHOT_BYTES_MAX:
                     raise PayloadTooLarge(
-                        f"the screenshot is larger than {PICTURE_BYTES_MAX} bytes"
+                        f"the screenshot is larger than {SCREENSHOT_BYTES_MAX} bytes"
                     )
     except TimeoutError:
         raise NodeUnreachable("the node did not send the screenshot in time: try again") from None

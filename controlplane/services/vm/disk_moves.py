@@ -57,7 +57,7 @@ async def move_disk(
     """
     vm = find_vm(context, principal, reference).record
     command = _command(principal, vm, disk, order)
-    if no_room := await _lack_of_room(context, principal, vm, disk_of(vm, disk), order.pool):
+    if no_room := await _lack_of_space(context, principal, vm, disk_of(vm, disk), order.pool):
         raise MoveRefused((*await _reasons(context, command), *no_room))
     return await start_operation(context, command)
 
@@ -73,7 +73,7 @@ async def plan_disk_move(
     vm = find_vm(context, principal, reference).record
     revision, moving = cluster_revision(context.state), disk_of(vm, disk)
     reasons = await _reasons(context, _command(principal, vm, disk, order))
-    reasons += await _lack_of_room(context, principal, vm, moving, order.pool)
+    reasons += await _lack_of_space(context, principal, vm, moving, order.pool)
     node, size_bytes = context.state.find(Node, vm.status.node or ""), None
     try:
         size_bytes = 0 if node is None else await _size(context, principal, vm, moving, node)
@@ -121,7 +121,7 @@ async def _reasons(context: Context, command: MoveDisk) -> tuple[FieldError, ...
     return ()
 
 
-async def _lack_of_room(
+async def _lack_of_space(
     context: Context, principal: Principal, vm: Vm, disk: DiskSpec, pool: str
 ) -> tuple[FieldError, ...]:
     """Return why the new pool cannot promise what the disk may grow to; empty if it can."""

@@ -16,7 +16,7 @@ from controlplane.commands.vm.disks import (
     TakeSnapshot,
     snapshot_of,
 )
-from controlplane.scheduler.reserved_capacity import held_room
+from controlplane.scheduler.reserved_capacity import reserved_capacity
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.operation_starts import start_operation
@@ -62,7 +62,7 @@ async def grow_disk(
     known = next((each for each in vm.spec.disks if each.name == disk), None)
     if known is None:
         raise NotFound(f"{vm.name!r} has no disk {disk!r}")
-    check_room(context, principal, vm, known.pool, order.size_gib - known.size_gib)
+    check_capacity(context, principal, vm, known.pool, order.size_gib - known.size_gib)
     command = GrowDisk(vm_id=vm.id, disk=disk, size_gib=order.size_gib, by=principal.author)
     return await start_operation(context, command)
 
@@ -151,7 +151,9 @@ async def revert_vm(
     return await start_operation(context, command)
 
 
-def check_room(context: Context, principal: Principal, vm: Vm, pool: str, more_gib: int) -> None:
+def check_capacity(
+    context: Context, principal: Principal, vm: Vm, pool: str, more_gib: int
+) -> None:
     """Raise StateConflict unless the pool on the VM's node can allocate ``more_gib`` more.
 
     A VM without a node is not checked: the scheduler will consider all its disks.
@@ -160,7 +162,7 @@ def check_room(context: Context, principal: Principal, vm: Vm, pool: str, more_g
     if stored is None:
         return
     vms = [each.record for each in context.state.vms_on(stored.record.id)]
-    held = held_room(context.state, context.state.saga_ids())
+    held = reserved_capacity(context.state, context.state.saga_ids())
     snapshot = build_snapshot([stored.record], vms, context.scheduler).with_held(held)
     node = snapshot.nodes[stored.record.id]
     if pool not in node.pools:

@@ -19,12 +19,12 @@ from shared.model import Node, Vm
 V = TypeVar("V")
 
 # Some 5 MB; consoles and monitoring list far fewer VMs again and again.
-KEPT_MAX = 5_000
+CACHED_MAX = 5_000
 # Some 20 MB: a console lists all VMs, and a row is small.
-ROWS_KEPT_MAX = 50_000
+ROWS_CACHED_MAX = 50_000
 
 
-class _Kept(Struct, Generic[V], frozen=True, gc=False):
+class _Cached(Struct, Generic[V], frozen=True, gc=False):
     """A view, and the records that it was built from."""
 
     vm: Versioned[Vm]
@@ -33,29 +33,29 @@ class _Kept(Struct, Generic[V], frozen=True, gc=False):
     view: V
 
 
-class _KeptViews(Generic[V]):
+class _ViewCache(Generic[V]):
     """The last views of one form by the id of their VM, at most ``most``."""
 
     def __init__(self, build: Callable[[Versioned[Vm], int, Node | None], V], most: int) -> None:
         self._build = build
         self._most = most
-        self._kept: dict[str, _Kept[V]] = {}
+        self._cache: dict[str, _Cached[V]] = {}
 
     def of(self, state: ClusterState, vm: Versioned[Vm], epoch: int) -> V:
         node_id = vm.record.status.node
         node = None if node_id is None else state.nodes.get(node_id)
-        kept = self._kept.get(vm.record.id)
+        kept = self._cache.get(vm.record.id)
         if kept is not None and kept.vm is vm and kept.node is node and kept.epoch == epoch:
             return kept.view
         view = self._build(vm, epoch, None if node is None else node.record)
-        if len(self._kept) >= self._most:
-            self._kept.clear()
-        self._kept[vm.record.id] = _Kept(vm, node, epoch, view)
+        if len(self._cache) >= self._most:
+            self._cache.clear()
+        self._cache[vm.record.id] = _Cached(vm, node, epoch, view)
         return view
 
 
-_views = _KeptViews(vm_view, KEPT_MAX)
-_rows = _KeptViews(vm_row, ROWS_KEPT_MAX)
+_views = _ViewCache(vm_view, CACHED_MAX)
+_rows = _ViewCache(vm_row, ROWS_CACHED_MAX)
 
 
 def view_of(state: ClusterState, vm: Versioned[Vm], epoch: int) -> VmView:

@@ -12,7 +12,7 @@ from controlplane.commands.vm.file_merges import MergeFiles
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
 from controlplane.services.context import Context, Permission, Principal, Scope
-from controlplane.services.operation_starts import check_room, start_operation
+from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.pages import check_whole_limit, records, walk
 from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.requests import NewVm, VmQuery
@@ -110,7 +110,7 @@ async def create_vm(context: Context, principal: Principal, new: NewVm) -> Opera
     Raises Forbidden, ValidationFailed, NameTaken, StoreFull, Unavailable, what committing raises.
     """
     check_new_vm(context.state, principal.scope.tenant, new)
-    check_room(context)
+    check_capacity(context)
     command = CreateVm(
         name=new.name,
         tenant=principal.scope.tenant,

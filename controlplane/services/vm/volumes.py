@@ -20,7 +20,7 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import name_faults, pool_faults
-from controlplane.services.vm.disks import check_room
+from controlplane.services.vm.disks import check_capacity
 from controlplane.state import ClusterState, Versioned
 from shared.errors import StateConflict, ValidationFailed
 from shared.journals.standby_starts import Salvage
@@ -127,7 +127,7 @@ async def attach_volume(
     """
     volume = find_item(context, principal, VOLUMES, reference).record
     vm = find_vm(context, principal, order.vm).record
-    check_room(context, principal, vm, volume.pool, volume.size_gib)
+    check_capacity(context, principal, vm, volume.pool, volume.size_gib)
     _check_reach(context, principal, vm, volume)
     command = AttachVolume(
         vm_id=vm.id,

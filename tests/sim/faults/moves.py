@@ -55,10 +55,10 @@ async def isolate_source_at_switch(scene: Scene) -> None:
     source, replicas = relay.source_node, tuple(scene.cluster.replicas)
     links = [*((source, each) for each in replicas), *((each, source) for each in replicas)]
     scene.note(f"isolate {source}")
-    await scene.cut(links, _trouble(scene, relay, relay.migration.domain_name))
+    await scene.cut(links, _outage(scene, relay, relay.migration.domain_name))
 
 
-async def _trouble(scene: Scene, relay: SimulatedRelay, domain_name: str) -> None:
+async def _outage(scene: Scene, relay: SimulatedRelay, domain_name: str) -> None:
     if scene.rng.random() < CRITICAL_SHARE:
         relay.end()
     await scene.last(0.0, ISOLATED_S / 2)

@@ -74,4 +74,4 @@ async def fill_store(scene: Scene) -> None:
     """Use up etcd's quota until an operator has made room."""
     scene.cluster.etcd.run_full()
     await scene.last(2.0, 40.0)
-    scene.cluster.etcd.make_room()
+    scene.cluster.etcd.free_space()

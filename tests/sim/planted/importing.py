@@ -15,7 +15,7 @@ from controlplane.features.backups.simulated_sources import SimulatedSources
 from controlplane.features.imports.commands import rollback as way_back
 from controlplane.features.imports.commands.starts import handover_of
 from controlplane.features.imports.sagas import rollback
-from controlplane.features.imports.sagas.source_jobs import Visit
+from controlplane.features.imports.sagas.source_jobs import SourceCalls
 from shared.errors import Unavailable
 from shared.messages.source_vms import OldGuest, OldPower
 from shared.model import Vm
@@ -32,7 +32,7 @@ def way_back_does_not_wait() -> Iterator[None]:
 
 def silent_source_is_off() -> AbstractContextManager[Any]:
     """A source that does not answer the last question counts as one that says "off"."""
-    look = Visit.look
+    look = SourceCalls.look
 
     async def hopeful(visit: Any) -> OldGuest:
         try:
@@ -43,12 +43,12 @@ def silent_source_is_off() -> AbstractContextManager[Any]:
                 raise
             return OldGuest(power=OldPower.OFF, locked=True, stamp=handover_of(operation).stamp)
 
-    return patch.object(Visit, "look", hopeful)
+    return patch.object(SourceCalls, "look", hopeful)
 
 
 def stamps_are_not_compared() -> AbstractContextManager[Any]:
     """An old guest that is off again counts as one that has not run since its disks were copied."""
-    look = Visit.look
+    look = SourceCalls.look
 
     async def forgetful(visit: Any) -> OldGuest:
         guest, operation = await look(visit), visit._context.operation
@@ -56,7 +56,7 @@ def stamps_are_not_compared() -> AbstractContextManager[Any]:
             return guest
         return replace(guest, stamp=handover_of(operation).stamp)
 
-    return patch.object(Visit, "look", forgetful)
+    return patch.object(SourceCalls, "look", forgetful)
 
 
 def late_orders_are_carried_out() -> AbstractContextManager[Any]:

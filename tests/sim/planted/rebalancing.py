@@ -41,7 +41,7 @@ def next_move_takes_room_too_early() -> Iterator[None]:
 def freed_room_is_for_anybody() -> Iterator[None]:
     """The room that a run makes for a large VM is not held for it."""
     with (
-        patch.object(snapshot_cache, "held_room", lambda *_: None),
-        patch.object(capacity, "held_room", lambda *_: None),
+        patch.object(snapshot_cache, "reserved_capacity", lambda *_: None),
+        patch.object(capacity, "reserved_capacity", lambda *_: None),
     ):
         yield

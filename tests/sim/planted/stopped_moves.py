@@ -7,7 +7,7 @@ from typing import Any
 from unittest.mock import patch
 
 from agent.files.fetcher import FileFetcher
-from agent.files.stopped_vms import RestingVms
+from agent.files.stopped_vms import StoppedVmFiles
 from shared.messages.file_orders import InspectFiles, RestingFiles
 
 
@@ -22,13 +22,13 @@ def copies_are_not_flushed() -> AbstractContextManager[Any]:
 
 def old_files_go_before_the_commit() -> AbstractContextManager[Any]:
     """The old node deletes its files as soon as it has found them unchanged."""
-    inspect, stamps = RestingVms.inspect, set()
+    inspect, stamps = StoppedVmFiles.inspect, set()
 
-    async def and_delete(self: RestingVms, order: InspectFiles) -> RestingFiles:
+    async def and_delete(self: StoppedVmFiles, order: InspectFiles) -> RestingFiles:
         found = await inspect(self, order)
         for file in found.files if found.stamp in stamps else ():
             await self._hypervisor.delete_volume(file.pool, file.name)
         stamps.add(found.stamp)
         return found
 
-    return patch.object(RestingVms, "inspect", and_delete)
+    return patch.object(StoppedVmFiles, "inspect", and_delete)

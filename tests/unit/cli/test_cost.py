@@ -13,10 +13,10 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.ports.ledger import LedgerReader
-from controlplane.services.report_limiter import REPORTS_MAX, REPORTS_OF_ONE_MAX, ReportTurns
+from controlplane.services.report_limiter import REPORTS_MAX, REPORTS_OF_ONE_MAX, ReportLimiter
 from shared.errors import Overloaded
 from shared.records.identity import Tenant
-from shared.records.ledger import Holding, NodeRoom, PoolRoom, days_from
+from shared.records.ledger import Holding, NodeCapacity, PoolRoom, days_from
 from shared.records.ledger_head import LedgerHead
 from tests.worlds.cli.fake_api import problem, served
 from tests.worlds.cli.fixtures import cell
@@ -29,7 +29,7 @@ __all__ = ["cell"]
 SHOW = "cost show --month 2026-11"
 EXPORT = "cost export - --month 2026-11"
 POOL = PoolRoom(capacity_gib=1000, used_gib=0, promised_gib=0)
-ROOM = (NodeRoom(id="node-1", name="n1", vcpus=16, memory_mib=65_536, pools={"fast": POOL}),)
+ROOM = (NodeCapacity(id="node-1", name="n1", vcpus=16, memory_mib=65_536, pools={"fast": POOL}),)
 
 
 @pytest.fixture
@@ -223,10 +223,10 @@ def test_replica_of_the_previous_release_is_named_as_the_cause(admin):
 
 
 async def test_reports_are_made_one_by_one_and_only_a_few_wait():
-    turns, may_end, begun = ReportTurns(), asyncio.Event(), []
+    turns, may_end, begun = ReportLimiter(), asyncio.Event(), []
 
     async def report(asker):
-        async with turns.turn_of(asker):
+        async with turns.report_slot(asker):
             begun.append(asker)
             await may_end.wait()
 

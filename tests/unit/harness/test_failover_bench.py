@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 
-from controlplane.telemetry.stalls import LOOK_S, watch_stalls
+from controlplane.telemetry.stalls import POLL_S, watch_stalls
 from tests.bench.bench_failover import GATES, percentile
 from tests.lab.failover import FAULTS, errors_of, longest_gap_s, stalls_between
 from tests.lab.failover_cell import Line
@@ -46,10 +46,10 @@ async def test_a_stall_of_the_loop_is_seen() -> None:
     loop = asyncio.get_running_loop()
     try:
         await seen.get()
-        held_until_s = loop.time() + 4 * LOOK_S
+        held_until_s = loop.time() + 4 * POLL_S
         while loop.time() < held_until_s:
             pass
-        assert await seen.get() >= 2 * LOOK_S
+        assert await seen.get() >= 2 * POLL_S
     finally:
         watching.cancel()
 

@@ -44,7 +44,7 @@ INSIDE_OTHERS = frozenset(
     | {"Totp", "Account", "ConsolePass"}
     | {"ProviderLogin", "SignedOn", "Trust", "Directory", "GroupRole", "Person"}
     | {"Backup", "BackupFailure", "Verification", "Keep", "Schedule"}
-    | {"Holding", "PoolRoom", "NodeRoom", "Line", "Gap", "Day", "Closing"}
+    | {"Holding", "PoolRoom", "NodeCapacity", "Line", "Gap", "Day", "Closing"}
     | {"Seen", "Dismissal", "Premise", "AddedNic"}
     | {"Position", "Subscription", "Trouble", "Missed"}
 )

@@ -22,7 +22,7 @@ from standalone.cell import PortNumbers, Record, make_cell, read_record
 from standalone.cpu import FLAGS, cpu
 from standalone.layout import Layout
 from standalone.machine import node_name
-from standalone.preparation import Wishes, prepare
+from standalone.preparation import CellOptions, prepare
 from standalone.programs import Program, Programs
 
 RECORD = Record(name="tower", address="192.0.2.7", ports=PortNumbers())
@@ -63,7 +63,7 @@ def test_a_proxmox_host_is_refused_before_anything_is_written(
     monkeypatch.setattr(up, "layout_for", lambda _: layout)
 
     with pytest.raises(CliError, match=r"has Proxmox VE \(pve-qemu-kvm\)") as refused:
-        up.run(Terminal(), {}, Wishes())
+        up.run(Terminal(), {}, CellOptions())
 
     assert "apt install" not in str(refused.value)
     assert list(tmp_path.iterdir()) == [query.parent]
@@ -106,7 +106,7 @@ def test_a_taken_port_is_told_with_who_has_it() -> None:
 def test_a_full_disk_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert list(requirements.room([tmp_path / "not" / "yet"])) == []
 
-    monkeypatch.setattr(requirements, "ROOM_MIB", 2**40)
+    monkeypatch.setattr(requirements, "FREE_SPACE_MIB", 2**40)
     (found,) = requirements.room([tmp_path / "not" / "yet"])
 
     assert str(tmp_path) in found.detail
@@ -117,10 +117,10 @@ def test_up_names_all_obstacles_and_creates_nothing(
 ) -> None:
     monkeypatch.setattr(requirements, "SYSTEM_PATH", str(layout.data_dir))
     monkeypatch.setattr(requirements, "LIBVIRT_SOCKET", layout.data_dir / "libvirt-sock")
-    monkeypatch.setattr(requirements, "ROOM_MIB", 2**40)
+    monkeypatch.setattr(requirements, "FREE_SPACE_MIB", 2**40)
 
     with pytest.raises(CliError) as refused:
-        prepare(layout, Wishes(), lambda _: None)
+        prepare(layout, CellOptions(), lambda _: None)
 
     assert all(f"{what}: " in str(refused.value) for what in ("packages", "libvirt", "disk"))
     assert list(layout.data_dir.iterdir()) == []
@@ -131,7 +131,7 @@ def test_a_cell_of_a_newer_version_is_left_alone(layout: Layout) -> None:
     layout.record_file.write_bytes(msgspec.json.encode(newer))
 
     with pytest.raises(CliError, match=r"NovaCron 99\.1\.0 last ran this cell"):
-        prepare(layout, Wishes(), lambda _: None)
+        prepare(layout, CellOptions(), lambda _: None)
 
 
 def test_a_node_that_was_set_up_otherwise_is_left_alone(layout: Layout) -> None:
@@ -139,7 +139,7 @@ def test_a_node_that_was_set_up_otherwise_is_left_alone(layout: Layout) -> None:
     layout.agent_config.touch()
 
     with pytest.raises(CliError, match="not created by novacron up"):
-        prepare(layout, Wishes(), lambda _: None)
+        prepare(layout, CellOptions(), lambda _: None)
 
 
 def test_a_new_cell_takes_free_ports(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -195,7 +195,7 @@ def test_ended_program_is_reported_with_its_error_and_restarted(
         deadline = time.monotonic() + 30.0
         while not programs.runs("etcd"):
             assert time.monotonic() < deadline
-            programs.look_after()
+            programs.supervise()
     finally:
         programs.end()
 

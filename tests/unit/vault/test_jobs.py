@@ -9,7 +9,7 @@ from typing import Any, cast
 
 from shared.messages.vault import OfferDisks, SaveDisks
 from shared.runtime.clock import SystemClock
-from vault.jobs import Works
+from vault.jobs import Jobs
 
 SAVE = SaveDisks(
     target="target-1", vm="vm-1", backup="backup-2", sizes_bytes={"root": 1, "data": 1}
@@ -41,9 +41,9 @@ class Engines:
         return Engine(report)
 
 
-def works(directory: Path) -> Works:
+def works(directory: Path) -> Jobs:
     engines = cast(Any, Engines())
-    return Works(engines, directory, SystemClock(), lambda *_: cast(Any, {}))
+    return Jobs(engines, directory, SystemClock(), lambda *_: cast(Any, {}))
 
 
 def test_a_token_that_was_used_is_told_to_no_other_agent(tmp_path: Path) -> None:

@@ -96,7 +96,7 @@ class Cell(World):
 
     async def found(self, *, tenant: str = "", token: str = "") -> list[dict[str, Any]]:
         """Return the findings of now, not those that were kept."""
-        self.clock.at += timedelta(seconds=findings.KEPT_S)
+        self.clock.at += timedelta(seconds=findings.CACHE_TTL_S)
         async with self.client(token=token) as client:
             if tenant:
                 client.headers["X-Novacron-Tenant"] = tenant

@@ -40,7 +40,7 @@ from controlplane.features.webhooks.commands.webhooks import CreateWebhook
 from controlplane.features.webhooks.secrets import WebhookSecret, with_secret
 from controlplane.registry import ROUTES
 from controlplane.sagas.migrate import MIGRATION
-from controlplane.services.context import ConsoleLine
+from controlplane.services.context import ConsoleConnection
 from controlplane.services.dry_run import dry_run
 from controlplane.tokens import Token, digest, parse_token
 from shared.errors import NodeUnreachable, StateConflict
@@ -154,7 +154,7 @@ class Cluster:
         self.reached.append(command.command)
         raise StateConflict("the change would be committed now")
 
-    async def _no_console(self, *_: object) -> ConsoleLine:
+    async def _no_console(self, *_: object) -> ConsoleConnection:
         raise NodeUnreachable("the node does not open the console")
 
     def client(self, user: str, tenant: str = "red") -> httpx2.AsyncClient:

@@ -14,7 +14,7 @@ import pytest
 from controlplane.features.alerts.commands.alert_routes import CreateAlertRoute
 from controlplane.features.alerts.commands.alerts import FireAlerts, ResolveAlerts
 from controlplane.features.alerts.notifications import Composer
-from controlplane.features.alerts.reconcilers.alert_sending import RecordedNews
+from controlplane.features.alerts.reconcilers.alert_sending import RecordedNotifications
 from controlplane.features.alerts.sender import GROUP_S, Sender
 from controlplane.store.applier import Applier
 from shared.records.alerts import Alert, AlertRoute, Severity, Silence
@@ -31,7 +31,7 @@ class Term:
 
     def __init__(self, world: World, receivers: HandReceivers) -> None:
         self.world = world
-        news = RecordedNews(
+        news = RecordedNotifications(
             term_parts(applier=cast(Applier, world), state=world.state, clock=world.clock)
         )
         composer = Composer("abc123", lambda: "https://r1", world.clock)

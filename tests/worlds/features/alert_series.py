@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from controlplane.features.alerts.evaluator import Judge
+from controlplane.features.alerts.evaluator import RuleEvaluator
 from controlplane.features.alerts.rules import GAP_S, RULE_BY_NAME, RULES, AlertRule
 from controlplane.telemetry.figure_table import FigureTable
 
@@ -68,13 +68,13 @@ def leads(replica: str = "r1", values: Values | None = None) -> Series:
 def judged(scenario: Scenario) -> dict[float, dict[str, float]]:
     """Return the alerts that fire at each moment of ``fires``, with their values."""
     replicas = {series.replica for series in scenario.series}
-    judges = {replica: Judge() for replica in replicas}
+    judges = {replica: RuleEvaluator() for replica in replicas}
     led_at = dict.fromkeys(replicas, -GAP_S)
     found = {}
     for minute in scenario.moments:
         now = minute * 60
         for replica, judge in judges.items():
-            judge.look(_tables(scenario, replica, minute), now)
+            judge.evaluate(_tables(scenario, replica, minute), now)
         for series in scenario.series:
             if series.figure == LEADER and (value := series.values(minute)) is not None:
                 led_at[series.replica] = now if value else -GAP_S - 1

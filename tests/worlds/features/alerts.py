@@ -20,7 +20,7 @@ from tests.worlds.core.term_parts import term_parts
 from tests.worlds.core.world import BORN, CELL, CoreWorld
 
 R = TypeVar("R")
-LOOK_S = 15.0
+POLL_S = 15.0
 OF_NODE = ("node", "node_id")
 
 
@@ -67,8 +67,8 @@ class Leader(Replica):
 
     async def run(self, seconds: float) -> None:
         """Let time pass, with a new look every 15 s on all replicas."""
-        for _ in range(int(seconds / LOOK_S)):
-            self.world.clock.at += timedelta(seconds=LOOK_S)
+        for _ in range(int(seconds / POLL_S)):
+            self.world.clock.at += timedelta(seconds=POLL_S)
             for follower in self.followers:
                 follower.figures = dict(follower.figures)
                 await follower.watch.reconcile()

@@ -14,10 +14,10 @@ from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.features.alerts.webhook import secret_text
 from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
-from controlplane.features.webhooks.port import Hosts, NotTaken, WebhookWire
+from controlplane.features.webhooks.port import Hosts, NotDelivered, WebhookTransport
 from controlplane.tokens import Token
 from shared.records.identity import Role, Tenant
-from shared.records.webhooks import Backlog, Missed, Trouble, Webhook
+from shared.records.webhooks import Backlog, FailedDelivery, ReceiverOutage, Webhook
 from tests.worlds.api.tenant_world import make_user, token_of
 from tests.worlds.api.world import BORN, SECRET, SteppedClock, World
 
@@ -29,7 +29,7 @@ class Wire:
     """Allows one host, and takes messages unless it has a ``failure``."""
 
     def __init__(self) -> None:
-        self.failure: NotTaken | None = None
+        self.failure: NotDelivered | None = None
         self.posts: list[tuple[list[str], Any]] = []
         self.urls: list[str] = []
 
@@ -70,7 +70,7 @@ class Cell(World):
         super().__init__(StillClock())
         self.limit_requests()
         self.wire = Wire()
-        self.context.ports[WebhookWire] = self.wire
+        self.context.ports[WebhookTransport] = self.wire
         self.red_id, self.blue_id = (
             self.apply(
                 CreateTenant(tenant=Tenant(id="", name=it, created_at=BORN, updated_at=BORN), by=BY)
@@ -114,7 +114,9 @@ class Cell(World):
     def stored(self, name: str = "cmdb") -> Webhook:
         return next(it.record for it in self.state.all_of(Webhook) if it.record.name == name)
 
-    def note(self, name: str = "cmdb", trouble: Trouble | None = None, **outcomes: Any) -> None:
+    def note(
+        self, name: str = "cmdb", trouble: ReceiverOutage | None = None, **outcomes: Any
+    ) -> None:
         hook = self.stored(name)
         self.apply(NoteOutcomes(subscription=hook.id, turn=hook.turn, trouble=trouble, **outcomes))
 
@@ -125,5 +127,5 @@ class Cell(World):
     def wait(self, **time: float) -> None:
         self.clock.at += timedelta(**time)
 
-    def retries(self) -> tuple[Missed, ...]:
+    def retries(self) -> tuple[FailedDelivery, ...]:
         return (self.state.find(Backlog, self.stored().id) or Backlog(id="")).retries

@@ -35,8 +35,8 @@ class GivenLedger(NoLedger):
     async def read(self, first, last, work):
         return work(each for each in self.days if first <= each.day <= last)
 
-    async def read_rooms(self, first, work):
+    async def read_capacities(self, first, work):
         return work((each.day, each.room) for each in self.days if each.day >= first and each.room)
 
-    async def room_now(self):
+    async def current_capacity(self):
         return self.days[-1].room if self.days else ()

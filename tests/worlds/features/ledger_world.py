@@ -6,11 +6,11 @@ from datetime import date, timedelta
 from types import SimpleNamespace
 
 from controlplane.commands.node.nodes import SetNodeState
-from controlplane.features.ledger.capacity_watch import Rooms
+from controlplane.features.ledger.capacity_watch import CapacityWatch
 from controlplane.features.ledger.files import LedgerMemory
 from controlplane.features.ledger.ledger import Ledger
 from controlplane.features.ledger.reconcilers import CloseDays, OpenLedger
-from controlplane.features.ledger.retention import KeepLedger
+from controlplane.features.ledger.retention import MaintainLedgerFiles
 from controlplane.features.ledger.times import LedgerTimes
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.registry import default_ports
@@ -57,9 +57,9 @@ class Replica:
 
     def restart(self):
         state, clock = self.world.state, self.world.clock
-        rooms = Rooms(state, SchedulerSettings(), clock, inline)
+        rooms = CapacityWatch(state, SchedulerSettings(), clock, inline)
         self.ledger = Ledger(state, self.files, self.history, self, rooms, clock, inline)
-        self.keep = KeepLedger(state, self.ledger, clock, 60)
+        self.keep = MaintainLedgerFiles(state, self.ledger, clock, 60)
 
     def addresses(self):
         return [name for name, each in self.world.replicas.items() if each.is_up and each != self]

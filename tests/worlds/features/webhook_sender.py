@@ -10,9 +10,9 @@ import random
 from contextlib import asynccontextmanager
 from datetime import timedelta
 
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.dispatcher import SendEvents
-from controlplane.features.webhooks.reconcilers.sender import Outside
+from controlplane.features.webhooks.reconcilers.sender import SenderDependencies
 from controlplane.features.webhooks.secrets import WebhookSecret, with_secret
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.registry import default_ports
@@ -26,11 +26,11 @@ from tests.sim.encryptor import PlainEncryptor
 from tests.worlds.core.world import BORN, CELL, USER, CoreWorld
 
 HOOK = "webhook-1"
-AWAY = NotTaken("it does not answer")
+AWAY = NotDelivered("it does not answer")
 
 
 def status(code, **more):
-    return NotTaken(f"status {code}", status=code, **more)
+    return NotDelivered(f"status {code}", status=code, **more)
 
 
 def now_s():
@@ -117,7 +117,7 @@ class World(CoreWorld):
             default_ports(),
         )
         reader = HistoryReader(self.state, self.history, self)
-        outside = Outside(reader=reader, webhooks=self, cell=CELL, console=str)
+        outside = SenderDependencies(reader=reader, webhooks=self, cell=CELL, console=str)
         task = asyncio.create_task(SendEvents(term, outside).run())
         yield
         assert not task.done()

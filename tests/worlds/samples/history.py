@@ -32,7 +32,9 @@ HOLDING = ledger.Holding(
     addresses=1,
     attached=True,
 )
-MISSED = webhooks.Missed(seq=901, at=AT, tries=2, why="status 400", status=400, gap=(AT, AT))
+MISSED = webhooks.FailedDelivery(
+    seq=901, at=AT, tries=2, why="status 400", status=400, gap=(AT, AT)
+)
 OPERATION = model.Operation(
     id="op-k3f9q2000000000000000000cc",
     kind="vm.create",
@@ -127,7 +129,9 @@ HISTORY: tuple[Struct, ...] = (
     webhooks.Positions(id="other", of={"webhook-1": webhooks.Position(900, AT)}),
     webhooks.Backlog(
         id="webhook-1",
-        trouble=webhooks.Trouble(since=AT, why="gone", status=410, is_gone=True, quiet_until=AT),
+        trouble=webhooks.ReceiverOutage(
+            since=AT, why="gone", status=410, is_gone=True, quiet_until=AT
+        ),
         retries=(MISSED,),
     ),
     webhooks.DeadLetters(id="webhook-1", letters=(MISSED,)),

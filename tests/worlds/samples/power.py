@@ -36,9 +36,9 @@ def node_with(
     *devices: PowerDevice,
     node_id: str = "node-1",
     password: str = PASSWORD,
-    is_heard: bool = False,
+    is_online: bool = False,
 ) -> Node:
-    """Return a node; ``is_heard``: its devices have said "on" while it was connected."""
+    """Return a node; ``is_online``: its devices have said "on" while it was connected."""
     sealed = tuple(with_password(RING, node_id, device, password) for device in devices)
     return Node(
         id=node_id,
@@ -46,7 +46,7 @@ def node_with(
         created_at=BORN,
         updated_at=BORN,
         state_since=BORN,
-        power=heard(*sealed) if is_heard else NodePower(devices=sealed),
+        power=heard(*sealed) if is_online else NodePower(devices=sealed),
     )
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from controlplane.scheduler.balance.make_capacity import RoomPlan
+from controlplane.scheduler.balance.make_capacity import CapacityPlan
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import SchedulerSettings
@@ -56,5 +56,5 @@ def situation_for(
     )
 
 
-def moves(plan: RoomPlan) -> dict[str, str]:
+def moves(plan: CapacityPlan) -> dict[str, str]:
     return {move.name: move.destination.removeprefix("node-") for move in plan.moves}

@@ -38,7 +38,7 @@ WORSE_PAUSE = timedelta(minutes=5)
 LEADER = Author("leader")
 
 
-class RecordedNews:
+class RecordedNotifications:
     """Implements ``News`` with the records of alerts, routes and silences."""
 
     def __init__(self, term: TermParts) -> None:

@@ -57,7 +57,7 @@ class RecordAlerts:
             await self._term.applier.submit(ForgetAlerts(ids=gone))
         if any(stored.record.until <= now for stored in self._term.state.all_of(Silence)):
             await self._term.applier.submit(ForgetSilences(by=LEADER))
-        leader = LeaderTimes(self._began, self._heard_since(now.timestamp()))
+        leader = LeaderTimes(self._began, self._online_since(now.timestamp()))
         for fired in _batches(alerts_due(cluster.cell, self._watch.faults(), alerts, leader, now)):
             await self._term.applier.submit(FireAlerts(alerts=fired, by=LEADER))
 
@@ -73,7 +73,7 @@ class RecordAlerts:
             elif state is FaultState.OVER:
                 yield alert
 
-    def _heard_since(self, now: float) -> float | None:
+    def _online_since(self, now: float) -> float | None:
         """Return when all agents had connected, or had had the time; None: not yet."""
         if self._heard is None:
             nodes = (stored.record for stored in self._term.state.nodes.values())

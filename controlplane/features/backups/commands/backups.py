@@ -164,7 +164,7 @@ def base_of(series: BackupSeries | None, vm: Vm) -> tuple[str, str]:
     return base.id, ""
 
 
-def kept_checkpoints(all_series: Iterable[BackupSeries], vm: Vm) -> tuple[str, ...]:
+def retained_checkpoints(all_series: Iterable[BackupSeries], vm: Vm) -> tuple[str, ...]:
     """Return the checkpoints that the next backups of a VM go on from, in all its targets."""
     return tuple(
         sorted(checkpoint_name(series.base) for series in all_series if base_of(series, vm)[0])

@@ -23,7 +23,7 @@ log = logging.getLogger("controlplane.reconcilers.backup.backup_retention")
 # Series that are looked at without a pause: some milliseconds.
 SERIES_AT_ONCE = 200
 # Backups grow old by the day.
-LOOK_AGAIN = timedelta(hours=6)
+RECHECK_AFTER = timedelta(hours=6)
 # A target writes one thing at a time, and a large one takes a while to delete.
 DELETE_LIMIT_S = 60.0
 
@@ -35,16 +35,16 @@ class DeleteSurplusBackups:
     def __init__(self, term: TermParts) -> None:
         self._term = term
         # For each series: the revision that was looked at, and until when that is enough.
-        self._looked: dict[str, tuple[int, datetime]] = {}
+        self._checked: dict[str, tuple[int, datetime]] = {}
 
     async def reconcile(self) -> None:
         now = self._term.clock.now()
-        self._looked = {name: seen for name, seen in self._looked.items() if seen[1] > now}
+        self._checked = {name: seen for name, seen in self._checked.items() if seen[1] > now}
         plans = {stored.record.id: stored.record for stored in self._term.state.all_of(BackupPlan)}
         away = set[str]()
         for position, stored in enumerate(list(self._term.state.all_of(BackupSeries)), start=1):
             series = stored.record
-            known = self._looked.get(series.id)
+            known = self._checked.get(series.id)
             if known is not None and known[0] == stored.revision:
                 continue
             if series.target in away:
@@ -60,7 +60,7 @@ class DeleteSurplusBackups:
                     continue
             latest = self._term.state.get(BackupSeries, series.id)
             if latest is not None:
-                self._looked[series.id] = (latest.revision, now + LOOK_AGAIN)
+                self._checked[series.id] = (latest.revision, now + RECHECK_AFTER)
             if position % SERIES_AT_ONCE == 0:
                 await asyncio.sleep(0)
 

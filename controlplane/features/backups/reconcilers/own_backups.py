@@ -28,7 +28,7 @@ log = logging.getLogger("controlplane.reconcilers.backup.own_backups")
 PERIOD = timedelta(days=1)
 # After a target could not take it; a whole backup is made for each attempt.
 RETRY = timedelta(hours=1)
-FILES_KEPT = 30
+FILES_RETAINED = 30
 CONTROL_PLANE, KEYS = "control-plane", "keys"
 # The rest of a call is its other fields.
 FILE_BYTES_MAX = CALL_BYTES_MAX - 64 * 1024
@@ -54,7 +54,7 @@ async def _nothing(cluster: Cluster, now: datetime) -> AsyncGenerator[bytes]:
 NO_BACKUP = OwnBackup(_nothing)
 
 
-class KeepOwnBackups:
+class BackUpControlPlane:
     name = "own backups"
     period_s = 60.0
 
@@ -114,6 +114,8 @@ class KeepOwnBackups:
             return
         for kind, data in files.items():
             name = f"{now:%Y%m%dT%H%M%S}.{'novacron.gz' if kind == CONTROL_PLANE else 'cms'}"
-            request = KeepFile(target=target.id, kind=kind, name=name, data=data, keep=FILES_KEPT)
+            request = KeepFile(
+                target=target.id, kind=kind, name=name, data=data, keep=FILES_RETAINED
+            )
             await self._term.vaults(vault, request, KEEP_LIMIT_S)
         await self._term.applier.submit(RecordKeptBackup(target_id=target.id, at=now))

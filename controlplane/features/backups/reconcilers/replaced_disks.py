@@ -14,7 +14,7 @@ from shared.model import AttemptState, ObservedPower, Vm
 log = logging.getLogger("controlplane.reconcilers.backup.replaced_disks")
 
 # A user who looks at the restored guest has time to go back to the disks before.
-KEPT_FOR = timedelta(minutes=10)
+RETENTION = timedelta(minutes=10)
 
 
 class ForgetReplaced:
@@ -48,7 +48,7 @@ def unneeded(vm: Vm, now: datetime) -> str:
     attempt = vm.status.attempt
     if attempt is None or attempt.state is not AttemptState.RUNNING:
         return ""
-    if vm.status.power_seen is not ObservedPower.RUNNING or now - attempt.permitted_at < KEPT_FOR:
+    if vm.status.power_seen is not ObservedPower.RUNNING or now - attempt.permitted_at < RETENTION:
         return ""
     replaced = (each for each in vm.disks.snapshots if each.replaced)
     return next((each.id for each in replaced if each.created_at <= attempt.permitted_at), "")

@@ -12,7 +12,7 @@ from shared.messages.vault import ReadStatus, VaultStatus
 from shared.records.backups import BackupTarget, Vault
 
 # A vault that reboots has not failed. Backups find out by themselves.
-SILENT_LOOKS = 4
+FAILED_POLLS_MAX = 4
 
 
 class WatchVaults:
@@ -26,9 +26,9 @@ class WatchVaults:
     async def reconcile(self) -> None:
         vaults = [stored.record for stored in self._term.state.all_of(Vault)]
         self._silent = {each.id: self._silent.get(each.id, 0) for each in vaults}
-        await asyncio.gather(*map(self._look, vaults))
+        await asyncio.gather(*map(self._check, vaults))
 
-    async def _look(self, vault: Vault) -> None:
+    async def _check(self, vault: Vault) -> None:
         status, problem = None, ""
         try:
             answer = await self._term.vaults(vault, ReadStatus())
@@ -36,7 +36,7 @@ class WatchVaults:
             self._silent[vault.id] = 0
         except NovacronError as error:
             self._silent[vault.id] += 1
-            if self._silent[vault.id] < SILENT_LOOKS and not vault.problem:
+            if self._silent[vault.id] < FAILED_POLLS_MAX and not vault.problem:
                 return
             problem = str(error)
         targets = [stored.record for stored in self._term.state.all_of(BackupTarget)]

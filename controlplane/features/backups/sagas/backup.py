@@ -18,10 +18,10 @@ from controlplane.features.backups.commands.backups import (
     claim_vm,
     give_up,
     journal_of,
-    kept_checkpoints,
     no_backup_slot,
     note_opened,
     read_everything,
+    retained_checkpoints,
 )
 from controlplane.sagas.context import (
     AlreadyComplete,
@@ -33,7 +33,7 @@ from controlplane.sagas.context import (
     StepFailed,
     Writes,
 )
-from controlplane.sagas.vault_jobs import ask_node, ask_vault, look_again, vault_of
+from controlplane.sagas.vault_jobs import ask_node, ask_vault, poll_again, vault_of
 from shared.derived.problems import problem, problem_of
 from shared.derived.vm_properties import attempt_generation, disks_change
 from shared.errors import NovacronError
@@ -64,7 +64,7 @@ OPEN_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
 # Of a vault or an agent that does not answer when the backup begins. The next try comes soon.
 ANSWER_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
 # A deletion in a large repository goes on for minutes after its answer.
-TURN_LIMIT = timedelta(minutes=20)
+QUEUE_LIMIT = timedelta(minutes=20)
 # A vault reports that it reads within moments after the node has opened the disks to it.
 READ_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 # The data needs no replica: it goes on while only these cannot reach the vault.
@@ -86,9 +86,9 @@ async def _admit(context: StepContext) -> Outcome:
     if (not waits or disks_change(vm)) and (why := _lost_node(context, vm)):
         raise StepFailed(problem("node_lost", why, retryable=True))
     if waits:
-        return await look_again(waits)
+        return await poll_again(waits)
     if why := _no_place(context, vm, vault):
-        return await look_again(why)
+        return await poll_again(why)
     return Done(claim_vm)
 
 
@@ -104,7 +104,7 @@ async def _prepare(context: StepContext) -> Outcome:
     if isinstance(state, NovacronError):
         if context.is_over_limit(ANSWER_LIMIT):
             raise StepFailed(problem_of(state))
-        return await look_again(str(state))
+        return await poll_again(str(state))
     if state.base_missing:
         return Writes(read_everything("the target no longer has the last backup"))
     if state.stage is Stage.FAILED:
@@ -112,10 +112,10 @@ async def _prepare(context: StepContext) -> Outcome:
     if state.tokens or state.stage is Stage.DONE:
         return Done(unchanged)
     _check_node(context, journal)
-    if context.is_over_limit(TURN_LIMIT):
+    if context.is_over_limit(QUEUE_LIMIT):
         why = f"vault {vault.name!r} still works on earlier backups of the VM"
         raise StepFailed(problem("vault_busy", why, retryable=True))
-    return await look_again("the vault finishes earlier work on the VM's backups")
+    return await poll_again("the vault finishes earlier work on the VM's backups")
 
 
 async def _undo_prepare(context: StepContext) -> Outcome:
@@ -123,7 +123,7 @@ async def _undo_prepare(context: StepContext) -> Outcome:
     over = context.is_over_limit(CLEAN_LIMIT)
     if over or await _ended_at_vault(context, journal_of(context.operation)):
         return Done(unchanged)
-    return await look_again("the vault does not answer")
+    return await poll_again("the vault does not answer")
 
 
 async def _open(context: StepContext) -> Outcome:
@@ -134,7 +134,7 @@ async def _open(context: StepContext) -> Outcome:
     if isinstance(state, NovacronError):
         if context.is_over_limit(ANSWER_LIMIT):
             raise StepFailed(problem_of(state))
-        return await look_again(str(state))
+        return await poll_again(str(state))
     if state.stage is Stage.FAILED or state.base_missing:
         raise StepFailed(_fault(state))
     work = await _sent(context, vm, journal, vault, state)
@@ -152,7 +152,7 @@ async def _open(context: StepContext) -> Outcome:
         raise StepFailed(
             problem("disks_not_opened", f"the VM's node {why} in time", retryable=True)
         )
-    return await look_again("the node is opening the disks")
+    return await poll_again("the node is opening the disks")
 
 
 async def _undo_open(context: StepContext) -> Outcome:
@@ -160,7 +160,7 @@ async def _undo_open(context: StepContext) -> Outcome:
     over = context.is_over_limit(CLEAN_LIMIT)
     if over or await _ended_on_node(context, journal_of(context.operation)):
         return Done(unchanged)
-    return await look_again("the VM's node is ending the backup")
+    return await poll_again("the VM's node is ending the backup")
 
 
 async def _transfer(context: StepContext) -> Outcome:
@@ -184,7 +184,7 @@ async def _transfer(context: StepContext) -> Outcome:
     context.report_progress(state.bytes_done, state.bytes_total)
     if context.operation.notes:
         return Writes(note_delay(""))
-    return await look_again("the vault is reading the disks")
+    return await poll_again("the vault is reading the disks")
 
 
 async def _undo_transfer(context: StepContext) -> Outcome:
@@ -197,7 +197,7 @@ async def _undo_transfer(context: StepContext) -> Outcome:
         return Done(unchanged)
     if isinstance(state, NovacronError):
         return (
-            Done(unchanged) if context.is_over_limit(CLEAN_LIMIT) else await look_again(str(state))
+            Done(unchanged) if context.is_over_limit(CLEAN_LIMIT) else await poll_again(str(state))
         )
     if state.stage is Stage.DONE and state.backup is not None:
         return AlreadyComplete(add_backup(state.backup))
@@ -209,7 +209,7 @@ async def _finish(context: StepContext) -> Outcome:
     journal = journal_of(context.operation)
     if context.is_over_limit(CLEAN_LIMIT) or await _ended_on_node(context, journal):
         return Done(free_vm)
-    return await look_again("the VM's node is ending the backup")
+    return await poll_again("the VM's node is ending the backup")
 
 
 # The workflow.
@@ -358,7 +358,7 @@ def _checkpoints(context: StepContext, vm: Vm) -> tuple[str, ...]:
     """Return the checkpoints that the next backups of a VM need, to whichever target."""
     targets = (stored.record.id for stored in context.state.all_of(BackupTarget))
     found = (context.state.find(BackupSeries, series_id(vm.id, target)) for target in targets)
-    return kept_checkpoints([series for series in found if series is not None], vm)
+    return retained_checkpoints([series for series in found if series is not None], vm)
 
 
 async def _await_vault(context: StepContext, vault: Vault, error: NovacronError) -> Outcome:
@@ -369,7 +369,7 @@ async def _await_vault(context: StepContext, vault: Vault, error: NovacronError)
     since = max(context.operation.updated_at, context.parts.since)
     if context.parts.clock.now() - since > AWAY_LIMIT:
         raise StepFailed(problem_of(error))
-    return await look_again(why)
+    return await poll_again(why)
 
 
 async def _complete_after_all(

@@ -41,7 +41,7 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.vault_jobs import ask_node, ask_vault, look_again, vault_of
+from controlplane.sagas.vault_jobs import ask_node, ask_vault, poll_again, vault_of
 from controlplane.scheduler.volume_home import volume_home
 from shared.derived.problems import problem
 from shared.derived.vm_properties import disks_change, reverts_disks
@@ -105,7 +105,7 @@ async def _fetch(context: StepContext) -> Outcome:
     except Unavailable as away:
         if not journal.fetching and context.is_over_limit(BEGIN_LIMIT):
             raise StepFailed(problem(away.code, str(away), retryable=True)) from away
-        return await look_again(str(away))
+        return await poll_again(str(away))
     if work.stage is Stage.FAILED:
         fault = await _damage(context, journal) or work.problem
         raise StepFailed(fault or problem("restore_failed", "the node gives no reason"))
@@ -114,7 +114,7 @@ async def _fetch(context: StepContext) -> Outcome:
             await _end_at_vault(context, journal)
         return Done(begun)
     context.report_progress(work.bytes_done, work.bytes_total)
-    return await look_again("the disks are being fetched") if journal.fetching else Writes(begun)
+    return await poll_again("the disks are being fetched") if journal.fetching else Writes(begun)
 
 
 async def _stop_fetching(context: StepContext) -> Outcome:
@@ -127,13 +127,13 @@ async def _stop_fetching(context: StepContext) -> Outcome:
     try:
         work = await ask_node(context, journal.node, order)
     except Unavailable as away:
-        return Done(begun) if context.is_over_limit(CLEAN_LIMIT) else await look_again(str(away))
+        return Done(begun) if context.is_over_limit(CLEAN_LIMIT) else await poll_again(str(away))
     except StepFailed as refused:
         log.warning("%s: its files stay on the node for now: %s", context.operation.id, refused)
         return Done(begun)
     if work.stage in (Stage.DONE, Stage.FAILED) or context.is_over_limit(CLEAN_LIMIT):
         return Done(begun)
-    return await look_again("the node is deleting what it has fetched")
+    return await poll_again("the node is deleting what it has fetched")
 
 
 async def _use(context: StepContext) -> Outcome:
@@ -193,10 +193,10 @@ async def _follow(context: StepContext) -> Outcome:
         return Done(free_vm)
     why = await _keep_open(context, vm)
     if operation.parent is not None:
-        return await look_again("the VM is on trial, and its disks are not worth a copy")
+        return await poll_again("the VM is on trial, and its disks are not worth a copy")
     if not journal.copied:
         return Writes(copy_disks)
-    return await look_again(why or "the disks are being copied")
+    return await poll_again(why or "the disks are being copied")
 
 
 # The workflow.

@@ -41,7 +41,7 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.vault_jobs import ask_vault, look_again, vault_of
+from controlplane.sagas.vault_jobs import ask_vault, poll_again, vault_of
 from shared.derived.problems import problem
 from shared.errors import BackupDamaged, NovacronError, Unavailable
 from shared.journals.backups import VerifyJournal
@@ -76,7 +76,7 @@ BOOT_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
 # What a guest writes to its serial port once its services run, or for a login.
 SIGNS_OF_LIFE = re.compile(rb"login:|Reached target|Startup finished")
 CONSOLE_BYTES = 65536
-PICTURES, PICTURES_KEPT = "screenshots", 100
+PICTURES, SCREENSHOTS_RETAINED = "screenshots", 100
 # Of the trial's name: the VM's own, and characters that no other one has. Names have at most 63.
 NAME_PART, UNIQUE = 40, 8
 
@@ -94,14 +94,14 @@ async def _read(context: StepContext) -> Outcome:
     except Unavailable as away:
         if context.is_over_limit(AWAY_LIMIT):
             raise StepFailed(problem(away.code, str(away), retryable=True)) from away
-        return await look_again(str(away))
+        return await poll_again(str(away))
     fault = state.problem
     is_damaged = fault is not None and fault.code == BackupDamaged.code
     if state.stage is Stage.FAILED and not is_damaged:
         raise StepFailed(_unchecked(fault))
     if state.stage not in (Stage.DONE, Stage.FAILED):
         context.report_progress(state.bytes_done, state.bytes_total)
-        return await look_again("the vault is reading the backup")
+        return await poll_again("the vault is reading the backup")
     await _end_work(context)
     return Done(unchanged if fault is None else found_damage(fault.detail))
 
@@ -140,7 +140,7 @@ async def _delete_trial(context: StepContext) -> Outcome:
     return Waits("the VM is being deleted") if vm.deleting else Writes(end_trial)
 
 
-async def _look(context: StepContext) -> Outcome:
+async def _poll(context: StepContext) -> Outcome:
     """Wait for a sign of life, and keep a picture of the screen."""
     journal = journal_of(context.operation)
     if not journal.boots or journal.problem:
@@ -151,12 +151,12 @@ async def _look(context: StepContext) -> Outcome:
     attempt = vm.status.attempt
     runs = attempt is not None and attempt.state is AttemptState.RUNNING
     if runs and await _answers(context, vm):
-        return Done(found(booted=True, screenshot=await _keep_picture(context, journal, vm)))
+        return Done(found(booted=True, screenshot=await _store_screenshot(context, journal, vm)))
     if not context.is_over_limit(BOOT_LIMIT):
-        return await look_again("the guest has not answered yet")
+        return await poll_again("the guest has not answered yet")
     if runs:
         # Many guests have neither an agent nor a serial console. People see more in the picture.
-        return Done(guest_was_silent(await _keep_picture(context, journal, vm)))
+        return Done(guest_was_silent(await _store_screenshot(context, journal, vm)))
     fault = vm.status.fault
     why = "" if fault is None else f": {fault.detail}"
     node = context.state.find(Node, vm.status.node or "")
@@ -186,7 +186,7 @@ VERIFYING = Saga(
         # Guards against a guest that does its work twice: it has no NIC. The restore's claim keeps
         # backups and migrations away from it.
         Step(name="boot", action=_boot, undo=_delete_trial),
-        Step(name="look", action=_look, why="it only reads"),
+        Step(name="look", action=_poll, why="it only reads"),
         Step(name="clean", action=_delete_trial, why="the undo of boot does the same"),
         Step(name="judge", action=_judge, why="what was found remains true"),
     ),
@@ -284,13 +284,13 @@ def _query(context: StepContext, vm: Vm, kind: QueryKind) -> Query:
     )
 
 
-async def _keep_picture(context: StepContext, journal: VerifyJournal, vm: Vm) -> str:
+async def _store_screenshot(context: StepContext, journal: VerifyJournal, vm: Vm) -> str:
     """Return the name of the picture in the target; empty if there is none, which is no fault."""
     name = f"{journal.backup}.png"
     try:
         picture = await context.parts.picture(vm)
         request = KeepFile(
-            target=journal.target, kind=PICTURES, name=name, data=picture, keep=PICTURES_KEPT
+            target=journal.target, kind=PICTURES, name=name, data=picture, keep=SCREENSHOTS_RETAINED
         )
         await ask_vault(context, vault_of(context, journal.target), request, Accepted)
     except NovacronError as error:

@@ -13,7 +13,7 @@ from msgspec import Struct
 from controlplane.features.backups.commands.backups import backup_blocker
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.scope import needs
-from controlplane.services.ttl_cache import Recent
+from controlplane.services.ttl_cache import TtlCache
 from controlplane.state import ClusterState
 from shared.derived.backup_coverage import covers, is_overdue, newest_good
 from shared.derived.backup_schedule import last_due, next_due, window
@@ -22,7 +22,7 @@ from shared.model import Vm
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, series_id
 
 # A person who has made a backup sees it at the next look.
-KEPT_S = 3.0
+CACHE_TTL_S = 3.0
 # More than a person reads; the counts are of all.
 ITEMS_MAX = 200
 _NEVER = datetime.min.replace(tzinfo=UTC)
@@ -77,14 +77,14 @@ class BackupSummary(Struct, frozen=True, kw_only=True):
     items: tuple[LackingVm, ...]
 
 
-_recent: WeakKeyDictionary[ClusterState, Recent[BackupSummary]] = WeakKeyDictionary()
+_recent: WeakKeyDictionary[ClusterState, TtlCache[BackupSummary]] = WeakKeyDictionary()
 
 
 @needs(Permission.VMS_READ)
 async def get_backup_summary(context: Context, principal: Principal) -> BackupSummary:
     """Return what is lacking for the caller's VMs. Raises Forbidden."""
     scope = principal.scope
-    recent = _recent.setdefault(context.state, Recent(KEPT_S))
+    recent = _recent.setdefault(context.state, TtlCache(CACHE_TTL_S))
 
     async def make() -> BackupSummary:
         stored = [each.record for each in context.state.vms.values()]

@@ -28,7 +28,7 @@ from controlplane.features.backups.services.backup_list import ask_vault, find_b
 from controlplane.scheduler.volume_home import volume_home
 from controlplane.services.context import Context, Permission, Principal, Scope, write_permission
 from controlplane.services.dry_run import dry_run
-from controlplane.services.operation_starts import check_room as check_store
+from controlplane.services.operation_starts import check_capacity as check_store
 from controlplane.services.operation_starts import start_operation
 from controlplane.services.placement.placement import hypothetical_vm, planned, snapshot_now
 from controlplane.services.placement.plans import plan_view, planned_vm
@@ -51,7 +51,7 @@ from controlplane.services.spec.vm_copies import (
     kept_flavor,
     without_deleted_references,
 )
-from controlplane.services.vm.disks import check_room
+from controlplane.services.vm.disks import check_capacity
 from controlplane.state import ClusterState
 from shared.errors import FieldError, NotFound, Unavailable, ValidationFailed
 from shared.messages.vault import ReadRecord, RecordRead
@@ -300,7 +300,7 @@ def _restore_in_place(context: Context, found: _Found, order: RestoreOrder) -> R
         if disk.name in names:
             needed[disk.pool] = needed.get(disk.pool, 0) + then[disk.name].size_gib
     for pool, size_gib in needed.items():
-        check_room(context, found.principal, vm, pool, size_gib)
+        check_capacity(context, found.principal, vm, pool, size_gib)
     return RestoreOver(
         source=found.source,
         sizes_gib={name: then[name].size_gib for name in names},
@@ -339,7 +339,7 @@ def _as_volume(context: Context, found: _Found, order: RestoreOrder) -> RestoreD
         raise ValidationFailed(tuple(faults))
     vm = None if order.attach_to is None else find_vm(context, found.principal, order.attach_to)
     if vm is not None:
-        check_room(context, found.principal, vm.record, pool, spec.size_gib)
+        check_capacity(context, found.principal, vm.record, pool, spec.size_gib)
     return RestoreDisk(
         source=found.source,
         disk=wanted,

@@ -14,7 +14,7 @@ from controlplane.features.costs.schemas import CostExportQuery, CostQuery, Cost
 from controlplane.features.costs.services.report_views import Report, costs_csv, costs_view
 from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Context, Permission, Principal
-from controlplane.services.report_limiter import ReportTurns
+from controlplane.services.report_limiter import ReportLimiter
 from controlplane.services.scope import needs
 from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.model import DEFAULT_TENANT
@@ -76,7 +76,7 @@ async def _rendered(
             )
         )
 
-    async with context.ports[ReportTurns].turn_of(principal.account or principal.credential):
+    async with context.ports[ReportLimiter].report_slot(principal.account or principal.credential):
         return await context.ports[LedgerReader].read(first, last_day_of(first), work)
 
 

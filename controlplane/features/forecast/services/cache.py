@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Generic, TypeVar
 
-from controlplane.features.forecast.amounts import Past, Subject
+from controlplane.features.forecast.amounts import DemandHistory, Subject
 from controlplane.features.forecast.cpu_use import NodeUse
 from controlplane.features.forecast.outlook import Outlook
 
@@ -16,7 +16,7 @@ Value = TypeVar("Value")
 ANSWERS_MAX = 8
 
 
-class Kept(Generic[Value]):
+class ResultCache(Generic[Value]):
     """The last few results by their questions. One is made at a time, and none that has failed."""
 
     def __init__(self, count_max: int) -> None:
@@ -35,10 +35,10 @@ class Kept(Generic[Value]):
         return value
 
 
-class KeptForecasts:
+class ForecastCache:
     """A replica's days of each subject, their outlooks, and the CPU use of nodes by their ids."""
 
     def __init__(self) -> None:
-        self.pasts = Kept[dict[Subject, Past]](ANSWERS_MAX)
-        self.outlooks = Kept[dict[Subject, Outlook]](ANSWERS_MAX)
-        self.cpu_use = Kept[dict[str, NodeUse]](1)
+        self.pasts = ResultCache[dict[Subject, DemandHistory]](ANSWERS_MAX)
+        self.outlooks = ResultCache[dict[Subject, Outlook]](ANSWERS_MAX)
+        self.cpu_use = ResultCache[dict[str, NodeUse]](1)

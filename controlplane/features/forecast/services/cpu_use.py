@@ -15,7 +15,7 @@ from controlplane.features.forecast.cpu_use import (
     NodeUse,
     cpu_use_of,
 )
-from controlplane.features.forecast.services.cache import KeptForecasts
+from controlplane.features.forecast.services.cache import ForecastCache
 from controlplane.services.context import Context
 from controlplane.telemetry.points import FIGURES, MINUTE_S, Points
 from shared.records.ledger import Room, seconds_of
@@ -42,7 +42,7 @@ async def cpu_use(
         and (inventory := stored.record.inventory) is not None
     }
     question = (first, tuple(cpus.items()))
-    read = await context.ports[KeptForecasts].cpu_use.get(
+    read = await context.ports[ForecastCache].cpu_use.get(
         question, lambda: _read(context, cpus, first)
     )
 

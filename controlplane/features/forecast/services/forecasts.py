@@ -13,15 +13,15 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.features.forecast.amounts import (
     DAYS_READ,
     Amount,
+    DemandHistory,
     ForecastResource,
-    Past,
     Subject,
     amounts_of,
-    pasts_of,
+    demand_histories,
 )
 from controlplane.features.forecast.outlook import Outlook, Step, outlook_of
 from controlplane.features.forecast.schemas import ForecastQuery, ForecastsView, ForecastView
-from controlplane.features.forecast.services.cache import KeptForecasts
+from controlplane.features.forecast.services.cache import ForecastCache
 from controlplane.features.forecast.services.cpu_use import cpu_use
 from controlplane.features.forecast.services.text import notes_on, outlook_text
 from controlplane.features.forecast.simulation import YEAR
@@ -76,7 +76,7 @@ async def get_forecasts(
     """
     require_level(context.state, STORAGE_LEVEL, "a forecast")
     room, by, today = (
-        await context.ports[LedgerReader].room_now(),
+        await context.ports[LedgerReader].current_capacity(),
         query.by or "",
         context.clock.now().date(),
     )
@@ -172,12 +172,12 @@ def _position(subject: Subject) -> tuple[bool, str, str, Subject]:
 async def _outlooks(
     context: Context, by: str, limits: Mapping[Subject, int], addition: Addition, last: date
 ) -> dict[Subject, Outlook]:
-    kept, hour = context.ports[KeptForecasts], seconds_of(context.clock.now()) // READ_AGAIN_S
+    kept, hour = context.ports[ForecastCache], seconds_of(context.clock.now()) // READ_AGAIN_S
 
-    async def read() -> dict[Subject, Past]:
+    async def read() -> dict[Subject, DemandHistory]:
         first = last - (DAYS_READ - 1) * ONE_DAY
-        return await context.ports[LedgerReader].read_rooms(
-            first, lambda days: pasts_of(days, by, last, limits)
+        return await context.ports[LedgerReader].read_capacities(
+            first, lambda days: demand_histories(days, by, last, limits)
         )
 
     async def draw() -> dict[Subject, Outlook]:

@@ -97,7 +97,7 @@ class RequestCopy(Struct, frozen=True, kw_only=True, tag="request_import_copy"):
         wanted = self.wanted
         if why := why_busy(transaction, known) or why_not_again(transaction, known):
             raise StateConflict(f"cannot copy {known.name!r}: {why}")
-        check_room_in_index(transaction, known)
+        check_index_limit(transaction, known)
         if wanted.name != known.name and transaction.by_name(Import, wanted.name):
             raise NameTaken(f"the name {wanted.name!r} is taken by another import")
         return replace(
@@ -140,7 +140,7 @@ def why_disk_taken(imports: Iterable[Import], source_id: str, key: str) -> str:
     return ""
 
 
-def check_room_in_index(records: Records, record: Import) -> None:
+def check_index_limit(records: Records, record: Import) -> None:
     """Raise StateConflict if an import can have no further copy."""
     series = series_of(records, record)
     if series is not None and len(series.backups) >= BACKUPS_MAX:

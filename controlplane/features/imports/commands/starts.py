@@ -22,7 +22,7 @@ from controlplane.features.backups.commands.restores import (
     release_vm,
     restored_vm,
 )
-from controlplane.features.imports.commands.copies import check_room_in_index, note_failure
+from controlplane.features.imports.commands.copies import check_index_limit, note_failure
 from controlplane.features.imports.commands.status import (
     START,
     check_all_known,
@@ -95,7 +95,7 @@ class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
         if why := why_busy(transaction, record) or why_not_again(transaction, record):
             raise StateConflict(f"cannot start {record.name!r}: {why}")
         check_all_known(transaction)
-        check_room_in_index(transaction, record)
+        check_index_limit(transaction, record)
         transaction.resource(Tenant, record.for_tenant)
         if self.handover.without_source and not record.rest:
             raise StateConflict(f"{record.name!r} has no copy of its disks at rest")

@@ -16,9 +16,9 @@ from controlplane.features.imports.commands.copies import (
     take_slot,
 )
 from controlplane.features.imports.commands.status import COPY
-from controlplane.features.imports.sagas.source_jobs import Visit, is_waiting, waited_for
+from controlplane.features.imports.sagas.source_jobs import SourceCalls, is_waiting, waited_for
 from controlplane.sagas.context import Done, Outcome, Saga, Step, StepContext, StepFailed, Writes
-from controlplane.sagas.vault_jobs import look_again
+from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem_of
 from shared.errors import Unavailable
 from shared.parts.cluster_settings import BackupSlots
@@ -33,7 +33,7 @@ async def _admit(context: StepContext) -> Outcome:
     operations = (state.operations[each].record for each in state.saga_ids())
     slots = BackupSlots() if cluster is None else cluster.backups
     if why := no_copy_slot(state, operations, context.operation, slots):
-        return await look_again(why)
+        return await poll_again(why)
     return Done(take_slot)
 
 
@@ -61,7 +61,7 @@ COPYING = Saga(
 async def copied(context: StepContext, backup: str, limit: timedelta, *, at_rest: bool) -> Outcome:
     """Wait until the vault has a copy; for ``limit`` if it does not answer. Raises StepFailed."""
     try:
-        state = await Visit(context).copy(backup, at_rest=at_rest)
+        state = await SourceCalls(context).copy(backup, at_rest=at_rest)
     except Unavailable as away:
         if waits := await waited_for(context, away, limit):
             return waits
@@ -70,11 +70,11 @@ async def copied(context: StepContext, backup: str, limit: timedelta, *, at_rest
         return Done(add_copy(state.backup))
     if is_waiting(context):
         return Writes(note_delay(""))
-    return await look_again("the vault is reading the disks")
+    return await poll_again("the vault is reading the disks")
 
 
 async def copy_ended(context: StepContext, backup: str) -> Outcome:
     """Have the vault end a copy. It keeps what it has for the next one."""
-    if await Visit(context).has_ended(backup):
+    if await SourceCalls(context).has_ended(backup):
         return Done(note_delay(""))
-    return await look_again("the vault does not answer")
+    return await poll_again("the vault does not answer")

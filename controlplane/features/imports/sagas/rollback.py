@@ -21,7 +21,7 @@ from controlplane.features.imports.commands.rollback import (
     why_not_ended,
 )
 from controlplane.features.imports.commands.status import BACK, why_no_return
-from controlplane.features.imports.sagas.source_jobs import Visit, waited_for
+from controlplane.features.imports.sagas.source_jobs import SourceCalls, waited_for
 from controlplane.sagas.context import (
     Done,
     Outcome,
@@ -50,7 +50,7 @@ RELEASE_LIMIT = timedelta(minutes=10)
 
 async def _ask(context: StepContext) -> Outcome:
     """Make sure that the source answers, and could start the old VM."""
-    visit = Visit(context)
+    visit = SourceCalls(context)
     if visit.source.kind is SourceKind.FILES:
         return Done(note_delay(""))
     try:
@@ -70,7 +70,10 @@ async def _give_up(context: StepContext) -> Outcome:
 
 async def _stop(context: StepContext) -> Outcome:
     """Shut the guest here down, and hand back once it is proven to have ended."""
-    journal, vm = journal_of(context.operation), context.state.find(Vm, Visit(context).record.vm)
+    journal, vm = (
+        journal_of(context.operation),
+        context.state.find(Vm, SourceCalls(context).record.vm),
+    )
     is_over = context.is_over_limit(timedelta(seconds=journal.shutdown_s) + STOP_LIMIT)
     if not journal.asked:
         if vm is not None and vm.status.migration is not None:
@@ -103,7 +106,7 @@ async def _run_here(context: StepContext) -> Outcome:
 
 async def _start_old(context: StepContext) -> Outcome:
     """Unlock the old VM and start it."""
-    visit = Visit(context)
+    visit = SourceCalls(context)
     by_hand = to_start(visit.source, visit.record)
     if visit.source.kind is SourceKind.FILES:
         return Done(is_back(f"nothing runs here any more: {by_hand}"))
@@ -116,7 +119,7 @@ async def _start_old(context: StepContext) -> Outcome:
     return Done(is_back(""))
 
 
-GOING_BACK = Saga(
+ROLLING_BACK = Saga(
     kind=BACK,
     steps=(
         # Guards against a guest that is stopped for nothing.

@@ -13,7 +13,7 @@ from controlplane.features.imports.commands.status import (
     source_of,
 )
 from controlplane.sagas.context import Outcome, StepContext, StepFailed, Writes
-from controlplane.sagas.vault_jobs import ask_vault, look_again, vault_of
+from controlplane.sagas.vault_jobs import ask_vault, poll_again, vault_of
 from shared.derived.problems import problem
 from shared.errors import NovacronError, StateConflict
 from shared.messages.protocol import MigrationProgress
@@ -39,7 +39,7 @@ A = TypeVar("A", bound=VaultAnswer)
 END_LIMIT = timedelta(seconds=30)
 
 
-class Visit:
+class SourceCalls:
     """The calls of one look of a step. Make it before the step awaits anything.
 
     Its calls raise Unavailable without an answer, and StepFailed for a refusal.
@@ -143,7 +143,7 @@ async def waited_for(
         return Writes(note_delay("; ".join(filter(None, (f"{NO_ANSWER}: {error}", advice)))))
     if context.parts.clock.now() - max(operation.updated_at, context.parts.since) > limit:
         return None
-    return await look_again(str(error))
+    return await poll_again(str(error))
 
 
 def is_waiting(context: StepContext) -> bool:

@@ -24,7 +24,7 @@ from controlplane.features.imports.commands.starts import (
 )
 from controlplane.features.imports.commands.status import START, why_unstoppable
 from controlplane.features.imports.sagas.copy import copied, copy_ended
-from controlplane.features.imports.sagas.source_jobs import Visit, is_waiting, waited_for
+from controlplane.features.imports.sagas.source_jobs import SourceCalls, is_waiting, waited_for
 from controlplane.sagas.context import (
     Done,
     Outcome,
@@ -35,7 +35,7 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.vault_jobs import look_again
+from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem, problem_of
 from shared.derived.source_commands import to_start
 from shared.derived.vm_properties import PLACED, condition
@@ -85,7 +85,7 @@ async def _stop(context: StepContext) -> Outcome:
     handover = handover_of(context.operation)
     if handover.without_source:
         return Done(unchanged)
-    visit = Visit(context)
+    visit = SourceCalls(context)
     check_place(context, journal_of(context.operation))
     try:
         if not handover.touched:
@@ -103,7 +103,7 @@ async def _stop(context: StepContext) -> Outcome:
 
 async def _start_old(context: StepContext) -> Outcome:
     """Unlock the old VM, and start its guest if it ran; also one that goes off only now."""
-    handover, visit = handover_of(context.operation), Visit(context)
+    handover, visit = handover_of(context.operation), SourceCalls(context)
     record, source = visit.record, visit.source
     if not handover.touched:
         return Done(note_delay(""))
@@ -128,7 +128,7 @@ async def _start_old(context: StepContext) -> Outcome:
     watching = "the old guest still runs; if it goes off within 10 minutes, it is started again"
     if watching not in context.operation.notes:
         return Writes(note_delay(watching))
-    return await look_again(watching)
+    return await poll_again(watching)
 
 
 async def _rest(context: StepContext) -> Outcome:
@@ -146,7 +146,7 @@ async def _end_rest(context: StepContext) -> Outcome:
 
 async def _use(context: StepContext) -> Outcome:
     """Hand over, if the old guest is still off and has not run since it was copied."""
-    handover, visit = handover_of(context.operation), Visit(context)
+    handover, visit = handover_of(context.operation), SourceCalls(context)
     check_place(context, journal_of(context.operation))
     try:
         guest = await visit.look()
@@ -198,25 +198,25 @@ STARTING = Saga(
 # Parts of the actions.
 
 
-def _is_off(visit: Visit, handover: Handover, guest: OldGuest) -> bool:
+def _is_off(visit: SourceCalls, handover: Handover, guest: OldGuest) -> bool:
     """Return whether an old guest is off and locked. For files, a person's word stands for both."""
     if visit.source.kind is SourceKind.FILES:
         return handover.confirmed and guest.power in (OldPower.OFF, OldPower.UNKNOWN)
     return guest.power is OldPower.OFF and guest.locked
 
 
-def _check_untouched(visit: Visit, handover: Handover, guest: OldGuest) -> None:
+def _check_untouched(visit: SourceCalls, handover: Handover, guest: OldGuest) -> None:
     """Raise StepFailed for an old guest that must be left alone."""
     if why := why_unstoppable(visit.source, visit.record, guest, confirmed=handover.confirmed):
         raise StepFailed(problem("old_guest_runs", why))
 
 
-async def _ask_to_shut_down(visit: Visit) -> Outcome:
+async def _ask_to_shut_down(visit: SourceCalls) -> Outcome:
     request = ShutDownGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
     return Writes(asked(visit.guest_in(await visit.ask(request, GuestsSeen))))
 
 
-async def _locked(context: StepContext, visit: Visit, handover: Handover) -> Outcome:
+async def _locked(context: StepContext, visit: SourceCalls, handover: Handover) -> Outcome:
     request = LockGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
     found = await visit.vm(request)
     if _is_off(visit, handover, found.guest):
@@ -237,7 +237,7 @@ async def _locked(context: StepContext, visit: Visit, handover: Handover) -> Out
         raise StepFailed(problem("old_guest_runs", why))
     if context.parts.clock.now() - handover.asked_at > ASK_AGAIN:
         return await _ask_to_shut_down(visit)
-    return await look_again("the old guest is shutting down")
+    return await poll_again("the old guest is shutting down")
 
 
 def _check_unchanged(record: Import, found: FoundVm) -> None:

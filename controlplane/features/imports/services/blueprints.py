@@ -61,7 +61,7 @@ _NEW_CARDS = Loss(
 )
 
 
-class Wishes(Struct, frozen=True, kw_only=True):
+class ImportOptions(Struct, frozen=True, kw_only=True):
     """What people have said of a VM here. ``networks`` gives the one here for each one there.
 
     ``ambiguous`` networks there do not stand for the one of the same name here: a person chooses.
@@ -94,7 +94,7 @@ def name_here(old_name: str) -> str:
     return re.sub(r"[^a-z0-9.]+", "-", old_name.lower())[:NAME_MAX].strip(".-") or "imported"
 
 
-def translate(state: ClusterState, found: FoundVm, wishes: Wishes) -> Translation:
+def translate(state: ClusterState, found: FoundVm, wishes: ImportOptions) -> Translation:
     """Return the VM here with every fault, of the VM there and of the wishes."""
     faults = [FieldError("/vm", each.code, each.message) for each in found.obstacles]
     if not found.disks:
@@ -160,11 +160,11 @@ class _Draft:
     """Builds the spec, and gathers its faults and losses. ``unmapped``: NICs without a network."""
 
     def __init__(
-        self, state: ClusterState, found: FoundVm, wishes: Wishes, faults: list[FieldError]
+        self, state: ClusterState, found: FoundVm, wishes: ImportOptions, faults: list[FieldError]
     ) -> None:
         self._state = state
         self._found = found
-        self._wishes = wishes
+        self._options = wishes
         self._faults = faults
         self._addresses = list(wishes.choices.addresses or ())
         self.losses: list[Loss] = []
@@ -172,7 +172,7 @@ class _Draft:
         self.unmapped: tuple[int, ...] = ()
 
     def spec(self) -> VmSpec:
-        found, choices = self._found, self._wishes.choices
+        found, choices = self._found, self._options.choices
         firmware = choices.firmware or found.firmware
         vcpus, memory_mib = self._size()
         windows = found.windows if choices.windows is None else choices.windows
@@ -186,7 +186,7 @@ class _Draft:
             DiskSpec(
                 name=f"disk{number}" if number else "root",
                 size_gib=max(1, -(-disk.size_bytes // GIB)),
-                pool=self._wishes.pool,
+                pool=self._options.pool,
             )
             for number, disk in enumerate(found.disks)
         )
@@ -220,7 +220,7 @@ class _Draft:
 
     def _boots_all_disks(self) -> bool:
         """A boot loader may need several disks, and firmware sees only those with a boot order."""
-        chosen, has_several = self._wishes.choices.boot_all_disks, len(self._found.disks) > 1
+        chosen, has_several = self._options.choices.boot_all_disks, len(self._found.disks) > 1
         if has_level(self._state, TOPOLOGY_LEVEL):
             return has_several if chosen is None else chosen
         if has_several:
@@ -229,10 +229,10 @@ class _Draft:
         return False
 
     def _size(self) -> tuple[int, int]:
-        found, wanted = self._found, self._wishes.choices.flavor
+        found, wanted = self._found, self._options.choices.flavor
         if wanted is None and found.vcpus and found.memory_mib:
             return found.vcpus, found.memory_mib
-        flavor = usable(self._state, Flavor, wanted or "", self._wishes.tenant)
+        flavor = usable(self._state, Flavor, wanted or "", self._options.tenant)
         if flavor is not None:
             return flavor.vcpus, flavor.memory_mib
         if wanted is not None:
@@ -265,11 +265,11 @@ class _Draft:
             return nics[0].model
         # Windows has a driver for Intel's card, but none for virtio unless it boots from that.
         may_lack_virtio = self._found.disks[0].bus not in _VIRTIO_BUSES
-        is_intel = may_lack_virtio and self._wishes.choices.nics
+        is_intel = may_lack_virtio and self._options.choices.nics
         return NicModel.E1000E if is_intel else NicModel.VIRTIO_NET
 
     def _nic(self, number: int, nic: FoundNic) -> NicSpec:
-        name = self._wishes.networks.get(nic.network) or self._same_network(nic.network)
+        name = self._options.networks.get(nic.network) or self._same_network(nic.network)
         if name is None:
             self.unmapped += (number,)
             message = (
@@ -285,7 +285,7 @@ class _Draft:
         )
 
     def _added_nics(self) -> tuple[NicSpec, ...]:
-        added = self._wishes.choices.nics or ()
+        added = self._options.choices.nics or ()
         if added or self._found.kind == BARE_DISK:
             self.losses.append(_NEW_CARDS if added else _NO_NICS)
         return tuple(
@@ -295,12 +295,12 @@ class _Draft:
 
     def _same_network(self, there: str) -> str | None:
         """Return the network of the same name: the same bridge may well be another wire."""
-        network = usable(self._state, Network, there, self._wishes.tenant)
-        return None if network is None or there in self._wishes.ambiguous else network.name
+        network = usable(self._state, Network, there, self._options.tenant)
+        return None if network is None or there in self._options.ambiguous else network.name
 
     def _address_in(self, name: str) -> str | None:
         """Take the address that the guest has in a network."""
-        network = usable(self._state, Network, name, self._wishes.tenant)
+        network = usable(self._state, Network, name, self._options.tenant)
         if network is None or network.subnet is None:
             return None
         subnet = ipaddress.ip_network(network.subnet)

@@ -28,7 +28,7 @@ from controlplane.features.imports.commands.status import (
     why_unstoppable,
 )
 from controlplane.features.imports.sagas.copy import COPYING
-from controlplane.features.imports.sagas.rollback import GOING_BACK
+from controlplane.features.imports.sagas.rollback import ROLLING_BACK
 from controlplane.features.imports.sagas.start import STARTING
 from controlplane.features.imports.schemas import (
     CopyView,
@@ -45,15 +45,15 @@ from controlplane.features.imports.services.lookup import find_vm, find_vm_to_co
 from controlplane.features.imports.services.phases import advice, phase_of
 from controlplane.features.imports.services.plans import (
     Planned,
+    options_for,
     plan_vm,
     refused,
-    wishes_for,
     with_node,
 )
 from controlplane.features.imports.services.sources import IMPORT_SOURCES, source_vms
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.dry_run import dry_run
-from controlplane.services.operation_starts import check_room, start_operation
+from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
 from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.record_views import view_from
@@ -113,13 +113,13 @@ async def _copy(
     chosen = new.choices
     if new.disks or KEY_SEPARATOR in new.vm or (chosen.nics, chosen.boot_all_disks) != (None, None):
         require_level(context.state, TOPOLOGY_LEVEL, "further disks, NICs or a boot order")
-    check_room(context)
+    check_capacity(context)
     source = find_item(context, principal, IMPORT_SOURCES, new.source).record
     found, known = await find_vm_to_copy(context, source, new)
     tenant = principal.scope.tenant
     if known is not None and tenant == DEFAULT_TENANT:
         tenant = known.for_tenant  # That is also the tenant of a request that names none.
-    wishes = wishes_for(source, found, known, new, tenant)
+    wishes = options_for(source, found, known, new, tenant)
     plan = plan_vm(context.state, source, found, known, wishes)
     if plan.blueprint is None:
         return plan.view, None
@@ -179,7 +179,7 @@ async def plan_start(
 async def _start(
     context: Context, principal: Principal, reference: str, order: ImportStart
 ) -> tuple[ImportPlanView, StartImport | None]:
-    check_room(context)
+    check_capacity(context)
     record = find_item(context, principal, IMPORTS, reference).record
     handover = Handover(shutdown_s=order.shutdown_timeout_s, confirmed=order.confirm_off)
     under_way = context.state.find(Operation, record.operation)
@@ -214,7 +214,7 @@ async def _planned_start(context: Context, record: Import, order: ImportStart) -
     source = source_of(context.state, record)
     found = await find_vm(context, source, record.key)
     as_before = NewImport(source=source.id, vm=record.key)
-    wishes = wishes_for(source, found, record, as_before, record.for_tenant)
+    wishes = options_for(source, found, record, as_before, record.for_tenant)
     plan = plan_vm(context.state, source, found, record, wishes, START)
     view = plan.view
     why = why_unstoppable(source, record, found.guest, confirmed=order.confirm_off)
@@ -292,8 +292,8 @@ def _back(record: Import, order: ImportBack, principal: Principal) -> GoBack:
     return GoBack(
         import_id=record.id,
         shutdown_s=order.shutdown_timeout_s,
-        steps=GOING_BACK.names,
-        no_return=GOING_BACK.no_return,
+        steps=ROLLING_BACK.names,
+        no_return=ROLLING_BACK.no_return,
         by=principal.author,
     )
 

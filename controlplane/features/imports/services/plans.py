@@ -16,8 +16,8 @@ from controlplane.features.imports.commands.status import (
 )
 from controlplane.features.imports.schemas import ImportPlanView, ImportVerdict, NewImport
 from controlplane.features.imports.services.blueprints import (
+    ImportOptions,
     Translation,
-    Wishes,
     name_here,
     translate,
 )
@@ -44,13 +44,13 @@ class Planned(Struct, frozen=True):
     """The plan for people, and what is made by it; there is a ``blueprint`` without faults."""
 
     view: ImportPlanView
-    wishes: Wishes
+    wishes: ImportOptions
     blueprint: Blueprint | None
 
 
-def wishes_for(
+def options_for(
     source: ImportSource, found: FoundVm, known: Import | None, new: NewImport, tenant: str
-) -> Wishes:
+) -> ImportOptions:
     """Return what a request says, and for the rest what earlier ones said."""
     before = Choices() if known is None else known.choices
     given = {name: getattr(new.choices, name) for name in Choices.__struct_fields__}
@@ -58,7 +58,7 @@ def wishes_for(
         **(source.networks if known is None else _networks_of(known, found)),
         **new.networks,
     }
-    return Wishes(
+    return ImportOptions(
         name=new.name or (name_here(found.name) if known is None else known.name),
         tenant=tenant,
         pool=new.pool or (source.pool if known is None else known.pool),
@@ -95,7 +95,7 @@ def plan_vm(
     source: ImportSource,
     found: FoundVm,
     known: Import | None,
-    wishes: Wishes,
+    wishes: ImportOptions,
     action: str = COPY,
 ) -> Planned:
     """Return the plan of a copy or a start, without a node."""

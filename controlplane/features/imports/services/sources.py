@@ -29,7 +29,7 @@ from controlplane.features.imports.schemas import (
     PlaceOfSource,
     SourceVmList,
 )
-from controlplane.features.imports.services.plans import plan_vm, wishes_for
+from controlplane.features.imports.services.plans import options_for, plan_vm
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
 from controlplane.services.schemas.record_views import view_from
@@ -129,7 +129,7 @@ async def list_source_vms(context: Context, principal: Principal, reference: str
     for vm in sorted(found, key=lambda each: (each.name, each.key)):
         record = known.get(vm.key)
         tenant = principal.scope.tenant if record is None else record.for_tenant
-        wishes = wishes_for(source, vm, record, NewImport(source=source.id, vm=vm.key), tenant)
+        wishes = options_for(source, vm, record, NewImport(source=source.id, vm=vm.key), tenant)
         plans.append(plan_vm(context.state, source, vm, record, wishes).view)
         await asyncio.sleep(0)  # Each plan looks at all VMs and nodes.
     return SourceVmList(items=tuple(plans))

@@ -29,7 +29,7 @@ class Connections:
         writer = self._service.writer
         if writer is not None and not is_admitted(self._state, node):
             return False
-        if writer is None or not writer.has_taken_in(node.name, vm):
+        if writer is None or not writer.has_applied(node.name, vm):
             return None
         return all(each.up and each.node == node.name for each in self._bindings(vm))
 
@@ -59,7 +59,7 @@ class Connections:
             # It may have stopped following since: the files of a VM take minutes to copy.
             and writer.probe(destination.name)
         )
-        if is_awaited and writer.has_taken_in(destination.name, vm):
+        if is_awaited and writer.has_applied(destination.name, vm):
             return ""
         return "the destination does not take in changes of overlay networks"
 

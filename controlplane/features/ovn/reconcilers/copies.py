@@ -21,7 +21,7 @@ log = logging.getLogger("controlplane.reconcilers.ovn.copies")
 AGAIN_S = 5.0
 
 
-class KeepOvnCopy:
+class ReplicateOvnDatabase:
     """Copies from the replica that serves by the cluster's record, unless that is this one."""
 
     def __init__(

@@ -33,7 +33,7 @@ STEADY_S = 5.0
 # serves. So it stops once its lease may have ended, this long after its commits.
 UNCONFIRMED_S = 2.0
 # The writer's own timers are checked at this interval.
-LOOK_AGAIN_S = 1.0
+POLL_S = 1.0
 # Every node answers every write, and each look costs time for all nodes.
 PAUSE_S = 0.05
 
@@ -150,7 +150,7 @@ class ServeOvn:
                 self._notify()
                 await asyncio.sleep(PAUSE_S)
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_AGAIN_S):
+                    async with asyncio.timeout(POLL_S):
                         await self._woken.wait()
         finally:
             # No migration may begin while the processes end.

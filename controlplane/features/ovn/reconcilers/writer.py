@@ -79,7 +79,7 @@ class WiringWriter:
                 if ovn_nics(stored.record):
                     self._note_vm(stored.record)
 
-    def has_taken_in(self, node: str, vm: Vm) -> bool:
+    def has_applied(self, node: str, vm: Vm) -> bool:
         """Return whether the node of a name has all that the records now say about a VM."""
         if vm.id in self._changed or vm.id in self._being_written:
             return False

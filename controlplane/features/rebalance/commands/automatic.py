@@ -11,7 +11,7 @@ from controlplane.commands.transaction import Transaction
 from controlplane.features.rebalance.commands.requests import RequestRebalance
 from shared.errors import StateConflict
 from shared.model import Cluster
-from shared.parts.balancer_status import WINDOWS_KEPT, RebalanceAdvice
+from shared.parts.balancer_status import WINDOWS_RETAINED, RebalanceAdvice
 from shared.parts.rebalance_settings import RebalanceSettings
 
 
@@ -36,7 +36,7 @@ class BeginAutomaticRun(Struct, frozen=True, kw_only=True):
         operation_id = self.request.decide(transaction)
         if self.window is not None:
             cluster = _cluster(transaction)
-            windows = (*cluster.balancer.windows, self.window)[-WINDOWS_KEPT:]
+            windows = (*cluster.balancer.windows, self.window)[-WINDOWS_RETAINED:]
             transaction.put(replace(cluster, balancer=replace(cluster.balancer, windows=windows)))
         return operation_id
 

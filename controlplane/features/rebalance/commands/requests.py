@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from controlplane.commands.sagas import new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, require_level
-from controlplane.scheduler.reserved_capacity import Records, waits_for_room
+from controlplane.scheduler.reserved_capacity import Records, waits_for_capacity
 from controlplane.state import ClusterState
 from shared.errors import NotFound, StateConflict, Unavailable
 from shared.journals.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
@@ -69,12 +69,12 @@ def check_order(records: ClusterState | Transaction, order: RebalanceOrder) -> C
         vm = records.find(Vm, order.for_vm)
         if vm is None:
             raise NotFound(f"there is no VM {order.for_vm}")
-        if why := why_no_room_needed(records, vm):
+        if why := why_no_capacity_needed(records, vm):
             raise StateConflict(f"{vm.name!r} needs no room: {why}")
     return cluster
 
 
-def why_no_room_needed(records: Records, vm: Vm) -> str:
+def why_no_capacity_needed(records: Records, vm: Vm) -> str:
     """Return why no room is made for a VM; empty for one that waits for a node."""
     if vm.deleting:
         return "it is being deleted"
@@ -87,7 +87,7 @@ def has_place(records: Records, vm: Vm) -> bool:
     """Return whether a VM should run, and has its room on a node."""
     if vm.deleting or vm.spec.power is Power.STOPPED:
         return False
-    return not waits_for_room(vm, records.find(Node, vm.status.node or ""))
+    return not waits_for_capacity(vm, records.find(Node, vm.status.node or ""))
 
 
 def _one_at_a_time(other: Operation) -> str:

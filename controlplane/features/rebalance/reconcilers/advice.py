@@ -18,7 +18,7 @@ from controlplane.features.rebalance.reconcilers.planning import (
 )
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
-from controlplane.scheduler.balance.exclusions import why_stays
+from controlplane.scheduler.balance.exclusions import why_excluded
 from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import BalancePlan, BrokenRule, Situation, StayReason
 from shared.journals.rebalancing import MovePurpose, RebalanceOrder
@@ -95,7 +95,7 @@ def _left_to_people(situation: Situation, plan: BalancePlan) -> RebalanceAdvice 
     left = [
         kept[vm.id]
         for vm in situation.vms
-        if vm.id in kept and why_stays(situation, vm, MovePurpose.REPAIR) not in _PASSING
+        if vm.id in kept and why_excluded(situation, vm, MovePurpose.REPAIR) not in _PASSING
     ]
     return _of_rules(situation, left) if left else None
 

@@ -50,7 +50,7 @@ class RebalanceAutomatically:
         self._empty: tuple[datetime, float] | None = None
         # The leader before may just have relieved any node.
         self._relief_from_s = now_s + EFFECT_SHOWN_S
-        self._rests_until_s: dict[str, float] = {}
+        self._cooldown_until_s: dict[str, float] = {}
 
     async def reconcile(self) -> None:
         cluster = balanced_cluster(self._term)
@@ -89,8 +89,8 @@ class RebalanceAutomatically:
             return
         hot = await self._term.cpu_use.hot_nodes()
         nodes = self._term.state.nodes
-        rests = {each: until_s for each, until_s in self._rests_until_s.items() if each in nodes}
-        self._rests_until_s = rests
+        rests = {each: until_s for each, until_s in self._cooldown_until_s.items() if each in nodes}
+        self._cooldown_until_s = rests
         waiting = sorted((rests.get(each, 0.0), each) for each in hot if each in nodes)
         for until_s, node_id in waiting[:RELIEF_PLANS_MAX]:
             if until_s > now_s:
@@ -104,7 +104,7 @@ class RebalanceAutomatically:
             self._rest(node_id, PLAN_AGAIN_S)
 
     def _rest(self, node_id: str, seconds: float) -> None:
-        self._rests_until_s[node_id] = self._term.clock.boottime_s() + seconds
+        self._cooldown_until_s[node_id] = self._term.clock.boottime_s() + seconds
 
     async def _has_moves(self, order: RebalanceOrder) -> bool:
         situation = await situation_now(self._term, self._capacity, order)

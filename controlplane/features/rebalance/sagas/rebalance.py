@@ -27,7 +27,7 @@ from controlplane.features.rebalance.commands.moves import (
     why_void,
     withdraw_move,
 )
-from controlplane.features.rebalance.commands.requests import has_place, why_no_room_needed
+from controlplane.features.rebalance.commands.requests import has_place, why_no_capacity_needed
 from controlplane.features.rebalance.sagas.order import due_moves
 from controlplane.rules.situation import cpu_figures, situation_of
 from controlplane.sagas.context import (
@@ -71,7 +71,7 @@ async def _plan(context: StepContext) -> Outcome:
     plan = await context.parts.offload(lambda: plan_balance(situation))
     if order.for_vm and not plan.room_on and not _why_finished(context):
         raise StepFailed(
-            _no_room(context, " ".join(plan.notes) or "no moves free enough of a node")
+            _no_capacity(context, " ".join(plan.notes) or "no moves free enough of a node")
         )
     warnings = tuple(note for note in plan.notes if note in WARNINGS)
     return Done(note_plan(plan.moves, plan.room_on, left_out=plan.left_out, warnings=warnings))
@@ -86,8 +86,8 @@ async def _move(context: StepContext) -> Outcome:
     if finished and waiting:
         reasons = dict.fromkeys(waiting, finished)
         return Writes(drop_moves(reasons, left_out=not journal.order.for_vm))
-    if not finished and (why := _why_no_room_comes(context)):
-        raise StepFailed(_no_room(context, why))
+    if not finished and (why := _why_capacity_stays_used(context)):
+        raise StepFailed(_no_capacity(context, why))
     if tended := _tend_migrations(context):
         return tended
     if not any(move.state in OPEN for move in journal.moves):
@@ -226,12 +226,12 @@ def _why_finished(context: StepContext) -> str:
     vm = context.state.find(Vm, order.for_vm)
     if vm is not None and has_place(context.state, vm):
         return f"{vm.name!r} has its place"
-    if why := "it was deleted" if vm is None else why_no_room_needed(context.state, vm):
+    if why := "it was deleted" if vm is None else why_no_capacity_needed(context.state, vm):
         raise StepFailed(problem("superseded", f"{_wanting(context)} needs no room now: {why}"))
     return ""
 
 
-def _why_no_room_comes(context: StepContext) -> str:
+def _why_capacity_stays_used(context: StepContext) -> str:
     """Return why the planned room will not be free; further moves would be in vain."""
     journal = journal_of(context.operation)
     if not journal.room_on:
@@ -250,11 +250,11 @@ def _why_no_room_comes(context: StepContext) -> str:
 def _await_place(context: StepContext) -> Waits:
     """Keep the room until the scheduler has given it to the order's VM. Raises StepFailed."""
     if _now(context) - max(context.operation.updated_at, context.parts.since) > PLACE_LIMIT:
-        raise StepFailed(_no_room(context, "it still does not fit after the moves"))
+        raise StepFailed(_no_capacity(context, "it still does not fit after the moves"))
     return Waits(f"{_wanting(context)} has yet to get its place")
 
 
-def _no_room(context: StepContext, why: str) -> Problem:
+def _no_capacity(context: StepContext, why: str) -> Problem:
     return problem(
         "room_not_made",
         f"no room was made for {_wanting(context)}: {why.rstrip('.')}; novacron vm explain says "

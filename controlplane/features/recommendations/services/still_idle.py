@@ -11,7 +11,7 @@ from shared.model import Vm
 from shared.records.ledger import DAY_S
 
 # A recommendation's figures are usually some hours old, and may lack the whole last day.
-LOOKED_BACK_S = DAY_S
+LOOKBACK_S = DAY_S
 MISSING_QUARTERS_MAX = 4
 SAMPLE_AGE_MAX_S = 180.0
 # A last sample above this is work that has just begun; a guest's timers stay below it.
@@ -21,13 +21,13 @@ BEGUN_CPU_PERCENT = 50.0
 async def check_still_idle(context: Context, vm: Vm) -> None:
     """Raise StateConflict unless figures up to now prove that a VM has stayed idle."""
     now_s = context.clock.now().timestamp()
-    quarters = await context.figures.points(vm.id, now_s - LOOKED_BACK_S, QUARTER_MIN)
+    quarters = await context.figures.points(vm.id, now_s - LOOKBACK_S, QUARTER_MIN)
     latest = (await context.figures.latest((vm.id,))).get(vm.id)
     anyway = f"to shut it down all the same, run novacron vm shutdown {vm.name}"
     usage = usage_in(_at_least_a_minute(quarters), vm.spec.vcpus, int(now_s // DAY_S))
     if not is_quiet(usage) or (latest is not None and latest.cpu_percent > BEGUN_CPU_PERCENT):
         raise StateConflict(f"{vm.name!r} has been busy in the last 24 hours: {anyway}")
-    missing = LOOKED_BACK_S // (QUARTER_MIN * MINUTE_S) - usage.quarters
+    missing = LOOKBACK_S // (QUARTER_MIN * MINUTE_S) - usage.quarters
     if missing > MISSING_QUARTERS_MAX or latest is None or now_s - latest.at > SAMPLE_AGE_MAX_S:
         raise StateConflict(
             f"it is unknown whether {vm.name!r} is still idle, because figures of its last hours "

@@ -18,10 +18,14 @@ from msgspec import Struct
 from controlplane.commands.shared_objects import usable
 from controlplane.features.recommendations.rules import Recommendation, for_vm, for_volume
 from controlplane.features.recommendations.sizes import has_enough_figures
-from controlplane.features.recommendations.usage_history import Past, first_day, past_of
+from controlplane.features.recommendations.usage_history import (
+    UsageHistory,
+    first_day,
+    usage_history_of,
+)
 from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Context
-from controlplane.services.ttl_cache import Recent
+from controlplane.services.ttl_cache import TtlCache
 from controlplane.state import ClusterState
 from controlplane.telemetry.vm_days import usage_of
 from shared.messages.vm_day_rows import GatheredRows, GatherRows
@@ -31,9 +35,9 @@ from shared.records.ledger import DAY_S, seconds_of
 from shared.records.volumes import Volume
 
 # Replicas renew their figures every six hours.
-KEPT = timedelta(hours=1)
+CACHE_TTL = timedelta(hours=1)
 # A survey that lacks a replica is repeated sooner, but takes at most a twentieth of the time.
-INCOMPLETE_KEPT_S = 60.0
+INCOMPLETE_TTL_S = 60.0
 COST_FACTOR = 20.0
 # About 0.1 s in the thread in which VMs that wait for a node are placed, too.
 VMS_AT_ONCE = 500
@@ -55,12 +59,12 @@ class Survey(Struct, frozen=True, kw_only=True):
 
 class _Surveys:
     def __init__(self) -> None:
-        self._recent = Recent[Survey](INCOMPLETE_KEPT_S, COST_FACTOR)
+        self._recent = TtlCache[Survey](INCOMPLETE_TTL_S, COST_FACTOR)
         self._last: Survey | None = None
 
     async def get(self, context: Context) -> Survey:
         last, now = self._last, context.clock.now()
-        if last is None or last.unanswered or not last.as_of <= now < last.as_of + KEPT:
+        if last is None or last.unanswered or not last.as_of <= now < last.as_of + CACHE_TTL:
             last = self._last = await self._recent.get(context.clock, None, partial(_make, context))
         return last
 
@@ -84,7 +88,7 @@ async def _make(context: Context) -> Survey:
         await asyncio.sleep(0)
     today = now.date()
     past = await context.ports[LedgerReader].read(
-        first_day(today), today, partial(past_of, now=now)
+        first_day(today), today, partial(usage_history_of, now=now)
     )
     rows = await context.ports[GatherRows]([vm.id for vm in vms])
     found = await context.offload(lambda: [x for each in volumes for x in for_volume(each, past)])
@@ -111,7 +115,7 @@ def _flavors_of(state: ClusterState, tenant: str) -> list[Flavor]:
 def _judge(
     vms: Sequence[Vm],
     flavors: dict[str, list[Flavor]],
-    past: Past,
+    past: UsageHistory,
     gathered: GatheredRows,
     now: datetime,
 ) -> tuple[list[Recommendation], list[str]]:

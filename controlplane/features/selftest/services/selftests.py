@@ -25,7 +25,7 @@ from controlplane.features.selftest.services.plan import describe_nodes, plan_ca
 from controlplane.features.selftest.services.remedies import remedy_for
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.history.operations import find_operation, list_operations, show_operation
-from controlplane.services.operation_starts import check_room, start_operation
+from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import OperationQuery, PageQuery
 from controlplane.services.schemas.views import OperationView
@@ -48,7 +48,7 @@ async def start_selftest(context: Context, principal: Principal, new: NewSelftes
     Raises Forbidden, ValidationFailed, StateConflict, UpgradeUnfinished, StoreFull, DiskFull.
     """
     cases = _plan(context, principal, new)
-    check_room(context)
+    check_capacity(context)
     image_id, by = context.new_id("image"), principal.author
     # If the command is refused, the replica deletes the content, which then has no record.
     async with context.images.intake(image_id) as intake:

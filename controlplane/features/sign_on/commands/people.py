@@ -28,7 +28,7 @@ from shared.text.user_names import ascii_name
 # Where a person of a directory has logged in last.
 PLACES_MAX = 10
 # For sign-ons that are still on their way to the leader, also through a replica that stands still.
-LOG_OUT_KEPT = timedelta(hours=1)
+LOG_OUT_RETENTION = timedelta(hours=1)
 # Leaves room for the provider's name and a number.
 _NAME_PART_MAX = 28
 # Authors of audit records that have no account.
@@ -164,7 +164,7 @@ class EndSignOns(Struct, frozen=True, kw_only=True, tag="end_sign_ons"):
 
     def decide(self, transaction: Transaction) -> str:
         if transaction.find(LogOut, self.log_out.id) is None:
-            transaction.put(replace(self.log_out, expires_at=transaction.now + LOG_OUT_KEPT))
+            transaction.put(replace(self.log_out, expires_at=transaction.now + LOG_OUT_RETENTION))
         sessions = transaction.all_of(Session)
         # They are those of one person, who has fewer than that.
         ended = [each for each in sessions if self.log_out.ends(each.signed_on)][:FORGET_MAX]

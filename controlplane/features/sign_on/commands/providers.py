@@ -115,7 +115,7 @@ class SetGroupRole(Struct, frozen=True, kw_only=True, tag="set_group_role"):
         }
         known = rules.pop((key(self.group), self.tenant), None)
         if self.role is not None:
-            self._check_room(provider, list(rules.values()))
+            self._check_limits(provider, list(rules.values()))
             label = ("" if known is None else known.label) if self.label is None else self.label
             rule = GroupRole(group=self.group, tenant=self.tenant, role=self.role, label=label)
             rules[key(self.group), self.tenant] = rule
@@ -129,7 +129,7 @@ class SetGroupRole(Struct, frozen=True, kw_only=True, tag="set_group_role"):
         transaction.event(kind, provider.id, self.by, name=provider.name, group=self.group)
         return provider.id
 
-    def _check_room(self, provider: IdentityProvider, others: list[GroupRole]) -> None:
+    def _check_limits(self, provider: IdentityProvider, others: list[GroupRole]) -> None:
         here = sum(each.tenant == self.tenant for each in others)
         if self.tenant != WHOLE_CLUSTER and here >= RULES_OF_TENANT_MAX:
             raise Conflict(f"{here} groups of {provider.name} have a role there: revoke some first")

@@ -22,7 +22,7 @@ from shared.runtime.codec import pack, unpack
 _OWNER = "a sign-on"
 
 
-class Begun(Struct, frozen=True, kw_only=True):
+class PendingSignOn(Struct, frozen=True, kw_only=True):
     """A sign-on under way: in a browser it has a ``redirect_uri``, otherwise a ``device_code``."""
 
     provider: str
@@ -34,19 +34,19 @@ class Begun(Struct, frozen=True, kw_only=True):
     joining: Joining | None = None
 
 
-def handle_of(context: Context, begun: Begun) -> str:
+def handle_of(context: Context, begun: PendingSignOn) -> str:
     """Return the text for the client. Raises Unavailable without a key file."""
     sealed = available(context.encryptor, WHAT).seal(pack(begun), _OWNER)
     return f"{sealed.key_id}.{base64.urlsafe_b64encode(sealed.data).decode()}"
 
 
-def begun_in(context: Context, handle: str) -> Begun:
+def pending_sign_on(context: Context, handle: str) -> PendingSignOn:
     """Return a sign-on that is still under way. Raises SignOnRefused, Unavailable."""
     encryptor = available(context.encryptor, WHAT)
     key_id, _, data = handle.partition(".")
     try:
         opened = encryptor.open(Sealed(key_id, base64.urlsafe_b64decode(data)), _OWNER)
-        begun = unpack(opened, Begun)
+        begun = unpack(opened, PendingSignOn)
     except (ValueError, RecordUnreadable, Unavailable):
         raise SignOnRefused("this sign-on was not begun here: begin again") from None
     if begun.expires_at <= context.clock.now():

@@ -8,8 +8,8 @@ from controlplane.commands.identity.accounts import user_with
 from controlplane.commands.upgrade import require_sign_on
 from controlplane.features.sign_on.commands.people import Joining
 from controlplane.features.sign_on.services.directories import person_in_directory
-from controlplane.features.sign_on.services.handles import begun_in
-from controlplane.features.sign_on.services.people import let_in, person_at
+from controlplane.features.sign_on.services.handles import pending_sign_on
+from controlplane.features.sign_on.services.people import complete_login, person_at
 from controlplane.features.sign_on.services.programs import exchange_token
 from controlplane.features.sign_on.services.providers import find_provider
 from controlplane.services.conditional_write import ConditionalWrite
@@ -43,7 +43,7 @@ async def _finish(
     context: Context, principal: Principal, new: NewSession, answer: SignOnAnswer
 ) -> Login:
     require_sign_on(context.state)
-    begun = begun_in(context, answer.handle)
+    begun = pending_sign_on(context, answer.handle)
     if begun.browser != new.browser:
         raise SignOnRefused("a sign-on ends where it began: in a browser, or in a terminal")
     provider = find_provider(context, begun.provider)
@@ -54,7 +54,9 @@ async def _finish(
     # Before the provider is asked, since it answers once.
     signs = None if new.browser else signer(context)
     person = await person_at(context, principal.address, provider, begun, answer)
-    return await let_in(context, principal, provider, person, signs=signs, joining=begun.joining)
+    return await complete_login(
+        context, principal, provider, person, signs=signs, joining=begun.joining
+    )
 
 
 async def _at_directory(
@@ -80,6 +82,6 @@ async def _at_directory(
     else:
         user = context.state.find(User, joining.user)
     proof = None if user is None else await second_factor_proof(context, principal, user, new.code)
-    return await let_in(
+    return await complete_login(
         context, principal, provider, person, signs=signs, joining=joining, proof=proof
     )

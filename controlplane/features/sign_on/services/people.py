@@ -23,7 +23,7 @@ from controlplane.features.sign_on.schemas import (
     ProviderLogOutView,
     SignOnView,
 )
-from controlplane.features.sign_on.services.handles import Begun, handle_of
+from controlplane.features.sign_on.services.handles import PendingSignOn, handle_of
 from controlplane.features.sign_on.services.providers import find_provider
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.identity.own_account import own_user, proven_user
@@ -139,7 +139,11 @@ async def log_out_by_provider(
 
 
 async def person_at(
-    context: Context, address: str, provider: IdentityProvider, begun: Begun, answer: SignOnAnswer
+    context: Context,
+    address: str,
+    provider: IdentityProvider,
+    begun: PendingSignOn,
+    answer: SignOnAnswer,
 ) -> Person:
     """Return who has signed on at a provider of OpenID Connect.
 
@@ -160,7 +164,7 @@ async def person_at(
         return await contact.oidc.redeem(secrets, begun.redirect_uri, answer.code, answer.iss or "")
 
 
-async def let_in(
+async def complete_login(
     context: Context,
     principal: Principal,
     provider: IdentityProvider,
@@ -199,7 +203,7 @@ async def _begin(
     if provider.kind is ProviderKind.PROGRAMS:
         raise StateConflict(f"{provider.name} serves programs only: it has no client for people")
     now, secrets = context.clock.now(), Secrets(new_secret(), new_secret(), new_secret())
-    begun = Begun(
+    begun = PendingSignOn(
         provider=provider.id,
         browser=new.browser,
         secrets=secrets,

@@ -26,7 +26,7 @@ BY = Author("leader")
 PROBLEM_CHARS_MAX = 500
 
 # Raises StateConflict unless a node, by its id, has so many GiB more in each pool.
-RoomCheck = Callable[[Transaction, str, dict[str, int]], None]
+CapacityCheck = Callable[[Transaction, str, dict[str, int]], None]
 
 
 class PlaceSeries(Struct, frozen=True, kw_only=True):
@@ -39,7 +39,7 @@ class PlaceSeries(Struct, frozen=True, kw_only=True):
     standby_id: str
     node_id: str
     disks: tuple[StandbyDisk, ...]
-    check: RoomCheck
+    check: CapacityCheck
 
     def decide(self, transaction: Transaction) -> None:
         since = transaction.savepoint()
@@ -82,7 +82,7 @@ class ReserveDisks(Struct, frozen=True, kw_only=True):
     series_id: str
     standby_id: str
     disks: tuple[StandbyDisk, ...]
-    check: RoomCheck
+    check: CapacityCheck
 
     def decide(self, transaction: Transaction) -> None:
         since, series = transaction.savepoint(), _present(transaction, self.series_id)

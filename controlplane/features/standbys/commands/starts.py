@@ -28,7 +28,7 @@ from controlplane.commands.vm.disks import with_new_overlays
 from controlplane.features.standbys.commands.salvage import salvage_disks
 from shared.derived.standby_rules import (
     REWOUND,
-    KeptCopy,
+    StandbyCopyRef,
     copies_elsewhere,
     missing_disks,
     missing_time,
@@ -113,7 +113,7 @@ def journal_of(operation: Operation) -> StandbyJournal:
     return operation.saga
 
 
-def chosen_copy(vm: Vm, series: list[StandbySeries], copy_id: str) -> KeptCopy:
+def chosen_copy(vm: Vm, series: list[StandbySeries], copy_id: str) -> StandbyCopyRef:
     """Return a copy on another node than the VM's, by default the newest. Raises NotFound,
     StateConflict.
     """

@@ -31,10 +31,10 @@ from controlplane.rules.standbys import node_search
 from controlplane.scheduler.standbys import share_rack
 from shared.derived.standby_rules import (
     disks_to_copy,
-    kept_copies,
     lacks_nothing,
     present_series,
     standby_of,
+    usable_copies,
     why_not_by_itself,
     why_without_copies,
 )
@@ -47,7 +47,7 @@ from shared.records.standbys import Standby, StandbySeries
 log = logging.getLogger("controlplane.reconcilers.standby.placement")
 
 # A look at a VM that needs nothing takes some ten microseconds; the next pass goes on from here.
-LOOKS_MAX = 1000
+CHECKS_MAX = 1000
 # A search looks at every node.
 SEARCH_AGAIN = timedelta(seconds=15)
 # In a full cluster, every VM with a standby waits for a better node: one of them searches in this
@@ -88,7 +88,7 @@ class PlaceStandbys:
             copied = {stored.record.vm for stored in state.all_of(StandbySeries)}
             self._round.extend(sorted(covered | copied))
         await self._refusals.check_next()
-        for _ in range(min(LOOKS_MAX, len(self._round))):
+        for _ in range(min(CHECKS_MAX, len(self._round))):
             vm_id = self._round.popleft()
             try:
                 await self._look_at(vm_id, standbys, candidates)
@@ -145,7 +145,10 @@ class PlaceStandbys:
         if (disks, standby.id) == (series.disks, series.standby):
             return
         reserve = ReserveDisks(
-            series_id=series.id, standby_id=standby.id, disks=disks, check=self._capacity.check_room
+            series_id=series.id,
+            standby_id=standby.id,
+            disks=disks,
+            check=self._capacity.check_capacity,
         )
         try:
             await self._term.applier.submit(reserve)
@@ -209,7 +212,7 @@ class PlaceStandbys:
                 standby_id=standby.id,
                 node_id=found.id,
                 disks=disks,
-                check=self._capacity.check_room,
+                check=self._capacity.check_capacity,
             )
             try:
                 await self._term.applier.submit(command)
@@ -231,7 +234,7 @@ class PlaceStandbys:
         state, node_id = self._term.state, ""
         series = [each for each in state.standby_series_of(vm.id) if each.node != node.id]
         if not why_not_by_itself(standby, vm, node, series, self._term.clock.now()):
-            there = state.find(Node, kept_copies(series)[-1].series.node)
+            there = state.find(Node, usable_copies(series)[-1].series.node)
             # No node is switched off for a standby that cannot start.
             if there is not None and (node.is_off or there.unheard_since is None):
                 refusal = self._refusals.lasting(vm.id, there.id)

@@ -26,7 +26,7 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.vault_jobs import look_again
+from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem, problem_of
 from shared.errors import DiskMissing, NovacronError, StateConflict
 from shared.messages.standby_orders import ConfirmCopy
@@ -83,14 +83,14 @@ async def _switch(context: StepContext) -> Outcome:
     except NovacronError as error:
         if context.is_over_limit(BEGIN_LIMIT if error.retryable else SETTLE_LIMIT):
             raise StepFailed(problem_of(error)) from error
-        return await look_again(str(error))
+        return await poll_again(str(error))
     if work.stage is not Stage.FAILED:
-        return await look_again("the standby's node is ending its work on the copies")
+        return await poll_again("the standby's node is ending its work on the copies")
     fault = work.problem or problem("hypervisor", "the standby's node gives no reason")
     if fault.code == DiskMissing.code:
         return Writes(strike_copy)
     if fault.retryable and not context.is_over_limit(BEGIN_LIMIT):
-        return await look_again(fault.detail)
+        return await poll_again(fault.detail)
     raise StepFailed(fault)
 
 
@@ -105,7 +105,7 @@ async def _run(context: StepContext) -> Outcome:
         return Done(unchanged)
     if vm.status.attempt is not None and vm.status.attempt.state is AttemptState.RUNNING:
         if _awaits_salvage(context, vm) and not context.is_over_limit(SALVAGE_LIMIT):
-            return await look_again("its old disks in shared pools are being salvaged")
+            return await poll_again("its old disks in shared pools are being salvaged")
         return Done(unchanged)
     if context.is_over_limit(START_LIMIT):
         why = "" if vm.status.fault is None else f" ({vm.status.fault.detail})"

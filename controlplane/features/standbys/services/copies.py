@@ -22,10 +22,10 @@ from controlplane.services.scope import find_vm, needs
 from controlplane.state import ClusterState
 from controlplane.telemetry.standby_coverage import CoveredVm, covered_vm, covered_vms
 from shared.derived.standby_rules import (
-    KeptCopy,
-    kept_copies,
+    StandbyCopyRef,
     missing_time,
     standby_of,
+    usable_copies,
     why_not_by_itself,
 )
 from shared.model import Node, Vm
@@ -177,7 +177,8 @@ async def get_vm_copies(context: Context, principal: Principal, reference: str) 
     return VmCopiesView(
         standby=None if covered is None else _vm_view(context, principal, covered, checks),
         copies=tuple(
-            _copy_view(state, vm, kept, now) for kept in kept_copies(state.standby_series_of(vm.id))
+            _copy_view(state, vm, kept, now)
+            for kept in usable_copies(state.standby_series_of(vm.id))
         ),
         salvaged=tuple(
             SalvagedVolumeView(
@@ -277,7 +278,7 @@ def _vm_view(
     )
 
 
-def _copy_view(state: ClusterState, vm: Vm, kept: KeptCopy, now: datetime) -> StandbyCopyView:
+def _copy_view(state: ClusterState, vm: Vm, kept: StandbyCopyRef, now: datetime) -> StandbyCopyView:
     copy, node = kept.copy, state.find(Node, vm.status.node or "")
     return StandbyCopyView(
         id=copy.id,

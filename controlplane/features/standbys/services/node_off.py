@@ -10,7 +10,12 @@ from controlplane.features.standbys.services.start_checks import check_nodes, wh
 from controlplane.services.context import Context
 from controlplane.services.placement.plans import planned_vm
 from controlplane.services.schemas.views import PlannedVm
-from shared.derived.standby_rules import KeptCopy, copies_elsewhere, missing_time, why_not_by_itself
+from shared.derived.standby_rules import (
+    StandbyCopyRef,
+    copies_elsewhere,
+    missing_time,
+    why_not_by_itself,
+)
 from shared.model import Node, Power, Vm
 from shared.text.standby_text import missing_words
 
@@ -18,7 +23,7 @@ START = "start from standby"
 WAIT = "wait"
 
 
-def planned_start(context: Context, vm: Vm, own: Node, kept: KeptCopy) -> PlannedVm:
+def planned_start(context: Context, vm: Vm, own: Node, kept: StandbyCopyRef) -> PlannedVm:
     """Return a VM's start from a copy, with the time and the disks that would be missing."""
     copy, there = kept.copy, context.state.find(Node, kept.series.node)
     missing = missing_time(copy, vm, own, context.clock.now())

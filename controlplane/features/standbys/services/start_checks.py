@@ -15,10 +15,10 @@ from controlplane.scheduler.reasons import ReasonCode
 from controlplane.scheduler.standby_starts import CopyStart, StartCheck, StartChecker
 from controlplane.services.context import Context
 from controlplane.services.placement.headroom import COST_FACTOR, ruled_now
-from controlplane.services.ttl_cache import Recent
+from controlplane.services.ttl_cache import TtlCache
 from controlplane.state import ClusterState
 from controlplane.telemetry.standby_coverage import CoveredVm
-from shared.derived.standby_rules import KeptCopy
+from shared.derived.standby_rules import StandbyCopyRef
 from shared.model import Node, Vm
 
 # Up to this many VMs are checked for each request. For more, one check of the whole cluster is
@@ -30,7 +30,7 @@ NODES_AT_ONCE = 50
 # By the id of the VM.
 StartChecks = dict[str, StartCheck]
 
-_recent: WeakKeyDictionary[ClusterState, Recent[StartChecks]] = WeakKeyDictionary()
+_recent: WeakKeyDictionary[ClusterState, TtlCache[StartChecks]] = WeakKeyDictionary()
 
 
 async def check_covered(context: Context, covered: Iterable[CoveredVm]) -> StartChecks:
@@ -43,7 +43,7 @@ async def check_covered(context: Context, covered: Iterable[CoveredVm]) -> Start
     cached: StartChecks = {}
     if len(copied) > UNCACHED_VMS_MAX:
         nodes = [stored.record for stored in context.state.nodes.values()]
-        recent = _recent.setdefault(context.state, Recent(0.0, COST_FACTOR))
+        recent = _recent.setdefault(context.state, TtlCache(0.0, COST_FACTOR))
         cached = await recent.get(context.clock, None, lambda: check_nodes(context, nodes))
     unchecked = {
         own.id: own
@@ -64,7 +64,7 @@ async def check_nodes(context: Context, nodes: Iterable[Node]) -> StartChecks:
     return await _check(context, batch) if batch else {}
 
 
-async def check_start(context: Context, vm: Vm, own: Node, kept: KeptCopy) -> StartCheck:
+async def check_start(context: Context, vm: Vm, own: Node, kept: StandbyCopyRef) -> StartCheck:
     """Return the check of a person's start of one VM from a copy."""
     check = (await _check(context, [(own, [start_of(vm, kept)])]))[vm.id]
     reasons = tuple(each for each in check.reasons if each.code is not ReasonCode.AFFINITY)

@@ -21,7 +21,7 @@ from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.views import OperationView, PlanView, ReasonView
 from controlplane.services.scope import find_vm, needs, shown
 from controlplane.state import ClusterState
-from shared.derived.standby_rules import kept_copies
+from shared.derived.standby_rules import usable_copies
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Vm
 from shared.text.names import Reference
@@ -82,7 +82,7 @@ def _request(
 
 def _copy_id(state: ClusterState, vm: Vm, reference: str) -> str:
     """Return the id of the copy with an id or a time. Raises ValidationFailed."""
-    copies = [kept.copy for kept in kept_copies(state.standby_series_of(vm.id))]
+    copies = [kept.copy for kept in usable_copies(state.standby_series_of(vm.id))]
     for copy in reversed(copies):
         if reference in (copy.id, stamp(copy.at)):
             return copy.id

@@ -9,16 +9,16 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level, require_level
 from controlplane.record_kinds import SUBSCRIPTIONS
 from shared.records.webhooks import (
-    DEAD_LETTERS_KEPT,
     DEAD_LETTERS_MAX,
+    DEAD_LETTERS_RETAINED,
     POSITIONS,
     Backlog,
     DeadLetters,
-    Missed,
+    FailedDelivery,
     Position,
     Positions,
+    ReceiverOutage,
     Subscription,
-    Trouble,
     position_of,
 )
 
@@ -103,9 +103,9 @@ class NoteOutcomes(Struct, frozen=True, kw_only=True):
 
     subscription: str
     turn: int
-    trouble: Trouble | None
-    refused: tuple[Missed, ...] = ()
-    dead: tuple[Missed, ...] = ()
+    trouble: ReceiverOutage | None
+    refused: tuple[FailedDelivery, ...] = ()
+    dead: tuple[FailedDelivery, ...] = ()
     taken: tuple[int, ...] = ()
     confirms: bool = False
 
@@ -125,7 +125,7 @@ class NoteOutcomes(Struct, frozen=True, kw_only=True):
 
     def _add_dead_letters(self, transaction: Transaction) -> None:
         known = transaction.find(DeadLetters, self.subscription)
-        again, oldest = {each.seq for each in self.dead}, transaction.now - DEAD_LETTERS_KEPT
+        again, oldest = {each.seq for each in self.dead}, transaction.now - DEAD_LETTERS_RETAINED
         earlier = () if known is None else known.letters
         kept = (each for each in earlier if each.seq not in again and each.at > oldest)
         letters = (*kept, *self.dead)[-DEAD_LETTERS_MAX:]

@@ -20,13 +20,13 @@ from shared.errors import StateConflict
 from shared.model import DEFAULT_TENANT
 from shared.records.identity import Tenant
 from shared.records.webhooks import (
-    DEAD_LETTERS_KEPT,
     DEAD_LETTERS_MAX,
+    DEAD_LETTERS_RETAINED,
     WEBHOOKS_MAX,
     WEBHOOKS_OF_TENANT_MAX,
     Backlog,
     DeadLetters,
-    Missed,
+    FailedDelivery,
     Position,
     Webhook,
 )
@@ -126,7 +126,7 @@ class ReplayEvents(Struct, frozen=True, kw_only=True, tag="replay_webhook_events
         backlog = _backlog(transaction, webhook)
         retries = {each.seq: each for each in backlog.retries}
         for seq in wanted:
-            new = Missed(seq=seq, at=now, gap=dead[seq].gap if seq in dead else None)
+            new = FailedDelivery(seq=seq, at=now, gap=dead[seq].gap if seq in dead else None)
             retries[seq] = replace(retries.get(seq, new), at=now)
         if sum(not each.tries for each in retries.values()) > REPLAYS_MAX:
             raise StateConflict(
@@ -169,9 +169,9 @@ class RotateWebhookSecret(Struct, frozen=True, kw_only=True, tag="rotate_webhook
         return _recorded(transaction, webhook, self.by, "rotate_secret", "secret_rotated")
 
 
-def listed_letters(dead: DeadLetters | None, now: datetime) -> list[Missed]:
+def listed_letters(dead: DeadLetters | None, now: datetime) -> list[FailedDelivery]:
     """Return the dead letters that have not expired, oldest first."""
-    oldest = now - DEAD_LETTERS_KEPT
+    oldest = now - DEAD_LETTERS_RETAINED
     return [] if dead is None else [each for each in dead.letters if each.at > oldest]
 
 

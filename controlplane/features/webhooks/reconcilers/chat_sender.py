@@ -14,11 +14,11 @@ from controlplane.features.alerts.chat import chat_body
 from controlplane.features.alerts.sender import GROUP_S
 from controlplane.features.webhooks.digest import Digest
 from controlplane.features.webhooks.event_text import EVENTS_PAGE
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.feed import before
-from controlplane.features.webhooks.reconcilers.http_sender import WebhookSender
-from controlplane.features.webhooks.reconcilers.sender import Outside
-from controlplane.features.webhooks.reconcilers.window import may_be_the_cause
+from controlplane.features.webhooks.reconcilers.http_sender import HttpSender
+from controlplane.features.webhooks.reconcilers.sender import SenderDependencies
+from controlplane.features.webhooks.reconcilers.window import may_be_message_fault
 from controlplane.features.webhooks.webhook_client import message_id
 from controlplane.reconcilers.term_parts import TermParts
 from shared.model import DEFAULT_TENANT, Node
@@ -28,7 +28,7 @@ from shared.records.webhooks import Position, Webhook
 
 log = logging.getLogger("controlplane.reconcilers.outbound.chat_sender")
 
-LOOK_S = 1.0
+POLL_S = 1.0
 # A long backlog leaves the event loop, and its threads, time for other work.
 BETWEEN_READS_S = 0.002
 _FOR_CONTENT = (
@@ -40,10 +40,10 @@ _FOR_CONTENT = (
 TRIES_UNTIL_COUNTS = 4
 
 
-class ChatSender(WebhookSender):
+class ChatSender(HttpSender):
     """If the chat refuses a message for its content, it gets only the counts of its events."""
 
-    def __init__(self, term: TermParts, outside: Outside, webhook: Webhook) -> None:
+    def __init__(self, term: TermParts, outside: SenderDependencies, webhook: Webhook) -> None:
         super().__init__(term, outside, webhook)
         self._digest = Digest()
         self._held: Position | None = None
@@ -53,7 +53,7 @@ class ChatSender(WebhookSender):
         while True:
             await self._gather()
             if not self._digest.count:
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_S)
                 continue
             await asyncio.sleep(GROUP_S)
             while self._digest.count:
@@ -81,20 +81,20 @@ class ChatSender(WebhookSender):
         try:
             try:
                 await self._post(*self._digest.line(self._names(), self.term.clock.now()))
-            except NotTaken as failure:
+            except NotDelivered as failure:
                 if not self._may_be_for_content(failure):
                     raise
-                await asyncio.sleep(LOOK_S)  # Slack and Google Chat take one message a second
+                await asyncio.sleep(POLL_S)  # Slack and Google Chat take one message a second
                 await self._post(self._digest.counts(), EVENTS_PAGE)
                 log.warning("webhook %s took only the counts of a message: %s", self.id, failure)
-        except NotTaken as failure:
+        except NotDelivered as failure:
             self.outage.failed(failure)
         else:
             self.delivered()
             self._digest, self._held, self._tries = Digest(), None, 0
 
-    def _may_be_for_content(self, failure: NotTaken) -> bool:
-        is_plain = may_be_the_cause(failure) and failure.status > 0 and not failure.pause_s
+    def _may_be_for_content(self, failure: NotDelivered) -> bool:
+        is_plain = may_be_message_fault(failure) and failure.status > 0 and not failure.pause_s
         return is_plain and (failure.status in _FOR_CONTENT or self._tries >= TRIES_UNTIL_COUNTS)
 
     async def _post(self, text: str, page: str) -> None:

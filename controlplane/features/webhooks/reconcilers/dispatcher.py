@@ -10,12 +10,12 @@ import asyncio
 import logging
 
 from controlplane.features.webhooks.commands.deliveries import NotePositions
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.chat_sender import ChatSender
-from controlplane.features.webhooks.reconcilers.sender import Outside, Sender
+from controlplane.features.webhooks.reconcilers.sender import Sender, SenderDependencies
 from controlplane.features.webhooks.reconcilers.stream_sender import StreamSender
 from controlplane.features.webhooks.reconcilers.syslog_sender import SyslogSender
-from controlplane.features.webhooks.reconcilers.webhook_sender import Courier
+from controlplane.features.webhooks.reconcilers.webhook_sender import WebhookSender
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.record_kinds import SUBSCRIPTIONS
 from shared.errors import LeadershipLost, NovacronError
@@ -28,26 +28,26 @@ PERIOD_S = 1.0
 AFTER_DEFECT_S = 30.0
 
 
-def sender_for(term: TermParts, outside: Outside, subscription: Subscription) -> Sender:
+def sender_for(term: TermParts, outside: SenderDependencies, subscription: Subscription) -> Sender:
     if isinstance(subscription, EventSink):
         sender = StreamSender if subscription.type is SinkType.NATS else SyslogSender
         return sender(term, outside, subscription)
     assert isinstance(subscription, Webhook), "there are no other subscriptions"
     if subscription.form is not Form.STANDARD:
         return ChatSender(term, outside, subscription)
-    return Courier(term, outside, subscription)
+    return WebhookSender(term, outside, subscription)
 
 
 class SendEvents:
-    def __init__(self, term: TermParts, outside: Outside) -> None:
+    def __init__(self, term: TermParts, outside: SenderDependencies) -> None:
         self._term = term
-        self._outside = outside
+        self._dependencies = outside
         self._running: dict[str, tuple[Sender, asyncio.Task[None]]] = {}
 
     async def run(self) -> None:
         """Send until cancelled. Raises LeadershipLost."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._keep_recording())
+            tasks.create_task(self._record_periodically())
             while True:
                 self._follow_records(tasks)
                 await asyncio.sleep(PERIOD_S)
@@ -60,10 +60,10 @@ class SendEvents:
                 task.cancel()
                 del self._running[each]
         for each in sorted(wanted.keys() - self._running.keys()):
-            sender = sender_for(self._term, self._outside, wanted[each])
+            sender = sender_for(self._term, self._dependencies, wanted[each])
             self._running[each] = sender, tasks.create_task(_guarded(sender))
 
-    async def _keep_recording(self) -> None:
+    async def _record_periodically(self) -> None:
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
@@ -96,5 +96,5 @@ async def _guarded(sender: Sender) -> None:
         await sender.run()
     except Exception:
         log.exception("cannot send to %s", sender.id)
-        sender.outage.failed(NotTaken("sending has failed unexpectedly: see the leader's log"))
+        sender.outage.failed(NotDelivered("sending has failed unexpectedly: see the leader's log"))
         await asyncio.sleep(AFTER_DEFECT_S)

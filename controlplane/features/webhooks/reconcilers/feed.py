@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
 
-from controlplane.reconcilers.cluster.history import KEPT_DAYS
+from controlplane.reconcilers.cluster.history import RETENTION_DAYS
 from controlplane.services.history.earlier_names import with_name
 from controlplane.state import ClusterState
 from controlplane.store.history import time_of
@@ -128,7 +128,7 @@ class Feed:
 
     def _wait_for_absent_replicas(self) -> None:
         """Raise Unavailable for a while, unless the missing entries have expired."""
-        if self._clock.now() - self.position.at >= timedelta(days=KEPT_DAYS):
+        if self._clock.now() - self.position.at >= timedelta(days=RETENTION_DAYS):
             return
         now_s = asyncio.get_running_loop().time()
         self._hole_since_s = now_s if self._hole_since_s is None else self._hole_since_s

@@ -7,25 +7,25 @@ import asyncio
 import contextlib
 from zlib import crc32
 
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.outage import SHOWN_AFTER_S, Outage
-from controlplane.features.webhooks.reconcilers.sender import Outside, Sender
+from controlplane.features.webhooks.reconcilers.sender import Sender, SenderDependencies
 from controlplane.features.webhooks.services.selection import selection_of
 from controlplane.features.webhooks.webhook_client import WebhookClient, hosts_for
 from controlplane.reconcilers.term_parts import TermParts
-from shared.records.webhooks import Trouble, Webhook
+from shared.records.webhooks import ReceiverOutage, Webhook
 
 # With 200 idle webhooks, the leader makes three TLS handshakes a second.
 PROBE_AFTER_S = 60.0
 
 
-class WebhookSender(Sender):
+class HttpSender(Sender):
     """Probes a receiver that gets no messages, so that its state does not rest on an old delivery.
 
     A probe opens a connection and sends nothing. Its failure is shown, but delays no message.
     """
 
-    def __init__(self, term: TermParts, outside: Outside, webhook: Webhook) -> None:
+    def __init__(self, term: TermParts, outside: SenderDependencies, webhook: Webhook) -> None:
         super().__init__(term, outside, webhook, selection_of(webhook))
         self._webhook = webhook
         self._client = WebhookClient(term.state, outside.webhooks, term.encryptor)
@@ -41,7 +41,7 @@ class WebhookSender(Sender):
     async def run(self) -> None:
         with contextlib.closing(self._client):
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._keep_probing())
+                tasks.create_task(self._probe_periodically())
                 await self.send(tasks)
 
     @abc.abstractmethod
@@ -49,15 +49,15 @@ class WebhookSender(Sender):
         """Send until cancelled."""
 
     async def post(self, message_id: str, body: bytes) -> None:
-        """Return when the receiver has taken a message. Raises NotTaken."""
+        """Return when the receiver has taken a message. Raises NotDelivered."""
         await self._client.post(self.webhook, self.term.clock.now(), message_id, body)
-        self._probes.taken()
+        self._probes.mark_delivered()
         self._probe_at_s = _now_s() + PROBE_AFTER_S
 
-    def trouble(self) -> Trouble | None:
+    def trouble(self) -> ReceiverOutage | None:
         return self.outage.trouble() or self._probes.trouble()
 
-    async def _keep_probing(self) -> None:
+    async def _probe_periodically(self) -> None:
         hosts = hosts_for(self.term.state, self._webhook.tenant)
         while True:
             await asyncio.sleep(SHOWN_AFTER_S)
@@ -77,13 +77,13 @@ class WebhookSender(Sender):
     async def _probe(self) -> None:
         try:
             await self._client.probe(self.webhook)
-        except NotTaken as failure:
+        except NotDelivered as failure:
             self._probes.failed(failure)
         else:
-            self._probes.taken()
+            self._probes.mark_delivered()
             self._probe_at_s = _now_s() + PROBE_AFTER_S
             if self._needs_probes():
-                self.outage.taken()
+                self.outage.mark_delivered()
 
 
 def _now_s() -> float:

@@ -6,8 +6,8 @@ import asyncio
 import math
 from datetime import timedelta
 
-from controlplane.features.webhooks.port import NotTaken
-from shared.records.webhooks import Trouble
+from controlplane.features.webhooks.port import NotDelivered
+from shared.records.webhooks import ReceiverOutage
 from shared.runtime.clock import Clock
 
 PAUSE_MIN_S = 1.0
@@ -28,13 +28,13 @@ class Outage:
     ``quiet_until_s``.
     """
 
-    def __init__(self, clock: Clock, known: Trouble | None) -> None:
+    def __init__(self, clock: Clock, known: ReceiverOutage | None) -> None:
         self._clock = clock
-        self._trouble = known
+        self._outage = known
         self._since_s = self._again_s = self.quiet_until_s = _now_s()
-        self.last: NotTaken | None = None
+        self.last: NotDelivered | None = None
         if known is not None:
-            self.last = NotTaken(known.why, is_gone=known.is_gone)
+            self.last = NotDelivered(known.why, is_gone=known.is_gone)
             now = clock.now()
             self._since_s -= max(SHOWN_AFTER_S, (now - known.since).total_seconds())
             self.quiet_until_s += ((known.quiet_until or now) - now).total_seconds()
@@ -48,14 +48,14 @@ class Outage:
         """When the receiver is to be asked again."""
         return math.inf if self.is_gone else max(self._again_s, self.quiet_until_s)
 
-    def trouble(self) -> Trouble | None:
+    def trouble(self) -> ReceiverOutage | None:
         """Return what is to be recorded."""
-        trouble = self._trouble
+        trouble = self._outage
         if trouble is None or trouble.is_gone or trouble.quiet_until is not None:
             return trouble
         return trouble if _now_s() - self._since_s >= SHOWN_AFTER_S else None
 
-    def failed(self, failure: NotTaken) -> None:
+    def failed(self, failure: NotDelivered) -> None:
         if self.is_gone:
             return
         now, now_s = self._clock.now(), _now_s()
@@ -64,10 +64,10 @@ class Outage:
         self.last = failure
         pause_s = (now_s - self._since_s) * PAUSE_SHARE
         self._again_s = now_s + min(max(pause_s, PAUSE_MIN_S), PAUSE_MAX_S)
-        self.keep_quiet(failure)
+        self.back_off(failure)
         quiet_s = self.quiet_until_s - now_s
-        self._trouble = Trouble(
-            since=now if self._trouble is None else self._trouble.since,
+        self._outage = ReceiverOutage(
+            since=now if self._outage is None else self._outage.since,
             # A server's JSON may spell half a character, which no record can hold.
             why=str(failure)[:WHY_CHARS_MAX].encode(errors="replace").decode(),
             status=failure.status,
@@ -75,14 +75,14 @@ class Outage:
             quiet_until=now + timedelta(seconds=quiet_s) if quiet_s > SHOWN_AFTER_S else None,
         )
 
-    def keep_quiet(self, failure: NotTaken) -> None:
+    def back_off(self, failure: NotDelivered) -> None:
         """Leave the receiver alone for as long as it has asked."""
         self.quiet_until_s = max(self.quiet_until_s, _now_s() + failure.pause_s)
 
-    def taken(self) -> None:
+    def mark_delivered(self) -> None:
         """End the outage, unless the receiver has said since that it wants no more."""
         if not self.is_gone:
-            self.last, self._trouble, self._again_s = None, None, _now_s()
+            self.last, self._outage, self._again_s = None, None, _now_s()
 
     async def wait(self) -> None:
         """Wait until the receiver is to be asked again; for ever if it is gone."""

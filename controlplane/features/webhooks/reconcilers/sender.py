@@ -9,10 +9,10 @@ from msgspec import Struct
 
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
 from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
-from controlplane.features.webhooks.port import WebhookWire
+from controlplane.features.webhooks.port import WebhookTransport
 from controlplane.features.webhooks.reconcilers.feed import Feed, Selects
 from controlplane.features.webhooks.reconcilers.outage import Outage
-from controlplane.features.webhooks.sink_port import NoSinks, SinkWire
+from controlplane.features.webhooks.sink_port import NoSinks, SinkTransport
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.store.history_reader import HistoryReader
 from shared.records.webhooks import (
@@ -20,27 +20,31 @@ from shared.records.webhooks import (
     Backlog,
     Position,
     Positions,
+    ReceiverOutage,
     Subscription,
-    Trouble,
     position_of,
 )
 
 
-class Outside(Struct, frozen=True, kw_only=True):
+class SenderDependencies(Struct, frozen=True, kw_only=True):
     """What senders need beside their term. ``console`` returns the URL for links."""
 
     reader: HistoryReader
-    webhooks: WebhookWire
+    webhooks: WebhookTransport
     cell: str
     console: Callable[[], str]
-    sinks: SinkWire = NoSinks()
+    sinks: SinkTransport = NoSinks()
 
 
 class Sender(abc.ABC):
     """Sends one turn of a subscription. It writes nothing: ``SendEvents`` asks it each second."""
 
     def __init__(
-        self, term: TermParts, outside: Outside, subscription: Subscription, selects: Selects
+        self,
+        term: TermParts,
+        outside: SenderDependencies,
+        subscription: Subscription,
+        selects: Selects,
     ) -> None:
         self.term = term
         self.outside = outside
@@ -66,9 +70,9 @@ class Sender(abc.ABC):
     def delivered(self) -> None:
         """Note that the receiver has taken a message."""
         self._has_delivered = True
-        self.outage.taken()
+        self.outage.mark_delivered()
 
-    def trouble(self) -> Trouble | None:
+    def trouble(self) -> ReceiverOutage | None:
         return self.outage.trouble()
 
     def outcomes(self) -> NoteOutcomes:

@@ -6,9 +6,9 @@ import abc
 import asyncio
 import contextlib
 
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.feed import GATHER_S, Entry, Selects
-from controlplane.features.webhooks.reconcilers.sender import Outside, Sender
+from controlplane.features.webhooks.reconcilers.sender import Sender, SenderDependencies
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.store.history_filter import EntryFilter, EntryType, Owners, matches
 from shared.records.event_sinks import EventSink
@@ -42,7 +42,7 @@ def sink_selection(sink: EventSink) -> Selects:
 class SinkSender(Sender):
     """Connects again after each failure: a sink has no dead letters, and skips nothing."""
 
-    def __init__(self, term: TermParts, outside: Outside, sink: EventSink) -> None:
+    def __init__(self, term: TermParts, outside: SenderDependencies, sink: EventSink) -> None:
         super().__init__(term, outside, sink, sink_selection(sink))
         self.sink = sink
 
@@ -51,7 +51,7 @@ class SinkSender(Sender):
             await self.outage.wait()
             try:
                 await self.send()
-            except NotTaken as failure:
+            except NotDelivered as failure:
                 self.outage.failed(failure)
 
     async def entries_until(self, end_s: float) -> list[Entry]:
@@ -68,4 +68,4 @@ class SinkSender(Sender):
 
     @abc.abstractmethod
     async def send(self) -> None:
-        """Connect, and send until that fails. Raises NotTaken."""
+        """Connect, and send until that fails. Raises NotDelivered."""

@@ -20,9 +20,9 @@ from msgspec.structs import asdict
 
 from controlplane.features.webhooks import sink_messages
 from controlplane.features.webhooks.reconcilers.feed import Entry
-from controlplane.features.webhooks.reconcilers.sender import Outside
+from controlplane.features.webhooks.reconcilers.sender import SenderDependencies
 from controlplane.features.webhooks.reconcilers.sink_sender import BETWEEN_READS_S, SinkSender
-from controlplane.features.webhooks.sink_port import SyslogLine
+from controlplane.features.webhooks.sink_port import SyslogConnection
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.audit_views import audit_view
@@ -51,7 +51,7 @@ def message_of(entry: Entry, cell: str, epoch: int) -> bytes:
 
 
 class SyslogSender(SinkSender):
-    def __init__(self, term: TermParts, outside: Outside, sink: EventSink) -> None:
+    def __init__(self, term: TermParts, outside: SenderDependencies, sink: EventSink) -> None:
         super().__init__(term, outside, sink)
         self._safe = self.feed.position
 
@@ -69,7 +69,7 @@ class SyslogSender(SinkSender):
                     line, earlier = await self.outside.sinks.syslog(self.sink.url), line
                     with contextlib.closing(earlier):
                         await earlier.finish()
-                    self.outage.taken()
+                    self.outage.mark_delivered()
                     if has_messages:
                         self.delivered()
                 self._safe = read if has_sent else self.feed.position
@@ -78,7 +78,7 @@ class SyslogSender(SinkSender):
         finally:
             line.close()
 
-    async def _round(self, line: SyslogLine, length_s: float) -> bool:
+    async def _round(self, line: SyslogConnection, length_s: float) -> bool:
         """Send what comes within some time; return whether anything did."""
         loop, has_sent = asyncio.get_running_loop(), False
         end_s = loop.time() + length_s

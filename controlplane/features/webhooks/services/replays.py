@@ -29,7 +29,7 @@ from controlplane.store.history import time_of
 from controlplane.store.history_reader import HistoryReader
 from shared.errors import FieldError, NotFound, ValidationFailed
 from shared.records.history_entries import Event, HistoryEntry
-from shared.records.webhooks import GAP, DeadLetters, Form, Missed, Position, Webhook
+from shared.records.webhooks import GAP, DeadLetters, FailedDelivery, Form, Position, Webhook
 
 # Each is looked up in history while the caller waits.
 EVENTS_MAX = 100
@@ -173,7 +173,7 @@ async def _is_for(context: Context, webhook: Webhook, seq: int) -> bool:
     return any(isinstance(each, Event) and selects(with_name(state, each)) for each in found)
 
 
-async def _letter_view(context: Context, letter: Missed) -> DeadLetterView:
+async def _letter_view(context: Context, letter: FailedDelivery) -> DeadLetterView:
     entry = None if letter.gap else await _own_entry(context, letter.seq)
     event = with_name(context.state, entry) if isinstance(entry, Event) else None
     return DeadLetterView(
@@ -193,7 +193,7 @@ async def _own_entry(context: Context, seq: int) -> HistoryEntry | None:
     return entry or next(iter(await context.history.segment(seq - 1, seq, 1)), None)
 
 
-def _letters(context: Context, webhook: Webhook) -> list[Missed]:
+def _letters(context: Context, webhook: Webhook) -> list[FailedDelivery]:
     return listed_letters(context.state.find(DeadLetters, webhook.id), context.clock.now())
 
 

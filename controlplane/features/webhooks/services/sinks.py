@@ -24,7 +24,7 @@ from controlplane.features.webhooks.services.state import (
     recording_failure,
 )
 from controlplane.features.webhooks.sink_client import try_sink
-from controlplane.features.webhooks.sink_port import SinkWire
+from controlplane.features.webhooks.sink_port import SinkTransport
 from controlplane.features.webhooks.sink_secret import with_sink_password
 from controlplane.features.webhooks.sink_urls import SinkRefused, parse_sink_url
 from controlplane.services.authentication import still_allows, tenant_id, tenant_name
@@ -174,7 +174,11 @@ async def send_sink_test(context: Context, principal: Principal, reference: str)
     sink = find_item(context, principal, EVENT_SINKS, reference).record
     async with recording_failure(context, sink):
         await try_sink(
-            context.ports[SinkWire], context.encryptor, sink, _cell(context), context.clock.now()
+            context.ports[SinkTransport],
+            context.encryptor,
+            sink,
+            _cell(context),
+            context.clock.now(),
         )
     await context.execute(NoteSinkTest(sink_id=sink.id, by=principal.author))
     return item_after(context, EVENT_SINKS, sink.id)
@@ -235,7 +239,7 @@ def _url_faults(context: Context, url: str) -> Iterator[FieldError]:
     except SinkRefused as refused:
         yield FieldError("/url", "bad_format", str(refused))
     else:
-        if fault := context.ports[SinkWire].url_fault(url):
+        if fault := context.ports[SinkTransport].url_fault(url):
             yield FieldError("/url", "not_allowed", fault)
 
 

@@ -28,7 +28,7 @@ from controlplane.features.webhooks.commands.webhooks import (
     RotateWebhookSecret,
     listed_letters,
 )
-from controlplane.features.webhooks.port import WebhookWire
+from controlplane.features.webhooks.port import WebhookTransport
 from controlplane.features.webhooks.secrets import WebhookSecret, secret_of, with_secret
 from controlplane.features.webhooks.services.selection import kinds_for
 from controlplane.features.webhooks.services.state import (
@@ -158,7 +158,7 @@ async def create_webhook(context: Context, principal: Principal, new: NewWebhook
     check_reads_events(context, principal, tenant)
     require_level(state, STORAGE_LEVEL, "webhooks")
     faults = list(name_faults(new.name))
-    if fault := context.ports[WebhookWire].url_fault(new.url, hosts_for(state, tenant)):
+    if fault := context.ports[WebhookTransport].url_fault(new.url, hosts_for(state, tenant)):
         faults.append(FieldError("/url", "not_allowed", fault))
     if new.form is Form.UNKNOWN:
         faults.append(FieldError("/form", "not_allowed", "must be standard, chat or teams"))
@@ -201,7 +201,7 @@ async def send_webhook_test(context: Context, principal: Principal, reference: s
     name = message_id("" if cluster is None else cluster.cell, test_id)
     body = _test_body(context, principal, webhook, test_id)
     with closing(
-        WebhookClient(context.state, context.ports[WebhookWire], context.encryptor)
+        WebhookClient(context.state, context.ports[WebhookTransport], context.encryptor)
     ) as client:
         async with recording_failure(context, webhook):
             try:

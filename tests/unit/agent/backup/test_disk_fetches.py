@@ -162,7 +162,7 @@ async def test_a_pool_is_never_filled(monkeypatch: pytest.MonkeyPatch) -> None:
             return free.pop(0) if len(free) > 1 else free[0]
 
         monkeypatch.setattr(world.it.driver.restores, "free_bytes", free_bytes)
-        monkeypatch.setattr(disk_copy, "ROOM_PERIOD_S", 0.1)
+        monkeypatch.setattr(disk_copy, "SPACE_CHECK_PERIOD_S", 0.1)
         failed = await world.until_done()
         assert failed.problem is not None
         assert "1.0 GiB free, and 2 GiB must stay free" in failed.problem.detail

@@ -11,7 +11,7 @@ from typing import Any, cast
 import pytest
 
 from agent.enrolment.identity_files import IdentityFiles, Validity
-from agent.enrolment.renewal import LOOK_S, RETRY_MAX_S, CertificateRenewal
+from agent.enrolment.renewal import POLL_S, RETRY_MAX_S, CertificateRenewal
 from shared.derived.problems import problem_of
 from shared.errors import ConfigInvalid, Disconnected, FieldError, Unauthenticated
 from shared.records.admission import Issued, Renewal, RenewalAnswer, RenewalRefused
@@ -182,7 +182,7 @@ def test_a_clock_that_jumps_is_noticed_soon() -> None:
     async def test(site: Site) -> None:
         await asyncio.sleep(DAY_S)
         site.clock.off = timedelta(days=4)
-        await asyncio.sleep(2 * LOOK_S)
+        await asyncio.sleep(2 * POLL_S)
         assert site.used == 1
 
     run(test)

@@ -15,7 +15,7 @@ from agent.config import HypervisorConfig
 from agent.kvm import state as kvm_state
 from agent.kvm.device import diagnose_missing_kvm
 from agent.kvm.probe_guest import DISK_BYTES, LISTING, SECTOR_BYTES, Stage, disk_image, stage_of
-from agent.kvm.state import keep_finding, known_finding, probe_file, read_finding
+from agent.kvm.state import known_finding, probe_file, read_finding, store_and_reprobe
 from agent.libvirt.driver import LibvirtDriver
 from agent.libvirt.own_guests import OwnGuests
 from agent.libvirt.probe import ProbeRun, judge
@@ -124,7 +124,7 @@ async def test_a_busy_moment_does_not_stick(
     path = probe_file(tmp_path)
     node = Node(HANGS, HypervisorUnavailable("away"), HANGS, WORKS)
 
-    await asyncio.wait_for(keep_finding(node, tmp_path, "boot-1", asyncio.Event()), 10)
+    await asyncio.wait_for(store_and_reprobe(node, tmp_path, "boot-1", asyncio.Event()), 10)
 
     assert read_finding(path, "boot-1") == WORKS
     assert read_finding(path, "boot-2") is None
@@ -134,7 +134,7 @@ async def test_requested_probe_runs_at_once(tmp_path: Path) -> None:
     asked = asyncio.Event()
     asked.set()
 
-    await asyncio.wait_for(keep_finding(Node(HANGS, WORKS), tmp_path, "boot-1", asked), 10)
+    await asyncio.wait_for(store_and_reprobe(Node(HANGS, WORKS), tmp_path, "boot-1", asked), 10)
 
 
 def test_configured_virtualization_wins_over_the_probe(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from agent.migration.convergence import (
 )
 
 TOTAL = 1000
-LOOK_PERIOD_S = 0.5
+POLL_PERIOD_S = 0.5
 
 
 def at(remaining: int, *, total: int = TOTAL, iteration: int = PASSES_BEFORE_STEPS) -> Transfer:
@@ -41,9 +41,9 @@ def convergence(max_downtime_ms: int = 500, timeout_s: float = 10_000.0) -> Conv
 def ladder(it: Convergence, iteration: int = PASSES_BEFORE_STEPS) -> list[int]:
     """Return each downtime that is allowed over ten cool-downs, with always less to move."""
     seen = [it.downtime_ms]
-    looks = int(10 * STEP_COOLDOWN_S / LOOK_PERIOD_S)
+    looks = int(10 * STEP_COOLDOWN_S / POLL_PERIOD_S)
     for look in range(1, looks + 1):
-        assert it.take(at(TOTAL - look, iteration=iteration), look * LOOK_PERIOD_S) is None
+        assert it.take(at(TOTAL - look, iteration=iteration), look * POLL_PERIOD_S) is None
         if it.downtime_ms != seen[-1]:
             seen.append(it.downtime_ms)
     return seen

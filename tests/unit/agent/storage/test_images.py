@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.hypervisor.image_pool import KEPT_FREE_BYTES, PoolContent
+from agent.hypervisor.image_pool import RESERVE_BYTES, PoolContent
 from agent.storage import image_state
 from agent.storage.image_cache import UNUSED_LIMIT_FULL_S, UNUSED_LIMIT_S
 from agent.storage.image_fetch import BLOCK_BYTES
@@ -229,7 +229,7 @@ async def test_replicas_that_refuse_for_now_are_asked_again() -> None:
 async def test_an_image_that_does_not_fit_is_told_of() -> None:
     async with node() as it:
         serve(it)
-        it.state.storage.copies_bytes_max = KEPT_FREE_BYTES + 2000
+        it.state.storage.copies_bytes_max = RESERVE_BYTES + 2000
         it.agent.take(wants(it))
         report = await it.later()
         assert report.fault is not None
@@ -252,7 +252,7 @@ async def test_simultaneous_image_fetches_leave_room_for_guests() -> None:
         look, write = it.driver.images.content, it.driver.images.write
 
         async def sparse() -> PoolContent:
-            room = KEPT_FREE_BYTES + len(CONTENT) * 3 // 2
+            room = RESERVE_BYTES + len(CONTENT) * 3 // 2
             return PoolContent((await look()).copies, room)
 
         async def slowly(*given: Any) -> None:
@@ -354,7 +354,7 @@ async def test_a_disk_over_a_copy_that_is_gone_has_it_back_before_it_starts() ->
 async def test_an_unused_copy_makes_room_for_another_image() -> None:
     async with node() as it:
         serve(it)
-        it.state.storage.copies_bytes_max = KEPT_FREE_BYTES + len(CONTENT)
+        it.state.storage.copies_bytes_max = RESERVE_BYTES + len(CONTENT)
         it.agent.take(wants(it))
         assert (await it.later()).power is ObservedPower.RUNNING
         it.agent.take(wants(it, revision=11, intent=Intent.REMOVE, permitted=False))

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from controlplane.api.console_socket import LOOK_S, ConsoleLimits, ConsoleSocket
+from controlplane.api.console_socket import POLL_S, ConsoleLimits, ConsoleSocket
 from controlplane.api.endpoint import ABORT
 from controlplane.commands.identity.accounts import SetRole
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
@@ -280,10 +280,10 @@ def test_a_key_that_is_taken_back_or_expires_ends_what_it_opened() -> None:
         key = world.state.api_keys[consoled.key_id]
         soon = replace(key.record, expires_at=world.clock.at + timedelta(minutes=1))
         world.state.put(soon, key.revision)
-        await asyncio.sleep(2 * LOOK_S)
+        await asyncio.sleep(2 * POLL_S)
         assert not client.served.done()
         world.clock.at += timedelta(minutes=2)
-        await asyncio.sleep(2 * LOOK_S)
+        await asyncio.sleep(2 * POLL_S)
         assert client.served.done()
         assert await client.code() == ConsoleClose.ACCESS_ENDED
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from controlplane.api.body import KEPT_QUERY_BYTES_MAX, QUERIES_KEPT_MAX, Reader
+from controlplane.api.body import CACHED_QUERY_BYTES_MAX, QUERIES_CACHED_MAX, Reader
 from controlplane.services.schemas.requests import VmQuery
 from shared.errors import ValidationFailed
 
@@ -22,9 +22,9 @@ def test_a_query_is_checked_once() -> None:
 
 def test_few_queries_are_kept() -> None:
     reader = Reader(VmQuery)
-    for number in range(3 * QUERIES_KEPT_MAX):
+    for number in range(3 * QUERIES_CACHED_MAX):
         assert reader.query(b"label=a%%3D%d" % number).label == (f"a={number}",)
-        assert len(reader._queries) <= QUERIES_KEPT_MAX
+        assert len(reader._queries) <= QUERIES_CACHED_MAX
     long = b"&".join([b"label=a%3D" + b"b" * 20] * 10)
-    assert len(long) > KEPT_QUERY_BYTES_MAX
+    assert len(long) > CACHED_QUERY_BYTES_MAX
     assert reader.query(long) is not reader.query(long)

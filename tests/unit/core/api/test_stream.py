@@ -308,7 +308,7 @@ async def test_a_role_that_is_taken_away_ends_the_stream_that_it_allowed(
 async def test_a_replica_without_news_ends_the_streams_of_users(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(stream, "LOOK_S", 0.01)
+    monkeypatch.setattr(stream, "POLL_S", 0.01)
     admin = Reader(world)
     user = Reader(world, token=token_of(world, make_user(world, "ada", {"default": Role.VIEWER})))
     await user.chunks.get()

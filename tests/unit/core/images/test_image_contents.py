@@ -180,9 +180,9 @@ async def test_image_file_restored_by_hand_is_found_on_the_next_look(files: Imag
     await held.look(lambda _: False)
     image = await taken(contents(files))
     assert held.held == {}
-    await held.look_again(IMAGE)
+    await held.poll_again(IMAGE)
     assert held.held == {IMAGE: image.segments_sha256}
-    await held.look_again("image-2")
+    await held.poll_again("image-2")
     assert len(held.held) == 1
 
 

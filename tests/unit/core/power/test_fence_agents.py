@@ -49,7 +49,7 @@ def agents(tmp_path: Path) -> FenceAgents:
 
 def heard_node(*devices: PowerDevice, password: str = PASSWORD) -> Node:
     """Return a node whose devices have said "on" while it was connected."""
-    return node_with(*devices, password=password, is_heard=True)
+    return node_with(*devices, password=password, is_online=True)
 
 
 def given(directory: Path) -> list[str]:

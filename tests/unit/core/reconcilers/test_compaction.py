@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from controlplane.reconcilers.cluster.compaction import KEPT_S, CompactStore
+from controlplane.reconcilers.cluster.compaction import RETAINED_S, CompactStore
 from controlplane.state import ClusterState
 from tests.sim.virtual_loop import run_virtual
 
@@ -29,7 +29,7 @@ def test_only_what_is_minutes_old_is_compacted() -> None:
 
     run_virtual(main())
 
-    kept_minutes = round(KEPT_S / loop.period_s)
+    kept_minutes = round(RETAINED_S / loop.period_s)
     assert store.compacted == list(range(100, 100 + 10 - kept_minutes))
 
 

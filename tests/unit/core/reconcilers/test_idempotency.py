@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.api.preconditions import request_key
 from controlplane.commands import preconditions
-from controlplane.commands.preconditions import FORGET_MAX, KEPT_FOR
+from controlplane.commands.preconditions import FORGET_MAX, RETENTION
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.reconcilers.cluster.idempotency import ForgetOldKeys
 from controlplane.services.context import Permission, Principal, Scope
@@ -246,7 +246,7 @@ async def test_past_the_bound_new_keys_are_refused_and_old_ones_hold(
 async def test_after_its_time_a_key_is_new_again(world: World) -> None:
     async with world.client() as client:
         first = await client.post(VMS, json=new_vm("a"), headers=KEY)
-        world.clock.at += KEPT_FOR
+        world.clock.at += RETENTION
         again = await client.post(VMS, json=new_vm("a"), headers=KEY)
     assert first.status_code == 202
     assert again.json()["code"] == "name_taken"
@@ -255,7 +255,7 @@ async def test_after_its_time_a_key_is_new_again(world: World) -> None:
 async def test_old_keys_are_forgotten_in_steps(world: World) -> None:
     for number in range(FORGET_MAX + 5):
         world.state.put(kept(number), 1)
-    world.clock.at += KEPT_FOR
+    world.clock.at += RETENTION
     young = replace(kept(10_000), created_at=world.clock.at)
     world.state.put(young, 2)
     sizes: list[int] = []
@@ -274,7 +274,7 @@ async def test_old_keys_are_forgotten_in_steps(world: World) -> None:
 
 
 def test_a_key_that_was_used_anew_meanwhile_is_not_forgotten(world: World) -> None:
-    world.clock.at += KEPT_FOR + timedelta(hours=1)
+    world.clock.at += RETENTION + timedelta(hours=1)
     young = replace(kept(1), created_at=world.clock.at)
     world.state.put(young, 1)
     world.apply(preconditions.ForgetKeys(ids=(young.id, "gone")))

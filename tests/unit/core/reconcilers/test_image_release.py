@@ -35,7 +35,7 @@ class Term(Library):
     async def submit(self, command: Command[R]) -> R:
         return self.apply(command)
 
-    def look_for_replicas(self) -> None:
+    def refresh_replica_addresses(self) -> None:
         """No node waits for an image here."""
 
     async def settled(self) -> ImageState:

@@ -45,14 +45,14 @@ class Switch(NoPowerDevices):
 class Checked:
     """A replica's checks in a world with power devices on ``count`` nodes, which have answered."""
 
-    def __init__(self, count: int, *, is_heard: bool = True) -> None:
+    def __init__(self, count: int, *, is_online: bool = True) -> None:
         self.world = CoreWorld()
         self.switch = Switch()
         self.written: list[Any] = []
         self.is_agent_alive = True
         for number in range(1, count + 1):
             node_id = self.set_device(f"n{number}")
-            if is_heard:
+            if is_online:
                 self.put_power(node_id, heard(*self.power(node_id).devices))
         self.checks = self.new_checks()
 
@@ -149,7 +149,7 @@ async def test_a_fault_is_recorded_once_and_asked_again_soon() -> None:
 
 
 async def test_devices_that_never_answered_are_asked_after_an_upgrade() -> None:
-    checked = Checked(20, is_heard=False)
+    checked = Checked(20, is_online=False)
     rounds = [await checked.look() for _ in range(4)]
     assert sorted(name for names in rounds for name in names) == sorted(
         f"n{n}" for n in range(1, 21)
@@ -216,7 +216,7 @@ async def test_a_machine_that_has_just_died_keeps_its_proof(notices: str) -> Non
     checked.switch.off_ones.add("n1")
     checked.world.clock.at += power_checks.PERIOD
     checking = asyncio.ensure_future(checked.look())
-    await asyncio.sleep(power_checks.STILL_HEARD_S / 2)
+    await asyncio.sleep(power_checks.STILL_ONLINE_S / 2)
     if notices == "no answer":
         checked.is_agent_alive = False
     elif notices == "silence":

@@ -16,8 +16,8 @@ from controlplane.commands.transaction import Command, Transaction
 from controlplane.commands.vm.attempts import BindVm, EndAttempt, NotePlacement
 from controlplane.reconcilers import loop
 from controlplane.reconcilers.cluster.history import (
-    KEPT_DAYS,
-    KEPT_IN_ETCD,
+    RETAINED_IN_ETCD,
+    RETENTION_DAYS,
     CopyHistory,
     ForgetHistory,
     TrimCopiedHistory,
@@ -371,7 +371,7 @@ async def test_history_is_copied_and_trimmed_behind_the_copy() -> None:
     trim = TrimCopiedHistory(
         term_parts(applier=cast(Any, term), state=term.state), lambda: copy.copied_seq
     )
-    last = KEPT_IN_ETCD + 3 * TRIM_MAX
+    last = RETAINED_IN_ETCD + 3 * TRIM_MAX
     for seq in range(1, last + 1):
         term.state.put_history(
             Event(seq=seq, id=f"event-{seq}", kind="k", object="o", at=BORN, by="b")
@@ -415,10 +415,10 @@ async def test_history_is_forgotten_after_its_time_and_never_what_etcd_has() -> 
         await forget.reconcile()
         return await history.reach()
 
-    assert await reach_after(KEPT_DAYS - 0.1) == Reach(1, last)
-    assert await reach_after(KEPT_DAYS + 0.1) == Reach(last - in_etcd + 1, last)
+    assert await reach_after(RETENTION_DAYS - 0.1) == Reach(1, last)
+    assert await reach_after(RETENTION_DAYS + 0.1) == Reach(last - in_etcd + 1, last)
     state.history.clear()
-    assert await reach_after(KEPT_DAYS + 0.1) == Reach(last, last)
+    assert await reach_after(RETENTION_DAYS + 0.1) == Reach(last, last)
     await history.close()
 
 

@@ -14,7 +14,7 @@ from controlplane.sagas.drain import (
     RESTART_GRACE,
     DrainAction,
     DrainActionKind,
-    action_at_rest,
+    action_when_stopped,
     shorten,
 )
 from controlplane.scheduler.planner import Planner
@@ -40,7 +40,9 @@ def fates(node: Node, *powers: Power, **spec: Any) -> list[DrainActionKind]:
             world.report(vm_id, ObservedPower.STOPPED)
         vm = world.vm(vm_id)
         planner = Planner(build_snapshot([node], [vm], SchedulerSettings()))
-        planned = action_at_rest(replace(node, id=world.node_id), vm, planner, world.clock.now())
+        planned = action_when_stopped(
+            replace(node, id=world.node_id), vm, planner, world.clock.now()
+        )
         found.append(DrainActionKind.MOVE if planned is None else planned.kind)
     return found
 
@@ -66,7 +68,7 @@ def test_drain_leaves_a_stopped_vm_whose_newest_data_is_in_a_foreign_file() -> N
     world.report(vm_id, ObservedPower.STOPPED, fault=problem("disk_elsewhere", "see bak.qcow2"))
     node, vm = replace(world.node(), inventory=ABLE), world.vm(vm_id)
     planner = Planner(build_snapshot([node], [vm], SchedulerSettings()))
-    planned = action_at_rest(node, vm, planner, world.clock.now())
+    planned = action_when_stopped(node, vm, planner, world.clock.now())
     assert planned is not None
     assert planned.kind is DrainActionKind.STAY
     assert "bak.qcow2" in planned.reason
@@ -94,7 +96,7 @@ def crashed(crashes: int, after: timedelta) -> DrainAction | None:
     assert vm.status.not_before is not None
     node = replace(world.node(), inventory=ABLE)
     planner = Planner(build_snapshot([node], [vm], SchedulerSettings()))
-    return action_at_rest(node, vm, planner, vm.status.not_before + after)
+    return action_when_stopped(node, vm, planner, vm.status.not_before + after)
 
 
 def test_drain_waits_for_a_crashed_vm_that_is_about_to_restart() -> None:

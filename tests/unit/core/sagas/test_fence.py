@@ -298,10 +298,10 @@ async def test_on_and_then_off_is_a_proof_also_for_the_next_leader() -> None:
     assert world.devices.calls == ["off", "off", "on"]
 
 
-@pytest.mark.parametrize("is_heard", [False, True])
-async def test_an_off_proves_nothing_once_the_node_has_answered_since(*, is_heard: bool) -> None:
+@pytest.mark.parametrize("is_online", [False, True])
+async def test_an_off_proves_nothing_once_the_node_has_answered_since(*, is_online: bool) -> None:
     world, operation_id = await unheard(is_on=True)
-    if is_heard:
+    if is_online:
         world.change_node(power=POWER)
 
     async def answers_for_a_while() -> None:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from agent.hypervisor.port import DomainDefinition
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
-from controlplane.sagas.drain import DrainActionKind, action_at_rest
+from controlplane.sagas.drain import DrainActionKind, action_when_stopped
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.derived.states import VmAction
@@ -86,7 +86,9 @@ def test_a_drain_names_the_device_of_a_running_vm(disks: tuple[DiskSpec, ...], s
     def planned() -> tuple[DrainActionKind, str]:
         vm = world.vm(vm_id)
         snapshot = build_snapshot([node], [vm], SchedulerSettings())
-        found = action_at_rest(replace(node, id=world.node_id), vm, snapshot, world.clock.now())
+        found = action_when_stopped(
+            replace(node, id=world.node_id), vm, snapshot, world.clock.now()
+        )
         assert found is not None, "it cannot migrate"
         return found.kind, found.reason
 

@@ -7,10 +7,10 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from controlplane.scheduler.balance.exclusions import WORDS, why_stays
+from controlplane.scheduler.balance.exclusions import WORDS, why_excluded
 from controlplane.scheduler.balance.leveling import SMALL_VMS_MAX
 from controlplane.scheduler.balance.plan import (
-    KEEPS_SPARE_ROOM,
+    KEEPS_SPARE_CAPACITY,
     ONLY_MEMORY,
     USES_SPARE_CAPACITY,
     plan_balance,
@@ -98,7 +98,9 @@ def test_vms_without_figures_stay_and_do_not_count_as_idle() -> None:
 
 
 def reason_of(one: Vm, order: RebalanceOrder | None = None) -> StayReason | None:
-    return why_stays(situation_of([node("a"), node("c", cordon="work")], [one], order), one, EVEN)
+    return why_excluded(
+        situation_of([node("a"), node("c", cordon="work")], [one], order), one, EVEN
+    )
 
 
 @pytest.mark.parametrize(
@@ -186,7 +188,7 @@ def test_the_room_that_a_lost_nodes_vm_needs_is_not_filled() -> None:
     plan = plan_balance(situation)
 
     assert destinations(plan) == ["c"] * 3
-    assert KEEPS_SPARE_ROOM in plan.notes
+    assert KEEPS_SPARE_CAPACITY in plan.notes
     assert cannot_lose(carried_out(situation, plan.moves)) == 0
     assert not plan.left_out
 
@@ -207,7 +209,7 @@ def test_an_empty_node_is_filled_although_one_move_to_it_would_use_spare_capacit
     for count in range(len(plan.moves)):
         assert cannot_lose(carried_out(situation, plan.moves[: count + 1])) == 0
     assert staying(plan)[StayReason.SPARE_CAPACITY]
-    assert KEEPS_SPARE_ROOM in plan.notes
+    assert KEEPS_SPARE_CAPACITY in plan.notes
 
 
 def test_a_person_can_give_the_spare_capacity_up_and_is_warned() -> None:

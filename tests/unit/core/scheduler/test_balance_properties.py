@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from controlplane.scheduler.balance.exclusions import takes_part, why_stays
+from controlplane.scheduler.balance.exclusions import takes_part, why_excluded
 from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import BalancePlan, Situation
 from controlplane.scheduler.balance.recheck import why_dropped
@@ -165,7 +165,7 @@ def test_each_move_fits_in_its_turn_helps_and_breaks_no_rule(cases: Cases) -> No
             source, destination = now.nodes[move.source], now.nodes[move.destination]
             without = now.planner.snapshot.without(vm)
             assert not reasons_against(without, move_request(vm, source), destination.id), seed
-            assert why_stays(now, vm, move.purpose) is None, seed
+            assert why_excluded(now, vm, move.purpose) is None, seed
             assert not destination.taints or vm.spec.placement.tolerations, seed
             assert why_dropped(now, move) == "", seed
             before, now = now, carried_out(now, [move])

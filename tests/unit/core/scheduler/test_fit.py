@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from controlplane.scheduler import fit
-from controlplane.scheduler.evacuation import plan_restarts, turn
+from controlplane.scheduler.evacuation import plan_restarts, restart_order
 from controlplane.scheduler.fit import Fit, after_worst_loss, how_many
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import PlacementRequest, SchedulerSettings, request_of
@@ -66,7 +66,7 @@ def test_the_worst_loss_is_found(
         after = planner.copy()
         after.lose(node.id for node in lost)
         waiting = [(vm, node) for node in lost for vm in vms_of.get(node.id, ())]
-        for _ in plan_restarts(after, sorted(waiting, key=lambda each: turn(each[0]))):
+        for _ in plan_restarts(after, sorted(waiting, key=lambda each: restart_order(each[0]))):
             pass
         counts.append(placed_one_by_one(after, request))
 

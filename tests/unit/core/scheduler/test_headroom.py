@@ -8,7 +8,12 @@ import pytest
 from hypothesis import given, settings
 from msgspec.structs import replace
 
-from controlplane.scheduler.evacuation import is_to_restart, plan_restarts, restarting, turn
+from controlplane.scheduler.evacuation import (
+    is_to_restart,
+    plan_restarts,
+    restart_order,
+    restarting,
+)
 from controlplane.scheduler.headroom import Loss, Losses, largest_vm
 from controlplane.scheduler.moves import loss_blocker, restart_request
 from controlplane.scheduler.planner import Planner, place
@@ -149,7 +154,7 @@ def restarted(nodes: list[Node], vms: list[Vm], lost: Node) -> set[str]:
     lost_vms = [ended(vm) for vm in vms if vm.status.node == lost.id]
     wanted = [vm for vm in lost_vms if is_to_restart(vm, lost) and vm.spec.ha.restart]
     left = {vm.id for vm in wanted if loss_blocker(vm, lost)}
-    waiting = sorted((vm for vm in wanted if vm.id not in left), key=turn)
+    waiting = sorted((vm for vm in wanted if vm.id not in left), key=restart_order)
     snapshot = after_loss(nodes, vms, lost)
     for vm in waiting:
         # None of them runs, so that none is where others of its group have to be.

@@ -16,7 +16,7 @@ from controlplane.reconcilers.placement.starts import PermitStarts
 from controlplane.reconcilers.placement.unpinned_vms import SeekOtherNodes
 from controlplane.scheduler.evacuation import plan_restarts
 from controlplane.scheduler.request import SchedulerSettings
-from controlplane.scheduler.reserved_capacity import room_for
+from controlplane.scheduler.reserved_capacity import capacity_for
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import keeps_reservation
@@ -206,7 +206,7 @@ def test_vms_of_a_lost_node_that_must_run_together_take_the_room_too() -> None:
     big = cluster_text.make_vm("big", vcpus="1", memory=str(24 * 1024))
     others = [balance.vm("b0", "b", 12), balance.vm("c0", "c", 22), big]
     planner = balance_cases.situation_of(nodes, [*pair, *others]).planner
-    planner.hold(room_for(big, None, "node-b"))
+    planner.hold(capacity_for(big, None, "node-b"))
 
     restarts = plan_restarts(planner, [(vm, nodes[0]) for vm in pair])
 

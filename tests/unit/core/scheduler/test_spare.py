@@ -14,7 +14,7 @@ from controlplane.scheduler.headroom import Losses
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import unruled
 from controlplane.scheduler.snapshot import build_snapshot
-from controlplane.scheduler.spare import RULE, SpareRoom
+from controlplane.scheduler.spare import RULE, SpareCapacity
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import HELD_BACK, PLACED, condition
 from shared.model import Node, ObservedPower, Vm
@@ -48,7 +48,7 @@ def test_new_vms_take_what_is_left_beside_any_loss(
     ]
     planner = Planner(build_snapshot(nodes, [], SETTINGS))
 
-    placements = SpareRoom().place(planner, vms, nodes, [], unruled)
+    placements = SpareCapacity().place(planner, vms, nodes, [], unruled)
 
     assert len(placements) == len(vms)
     placed: list[Vm] = []
@@ -64,7 +64,7 @@ def test_new_vms_take_what_is_left_beside_any_loss(
         refused.add(size)
         # It was right to hold it back: beside those before it, a loss would leave VMs out.
         other = Planner(build_snapshot(nodes, placed, SETTINGS))
-        (alone,) = SpareRoom().place(other, [vm], nodes, placed, unruled)
+        (alone,) = SpareCapacity().place(other, [vm], nodes, placed, unruled)
         assert alone.node is None
     assert not lacks_room(nodes, placed)
 
@@ -75,7 +75,7 @@ def test_placements_beyond_the_limit_of_checks_wait_for_the_next_pass(monkeypatc
     vms = [make_vm(f"v{number}", vcpus="1", memory="3000") for number in range(8)]
     planner = Planner(build_snapshot(nodes, [], SETTINGS))
 
-    placements = SpareRoom().place(planner, vms, nodes, [], unruled)
+    placements = SpareCapacity().place(planner, vms, nodes, [], unruled)
 
     assert 0 < len(placements) < len(vms)
     assert all(placement.node is not None for placement in placements)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.scheduler.balance.make_capacity import plan_room
+from controlplane.scheduler.balance.make_capacity import plan_capacity
 from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import StayReason
 from controlplane.scheduler.balance.recheck import why_dropped
@@ -38,6 +38,6 @@ def test_vm_stays_for_lack_of_a_node_if_the_only_other_one_has_its_copies() -> N
 def test_capacity_is_not_freed_by_moving_a_vm_to_its_copies() -> None:
     vms = [a_vm("db", 6, on="a", disks="default:1"), pinned("stays", 8, "b"), a_vm("big", 12)]
     situation = situation_for([a_node("a"), a_node("b")], vms, copy_disks=True)
-    assert moves(plan_room(situation)) == {"db": "b"}
+    assert moves(plan_capacity(situation)) == {"db": "b"}
 
-    assert not plan_room(replace(situation, copies_on={"vm-db": ("node-b",)})).moves
+    assert not plan_capacity(replace(situation, copies_on={"vm-db": ("node-b",)})).moves

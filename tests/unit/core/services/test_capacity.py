@@ -9,7 +9,7 @@ import httpx2
 from msgspec.structs import replace
 
 from controlplane.commands.vm.attempts import NotePlacement
-from controlplane.services.placement.headroom import HEADROOM_KEPT_S
+from controlplane.services.placement.headroom import HEADROOM_TTL_S
 from shared.model import Node, NodeState, Power, Vm
 from shared.parts.node_power import NodeOff, OffProof
 from shared.parts.spec_parts import HaSpec
@@ -23,7 +23,7 @@ NO_ROOM = "no node can run the VM: insufficient_memory"
 
 async def read(world: World, tenant: str = "default") -> dict[str, Any]:
     """Return the capacity of now, not one that was kept."""
-    world.clock.at += timedelta(seconds=HEADROOM_KEPT_S)
+    world.clock.at += timedelta(seconds=HEADROOM_TTL_S)
     async with world.client() as client:
         headers = {"X-Novacron-Tenant": tenant}
         answer = await client.get("/api/v1/capacity", headers=headers)
@@ -154,7 +154,7 @@ async def test_a_missing_spare_node_is_a_finding_where_there_is_a_rule(world: Wo
         add_vm(world, f"vm-{number}", f"n{number % 3 + 1}")
 
     async def found() -> list[dict[str, Any]]:
-        world.clock.at += timedelta(seconds=HEADROOM_KEPT_S)
+        world.clock.at += timedelta(seconds=HEADROOM_TTL_S)
         async with world.client() as client:
             items = (await client.get("/api/v1/findings")).raise_for_status().json()["items"]
         return [each for each in items if each["code"] == "no_spare_node"]

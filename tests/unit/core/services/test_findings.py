@@ -488,7 +488,7 @@ async def test_many_clients_cost_as_much_as_one(
         for _ in range(5):
             await client.get("/api/v1/findings")
         assert made == 1
-        cell.clock.at += timedelta(seconds=findings.KEPT_S)
+        cell.clock.at += timedelta(seconds=findings.CACHE_TTL_S)
         await client.get("/api/v1/findings")
     assert made == 2
 

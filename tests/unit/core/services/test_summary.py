@@ -22,7 +22,7 @@ __all__ = ["world"]
 
 async def read(world: World, tenant: str = "default") -> dict[str, Any]:
     """Return the summary of now, not one that was kept."""
-    world.clock.at += timedelta(seconds=headroom.HEADROOM_KEPT_S)
+    world.clock.at += timedelta(seconds=headroom.HEADROOM_TTL_S)
     async with world.client() as client:
         headers = {"X-Novacron-Tenant": tenant}
         answer = await client.get("/api/v1/summary", headers=headers)
@@ -132,7 +132,7 @@ async def test_planning_is_not_repeated_for_each_change(
     async with world.client() as client:
         for number in range(5):
             add_vm(world, f"vm-{number}", "n1")
-            world.clock.at += timedelta(seconds=summary.KEPT_S)
+            world.clock.at += timedelta(seconds=summary.CACHE_TTL_S)
             answer = await client.get("/api/v1/summary")
             assert answer.json()["vms"]["total"] == number + 1
     assert planned == 1

@@ -53,5 +53,5 @@ async def test_a_node_learns_where_its_images_are() -> None:
         assert await addresses(stream) == ("192.0.2.10:8444", "192.0.2.11:8444")
         # One has moved, which no record tells.
         it.replicas["r1"] = "192.0.2.20:8444"
-        it.agent_sessions.look_for_replicas()
+        it.agent_sessions.refresh_replica_addresses()
         assert await addresses(stream) == ("192.0.2.20:8444", "192.0.2.11:8444")

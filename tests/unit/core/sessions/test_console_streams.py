@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from controlplane.sessions.console_streams import SIGN_OF_LIFE_S, ConsoleLine, ConsoleStreams
+from controlplane.sessions.console_streams import SIGN_OF_LIFE_S, ConsoleConnection, ConsoleStreams
 from shared.errors import Forbidden, NodeUnreachable
 from shared.messages.consoles import (
     ConsoleData,
@@ -41,7 +41,7 @@ class Meeting:
         self.orders.put_nowait(unpack(query.payload, ConsoleOrder))
         return b""
 
-    def wait(self) -> asyncio.Task[ConsoleLine]:
+    def wait(self) -> asyncio.Task[ConsoleConnection]:
         return asyncio.create_task(self.streams.open(VM, self.node_id, ConsoleKind.SERIAL, 7))
 
     def dial(self, node: str, token: str) -> tuple[PipeEnd, asyncio.Task[None]]:

@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from controlplane.sessions.peer_cpu_use import MOMENTS_KEPT_S, ClusterCpuUse
+from controlplane.sessions.peer_cpu_use import MOMENTS_TTL_S, ClusterCpuUse
 from controlplane.sessions.peer_messages import CpuUseRead, PeerAnswer, PeerRequest, ReadCpuUse
 from controlplane.telemetry.cpu_week import CpuWeek, WeekFiles
 from controlplane.telemetry.point_files import Piece, PointFolder, PointMemory
@@ -189,7 +189,7 @@ async def test_a_replica_that_stops_answering_is_named_and_asked_again_later() -
     assert min(found.cpus["vm-a"]) > 1
     assert await cell.use.moments() is found
     cell.answers_left = math.inf
-    cell.wait(MOMENTS_KEPT_S + 1)
+    cell.wait(MOMENTS_TTL_S + 1)
     assert (await cell.use.moments()).unanswered == ()
 
 

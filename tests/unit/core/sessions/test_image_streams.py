@@ -59,7 +59,7 @@ class Site:
 @pytest.fixture(autouse=True)
 def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image_streams, "CATCH_UP_S", 0.05)
-    monkeypatch.setattr(image_streams, "TURN_S", 0.05)
+    monkeypatch.setattr(image_streams, "QUEUE_WAIT_S", 0.05)
 
 
 async def test_a_node_is_sent_what_its_vms_began_with() -> None:

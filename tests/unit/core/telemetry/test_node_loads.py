@@ -9,7 +9,7 @@ from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.policies import with_loads
 from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
-from controlplane.telemetry.node_loads import PASSES_KEPT, NodeLoads
+from controlplane.telemetry.node_loads import PASSES_RETAINED, NodeLoads
 from controlplane.telemetry.windows import Windows
 from shared.messages.samples import Sample
 from shared.parts.placement_policies import PlacementPolicy
@@ -34,7 +34,7 @@ async def test_old_figures_are_left_out() -> None:
         windows.add(Sample(object="n1", at=at, cpu_s_total=at))
     await loads.reconcile()
     loads.take({"elsewhere": 0.25})
-    for _ in range(PASSES_KEPT - 1):
+    for _ in range(PASSES_RETAINED - 1):
         await loads.reconcile()
         assert loads.mine == {}, "there is nothing new to tell"
         assert loads.all == {"n1": 1.0, "elsewhere": 0.25}

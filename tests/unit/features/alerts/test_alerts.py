@@ -16,7 +16,7 @@ from controlplane.features.alerts.rules import HOUR_S, MINUTE_S
 from shared.records.alerts import ALERTS_OF_RULE_MAX, GIVEN_UP, AlertRoute, Silence, alert_id
 from shared.records.history_entries import Event
 from tests.worlds.core.world import BORN, CELL, USER, CoreWorld
-from tests.worlds.features.alerts import LOOK_S, Leader, Replica, world
+from tests.worlds.features.alerts import POLL_S, Leader, Replica, world
 
 __all__ = ["world"]
 
@@ -46,7 +46,7 @@ async def test_a_fault_that_lasts_becomes_one_alert_and_ends(world: CoreWorld) -
     await leader.run(10 * MINUTE_S)
     assert len(leader.submitted) == 1, "nothing is written while nothing changes"
     leader.sees(SILENT, n1=0)
-    await leader.run(LOOK_S)
+    await leader.run(POLL_S)
     assert leader.alerts() == []
     assert events(world) == ["alert.fired", "alert.resolved"]
 
@@ -70,7 +70,7 @@ async def test_a_storm_is_one_alert_that_says_how_large_it_is(world: CoreWorld) 
     assert events(world) == ["alert.fired"]
     leader.sees(SILENT, **{f"n{number}": float(number < 2) for number in range(300)})
     leader.sees_cell("novacron_silent_nodes", 2)
-    await leader.run(LOOK_S)
+    await leader.run(POLL_S)
     assert leader.firing() == [("node_silent", {"node": "n0"}), ("node_silent", {"node": "n1"})]
 
 
@@ -101,7 +101,7 @@ async def test_a_node_that_never_comes_is_told_of_after_a_takeover(world: CoreWo
     leader = Leader(world, connected=False)
     leader.sees(SILENT, n1=1)
 
-    await leader.run(AGENTS_WITHIN_S + 2 * MINUTE_S + LOOK_S)
+    await leader.run(AGENTS_WITHIN_S + 2 * MINUTE_S + POLL_S)
 
     assert leader.firing() == [("node_silent", {"node": "n1"})]
 
@@ -188,7 +188,7 @@ async def test_a_resolved_alert_stays_until_its_routes_know(world: CoreWorld) ->
     notified = {mail: BORN, chat: BORN, old: GIVEN_UP}
     world.state.put(replace(alert, notified=notified), world.state.revision)
     leader.sees(SILENT, n1=0)
-    await leader.run(LOOK_S)
+    await leader.run(POLL_S)
     (ended,) = leader.alerts()
     assert set(ended.to_notify) == {mail, chat}, "the third has never heard of it"
 
@@ -197,12 +197,12 @@ async def test_a_resolved_alert_stays_until_its_routes_know(world: CoreWorld) ->
     await leader.run(3 * MINUTE_S)
     assert leader.alerts()[0].notified.keys() == {mail, chat}
     leader.sees(SILENT, n1=0)
-    await leader.run(LOOK_S)
+    await leader.run(POLL_S)
     world.apply(DeleteAlertRoute(route_id=mail, by=USER))
-    await leader.run(LOOK_S)
+    await leader.run(POLL_S)
     (ended,) = leader.alerts()
     world.state.put(replace(ended, to_notify=(mail,)), world.state.revision)
-    await leader.run(LOOK_S)
+    await leader.run(POLL_S)
     assert leader.alerts() == []
 
 

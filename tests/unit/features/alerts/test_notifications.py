@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.features.alerts.commands.alert_deliveries import NoteRouteTest
 from controlplane.features.alerts.port import DeliveryFailed
-from controlplane.features.alerts.reconcilers.alert_sending import RecordedNews
+from controlplane.features.alerts.reconcilers.alert_sending import RecordedNotifications
 from controlplane.store.applier import Applier
 from shared.records.alerts import Alert, Severity
 from tests.worlds.api.world import BORN, SYSTEM
@@ -92,7 +92,7 @@ async def test_an_alert_that_fires_again_while_its_end_is_sent_is_sent_again() -
 async def test_undelivered_alerts_are_shown_and_sent_after_a_test_reaches_the_route(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("controlplane.features.alerts.sender.LOOK_S", 60.0)
+    monkeypatch.setattr("controlplane.features.alerts.sender.POLL_S", 60.0)
     world, receivers = Alerts(), HandReceivers()
     route_id = world.route("ops")
     receivers.fails["ops"] = DeliveryFailed("it answered 500")
@@ -138,7 +138,7 @@ async def test_a_receiver_that_has_gone_gets_nothing_until_a_test_reaches_it() -
 async def test_alert_route_sends_new_alerts_after_one_address_was_refused() -> None:
     world = Alerts()
     world.route("ops")
-    news = RecordedNews(
+    news = RecordedNotifications(
         term_parts(applier=cast(Applier, world), state=world.state, clock=world.clock)
     )
     world.fire("n1")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from controlplane.features.alerts.evaluator import Judge
+from controlplane.features.alerts.evaluator import RuleEvaluator
 from controlplane.features.alerts.rules import (
     RULE_BY_NAME,
     RULES,
@@ -310,13 +310,13 @@ def test_alert_text_leaves_out_an_empty_node_name() -> None:
 
 def test_judge_skips_a_rule_until_its_window_is_filled() -> None:
     """Otherwise a restart would end alerts that go on."""
-    judge = Judge()
+    judge = RuleEvaluator()
     writes = {"novacron_foreign_writes_total": FigureTable((), {(): 0.0})}
 
-    judge.look({}, 0.0)
+    judge.evaluate({}, 0.0)
     assert judge.judged == frozenset()
     for minute in range(60):
-        judge.look(writes, 60.0 * minute)
+        judge.evaluate(writes, 60.0 * minute)
         assert "foreign_writes" not in judge.judged
-    judge.look(writes, 3600.0)
+    judge.evaluate(writes, 3600.0)
     assert judge.judged == {"foreign_writes"}

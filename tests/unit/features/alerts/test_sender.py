@@ -14,7 +14,7 @@ from controlplane.features.alerts import sender
 from controlplane.features.alerts.messages import MessageType, message_id
 from controlplane.features.alerts.notifications import PAUSES_S, Composer, Notice
 from controlplane.features.alerts.port import DeliveryFailed
-from controlplane.features.alerts.sender import GROUP_S, LOOK_S, Sender
+from controlplane.features.alerts.sender import GROUP_S, POLL_S, Sender
 from shared.errors import StoreUnavailable
 from shared.records.alerts import Alert, AlertRoute, Severity
 from tests.worlds.core.world import BORN, HandClock
@@ -96,7 +96,7 @@ async def test_a_storm_is_one_message_for_each_route() -> None:
 async def test_a_message_is_repeated_under_its_id_until_it_is_given_up(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(sender, "LOOK_S", 60.0)
+    monkeypatch.setattr(sender, "POLL_S", 60.0)
     news, receivers = News(ops=["a"]), HandReceivers()
     receivers.fails["ops"] = DeliveryFailed("status 500")
     async with Running(news, receivers):
@@ -117,7 +117,7 @@ async def test_further_news_do_not_wait_for_the_next_try_of_the_others() -> None
         tries = len(receivers.tries)
         del receivers.fails["ops"]
         news.missing["ops"].append("b")
-        await asyncio.sleep(GROUP_S + 2 * LOOK_S)
+        await asyncio.sleep(GROUP_S + 2 * POLL_S)
         assert receivers.taken == [("ops", ["a", "b"])]
         first, last = receivers.tries[0], receivers.tries[tries]
         assert first[2] != last[2], "another message has another id"
@@ -159,7 +159,7 @@ async def test_a_slow_receiver_holds_up_no_other() -> None:
     news, receivers = News(slow=["a"], quick=["a"]), HandReceivers()
     receivers.slow_s["slow"] = 600
     async with Running(news, receivers):
-        await asyncio.sleep(GROUP_S + 2 * LOOK_S)
+        await asyncio.sleep(GROUP_S + 2 * POLL_S)
         news.missing["quick"].append("b")
         news.missing["slow"].append("b")
         await asyncio.sleep(2 * GROUP_S)

@@ -75,7 +75,7 @@ class Cell(World):
         self.put(series)
 
     async def summary(self, tenant: str = "default") -> dict[str, Any]:
-        self.clock.at += timedelta(seconds=backup_summary.KEPT_S)
+        self.clock.at += timedelta(seconds=backup_summary.CACHE_TTL_S)
         async with self.client() as client:
             client.headers["X-Novacron-Tenant"] = tenant
             found: dict[str, Any] = (await client.get("/api/v1/backup-summary")).json()

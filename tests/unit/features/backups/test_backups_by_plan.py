@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from controlplane.commands.transaction import Command
 from controlplane.features.backups.reconcilers.backup_plans import BackUpByPlans, VerifyByPlans
 from controlplane.features.backups.reconcilers.backup_retention import DeleteSurplusBackups
-from controlplane.features.backups.reconcilers.vaults import SILENT_LOOKS, WatchVaults
+from controlplane.features.backups.reconcilers.vaults import FAILED_POLLS_MAX, WatchVaults
 from shared.derived.backup_coverage import is_overdue
 from shared.journals.backups import BackupJournal, VerifyJournal
 from shared.model import Operation
@@ -234,7 +234,7 @@ async def test_vaults_and_targets_are_written_only_when_they_change() -> None:
     assert target.problem == "the disk is full"
 
     world.vault.is_away = True
-    for _ in range(SILENT_LOOKS):
+    for _ in range(FAILED_POLLS_MAX):
         await world.watch.reconcile()
     vault = world.state.find(Vault, "vault-1")
     assert vault is not None

@@ -11,7 +11,7 @@ import pytest
 
 from controlplane.cluster_backup.file import BackupFile
 from controlplane.cluster_backup.take import take
-from controlplane.features.backups.reconcilers.own_backups import KeepOwnBackups, OwnBackup
+from controlplane.features.backups.reconcilers.own_backups import BackUpControlPlane, OwnBackup
 from controlplane.store.applier import Applier
 from shared.messages.vault import KeepFile
 from shared.model import Cluster
@@ -36,7 +36,7 @@ async def planned() -> tuple[World, ScriptedVault]:
     return world, vault
 
 
-def keeper(world: World, keys_file: Path | None = None) -> KeepOwnBackups:
+def keeper(world: World, keys_file: Path | None = None) -> BackUpControlPlane:
     context = world.context
 
     def own(cluster: Cluster, at: datetime) -> AsyncGenerator[bytes]:
@@ -44,7 +44,7 @@ def keeper(world: World, keys_file: Path | None = None) -> KeepOwnBackups:
 
     source = OwnBackup(own, keys_file)
     applier = cast(Applier, world)
-    return KeepOwnBackups(
+    return BackUpControlPlane(
         term_parts(
             applier=applier,
             state=world.state,

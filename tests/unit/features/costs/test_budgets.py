@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.features.alerts.reconcilers.alerts import MISSING_MAX_S
-from controlplane.features.costs.budget_watch import KEPT_S, BudgetWatch, budget_figures
+from controlplane.features.costs.budget_watch import CACHE_TTL_S, BudgetWatch, budget_figures
 from controlplane.features.costs.budgets import Spending, spending_by_tenant
 from controlplane.features.costs.prices import HOUR_S, Tariff
 from controlplane.ports.ledger import LedgerReader
@@ -160,7 +160,7 @@ async def test_the_ledger_is_read_only_for_budgets_and_its_failure_changes_nothi
     assert (world.ledger.reads, await world.figures()) == (1, known)
 
     world.ledger.fails = True
-    world.clock.at = datetime.fromtimestamp(world.clock.at.timestamp() + KEPT_S, UTC)
+    world.clock.at = datetime.fromtimestamp(world.clock.at.timestamp() + CACHE_TTL_S, UTC)
     with pytest.raises(Unavailable):
         await world.watch.reconcile()
     await world.watch.reconcile()

@@ -15,7 +15,16 @@ from controlplane.features.costs.coverage import Reason, last_day_of
 from controlplane.features.costs.month import month_costs
 from controlplane.features.costs.prices import Item, ItemKind, Tariff
 from controlplane.features.costs.shares import share_out
-from shared.records.ledger import DAY_S, Gap, Holding, Line, NodeRoom, PoolRoom, days_from, start_of
+from shared.records.ledger import (
+    DAY_S,
+    Gap,
+    Holding,
+    Line,
+    NodeCapacity,
+    PoolRoom,
+    days_from,
+    start_of,
+)
 from tests.worlds.features.ledger_days import whole_day
 from tests.worlds.features.month_costs import PRICES, VIEWS
 
@@ -39,7 +48,7 @@ def november(day):
 
 
 def node(name, **pools):
-    return NodeRoom(id=name, name=name, vcpus=8, memory_mib=8192, pools=pools)
+    return NodeCapacity(id=name, name=name, vcpus=8, memory_mib=8192, pools=pools)
 
 
 @st.composite

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 
 from controlplane.cli.core.errors import Exit
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.features.alerts.evaluator import Judge
+from controlplane.features.alerts.evaluator import RuleEvaluator
 from controlplane.features.forecast.reconcilers import DueOrders
 from controlplane.ports.ledger import LedgerReader
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from controlplane.telemetry.points import FIGURES, PEAKS, Points
 from shared.errors import Unavailable
 from shared.records.alerts import Alert, Severity
-from shared.records.ledger import ONE_DAY, NodeRoom, PoolRoom, Room
+from shared.records.ledger import ONE_DAY, NodeCapacity, PoolRoom, Room
 from tests.worlds.api.world import BORN, World
 from tests.worlds.cli.fake_api import Cli, problem
 from tests.worlds.cli.fixtures import api, cell, cli
@@ -49,7 +49,7 @@ class Cell(World):
     def room(self, memory_gib: int, size_gib: int = 500) -> Room:
         pool = PoolRoom(capacity_gib=1000, used_gib=100, promised_gib=150, shared=True)
         return tuple(
-            NodeRoom(
+            NodeCapacity(
                 id=node_id,
                 name=rack,
                 labels={"rack": rack},
@@ -85,10 +85,10 @@ class Cell(World):
             store=lambda: None,
             features=(self.orders.figures,),
         )
-        health, judge = HealthFigures(self.state, sources), Judge()
+        health, judge = HealthFigures(self.state, sources), RuleEvaluator()
         await self.orders.reconcile()
         await health.reconcile()
-        judge.look(health.tables, BORN.timestamp())
+        judge.evaluate(health.tables, BORN.timestamp())
         assert "order_due" in judge.judged
         return {subject for rule, subject in judge.faults if rule == "order_due"}
 
@@ -267,12 +267,12 @@ async def test_alert_neither_begins_nor_ends_while_the_ledger_cannot_be_read() -
         raise Unavailable("no replica has the day")
 
     world = growing()
-    read, world.ledger.read_rooms = world.ledger.read_rooms, fail
+    read, world.ledger.read_capacities = world.ledger.read_capacities, fail
     world.open_alert(resource="pool", pool="default")
 
     assert await world.due() == {("pool", "default")}
     assert (await world.forecasts())["code"] == "unavailable"
-    world.ledger.read_rooms = read
+    world.ledger.read_capacities = read
     assert await world.due() == {("memory", "")}
 
 

@@ -10,15 +10,15 @@ import pytest
 
 from controlplane.features.forecast.amounts import (
     Amount,
+    DemandHistory,
     ForecastResource,
-    Past,
     Subject,
     amounts_of,
 )
 from controlplane.features.forecast.cpu_use import QUARTERS, NodeUse, cpu_use_of
 from controlplane.features.forecast.outlook import Step, drawn_dates, outlook_of, steady_dates
-from controlplane.features.forecast.simulation import Series, accuracy_of, draw_futures
-from shared.records.ledger import ONE_DAY, NodeRoom, PoolRoom
+from controlplane.features.forecast.simulation import Series, accuracy_of, simulate_paths
+from shared.records.ledger import ONE_DAY, NodeCapacity, PoolRoom
 
 LAST = date(2026, 10, 31)
 MEMORY, POOL = ForecastResource.MEMORY, ForecastResource.POOL
@@ -29,18 +29,18 @@ def line(days: int, end: float, a_day: float, noise: float = 0.0) -> Series:
     return Series(LAST, steps - steps[-1] + end)
 
 
-def without_use(series: Series) -> Past:
-    return Past(series, Series(LAST, np.full(len(series.values), np.nan)))
+def without_use(series: Series) -> DemandHistory:
+    return DemandHistory(series, Series(LAST, np.full(len(series.values), np.nan)))
 
 
-def node(name: str, memory_mib: int, **labels: str) -> NodeRoom:
+def node(name: str, memory_mib: int, **labels: str) -> NodeCapacity:
     pools = {
         "san": PoolRoom(capacity_gib=1000, used_gib=300, promised_gib=100, shared=True),
         "ssd": PoolRoom(capacity_gib=200, used_gib=30, promised_gib=50),
         "silent": PoolRoom(capacity_gib=0, used_gib=0, promised_gib=0),
     }
     sizes = {"memory_mib": memory_mib, "promised_memory_mib": 10}
-    return NodeRoom(id=name, name=name, labels=labels, pools=pools, **sizes)
+    return NodeCapacity(id=name, name=name, labels=labels, pools=pools, **sizes)
 
 
 ROOM = (node("n1", 100, rack="a"), node("n2", 300, rack="a"), node("n3", 50))
@@ -84,8 +84,8 @@ def test_date_seeds_the_futures() -> None:
     series = line(400, 1000, 1, noise=5)
     same, other = (Series(day, series.values.copy()) for day in (LAST, LAST + ONE_DAY))
 
-    assert (draw_futures(series, 30) == draw_futures(same, 30)).all()
-    assert (draw_futures(series, 30) != draw_futures(other, 30)).any()
+    assert (simulate_paths(series, 30) == simulate_paths(same, 30)).all()
+    assert (simulate_paths(series, 30) != simulate_paths(other, 30)).any()
 
 
 def test_date_that_moves_by_less_than_a_week_stays() -> None:
@@ -118,8 +118,10 @@ def test_days_without_figures_are_bridged_and_do_not_count() -> None:
 def test_pool_is_full_by_use_if_that_comes_first() -> None:
     promised = line(60, 900, 0)
 
-    by_use = outlook_of(Past(promised, line(60, 800, 10)), 1000, Step())
-    by_promise = outlook_of(Past(promised, line(60, 800, 0)), 1000, Step(LAST + ONE_DAY, 100))
+    by_use = outlook_of(DemandHistory(promised, line(60, 800, 10)), 1000, Step())
+    by_promise = outlook_of(
+        DemandHistory(promised, line(60, 800, 0)), 1000, Step(LAST + ONE_DAY, 100)
+    )
 
     assert by_use.is_of_use
     assert by_use.earliest is not None

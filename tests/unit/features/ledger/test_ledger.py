@@ -203,7 +203,7 @@ async def test_a_day_has_the_room_of_its_fullest_hour(world):
     world.go_to(18)
     await world.lead(world.a)
 
-    rooms = await world.b.ledger.read_rooms(day(0), list)
+    rooms = await world.b.ledger.read_capacities(day(0), list)
     assert [(when, room[0].promised_vcpus) for when, room in rooms] == [(day(0), 1), (day(1), 0)]
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.rebalance.commands.requests import RequestRebalance
 from controlplane.features.rebalance.sagas.rebalance import REBALANCING
-from controlplane.services.checks.findings import CELL, KEPT_S, list_findings
+from controlplane.services.checks.findings import CACHE_TTL_S, CELL, list_findings
 from controlplane.services.context import ROLES, Permission, Principal, Scope
 from controlplane.services.schemas.finding_views import FindingView
 from shared.derived.states import OperationEvent
@@ -38,7 +38,7 @@ def world() -> BalancerWorld:
 async def found(
     world: BalancerWorld, permissions: frozenset[Permission] = ROLES["admin"]
 ) -> dict[str, FindingView]:
-    world.clock.at += timedelta(seconds=KEPT_S)
+    world.clock.at += timedelta(seconds=CACHE_TTL_S)
     answer = await list_findings(world.context, Principal("somebody", permissions, Scope()))
     return {each.code: each for each in answer.items if each.code.startswith("rebalance_")}
 

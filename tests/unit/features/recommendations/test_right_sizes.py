@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.features.recommendations.sizes import Size, is_quiet, right_size, with_flavor
-from controlplane.features.recommendations.usage_history import first_day, past_of
+from controlplane.features.recommendations.usage_history import first_day, usage_history_of
 from controlplane.telemetry.vm_days import day_rows, usage_in, usage_of
 from shared.records.flavors import Flavor
 from shared.records.ledger import DAY_S, Gap, Holding, days_from, seconds_of
@@ -150,15 +150,15 @@ def with_line(day, **fields):
 @pytest.mark.parametrize("position", [0, 15, 30])
 def test_only_a_whole_ledger_proves_that_something_was_unused(spoil, position):
     days = off_days()
-    assert past_of(days, NOW).was_unused(VM.id)
+    assert usage_history_of(days, NOW).was_unused(VM.id)
     days[position] = spoil(days[position])
-    assert not past_of(filter(None, days), NOW).was_unused(VM.id)
+    assert not usage_history_of(filter(None, days), NOW).was_unused(VM.id)
 
 
 def test_a_size_is_kept_only_without_a_change_or_a_long_gap():
     days = off_days()
-    assert past_of(days[1:], NOW).kept_size(VM.id, 4, 4096)
-    assert not past_of(days[2:], NOW).kept_size(VM.id, 4, 4096)
-    assert not past_of(days, NOW).kept_size(VM.id, 2, 4096)
+    assert usage_history_of(days[1:], NOW).had_one_size(VM.id, 4, 4096)
+    assert not usage_history_of(days[2:], NOW).had_one_size(VM.id, 4, 4096)
+    assert not usage_history_of(days, NOW).had_one_size(VM.id, 2, 4096)
     days[3] = with_line(days[3], holding=replace(VM, vcpus=8))
-    assert not past_of(days, NOW).kept_size(VM.id, 4, 4096)
+    assert not usage_history_of(days, NOW).had_one_size(VM.id, 4, 4096)

@@ -182,8 +182,8 @@ async def test_metric_counts_the_overdue_vms_of_each_standby() -> None:
     world = await troubled_world()
     add_standby(world, "iron", labels={"tier": "iron"})
     watch, now = StandbyWatch(world.state), world.clock.now()
-    assert await watch.look(now) == {("default", "gold"): 1, ("default", "iron"): 0}
-    assert (await watch.look(now + PERIOD + timedelta(minutes=10)))["default", "gold"] == 2
+    assert await watch.measure(now) == {("default", "gold"): 1, ("default", "iron"): 0}
+    assert (await watch.measure(now + PERIOD + timedelta(minutes=10)))["default", "gold"] == 2
 
 
 async def test_member_of_a_tenant_names_no_node_and_reads_no_reason_of_one() -> None:

@@ -162,7 +162,7 @@ async def test_copies_on_the_own_node_count_for_nothing() -> None:
 
     assert (seen["state"], seen["copies"], seen["copies_on"]) == ("same_node", 0, ["n1"])
     assert await findings(world) == ["standby_same_node"]
-    assert list((await StandbyWatch(world.state).look(world.clock.now())).values()) == [1]
+    assert list((await StandbyWatch(world.state).measure(world.clock.now())).values()) == [1]
 
 
 @pytest.mark.parametrize("gap", ["'orders' is not in the copy", "predates a snapshot revert"])

@@ -13,7 +13,7 @@ from controlplane.features.alerts.webhook import secret_text
 from controlplane.features.webhooks.checks import seconds_behind
 from controlplane.features.webhooks.commands.deliveries import NotePositions
 from controlplane.features.webhooks.commands.webhooks import REPLAYS_MAX
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.secrets import secret_of
 from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.registry import SECRETS
@@ -26,9 +26,9 @@ from shared.records.webhooks import (
     REFUSED_MAX,
     WEBHOOKS_MAX,
     WEBHOOKS_OF_TENANT_MAX,
-    Missed,
+    FailedDelivery,
     Position,
-    Trouble,
+    ReceiverOutage,
     Webhook,
 )
 from shared.runtime.codec import pack
@@ -130,10 +130,12 @@ async def test_gone_webhook_is_reported_until_a_test_arrives() -> None:
     cell = Cell()
     await cell.create()
     since, seq = cell.clock.now(), cell.happen(cell.red_id)
-    later = Missed(seq=seq, at=since + timedelta(days=1), tries=3)
-    cell.note(trouble=Trouble(since=since, why="410", status=410, is_gone=True), refused=(later,))
+    later = FailedDelivery(seq=seq, at=since + timedelta(days=1), tries=3)
+    cell.note(
+        trouble=ReceiverOutage(since=since, why="410", status=410, is_gone=True), refused=(later,)
+    )
     cell.wait(hours=1)
-    cell.wire.failure = NotTaken("it answered with 410")
+    cell.wire.failure = NotDelivered("it answered with 410")
     assert (await cell.act("test"))["detail"] == "it answered with 410"
     delivery = (await cell.call(cell.red, "GET webhooks/cmdb"))["delivery"]
     assert (delivery["phase"], delivery["status"], delivery["refused"]) == ("gone", 410, 1)
@@ -150,7 +152,7 @@ async def test_gone_webhook_is_reported_until_a_test_arrives() -> None:
 async def test_stopped_webhook_of_the_cluster_has_a_finding_and_a_figure() -> None:
     cell = Cell()
     add_webhook(cell, "all", "")
-    refused = (Missed(seq=it, at=BORN, tries=1, why="400") for it in range(REFUSED_MAX))
+    refused = (FailedDelivery(seq=it, at=BORN, tries=1, why="400") for it in range(REFUSED_MAX))
     cell.note("all", refused=tuple(refused))
     cell.wait(minutes=42)
     assert list(await cell.findings("")) == ["delivery_stopped"]
@@ -215,17 +217,17 @@ async def test_replay_by_id_finds_only_events_of_the_webhook() -> None:
         assert (await cell.act("replay", **body))["code"] == "validation"
     assert cell.retries() == ()
     assert (await cell.act("replay", events=[f"e1.{own}"]))["delivery"]["replays"] == 1
-    assert cell.retries() == (Missed(seq=own, at=cell.clock.now()),)
+    assert cell.retries() == (FailedDelivery(seq=own, at=cell.clock.now()),)
 
 
 async def test_dead_letters_are_listed_for_30_days_and_leave_the_list_by_a_replay() -> None:
     cell = Cell()
     await cell.create()
     old, first, gap = (cell.happen(cell.red_id) for _ in range(3))
-    cell.note(dead=(Missed(seq=old, at=cell.clock.now(), tries=10),))
+    cell.note(dead=(FailedDelivery(seq=old, at=cell.clock.now(), tries=10),))
     cell.wait(days=20)
     assert await cell.findings(cell.red) == {}
-    dead = Missed(seq=first, at=cell.clock.now() + timedelta(days=11), why="no", status=400)
+    dead = FailedDelivery(seq=first, at=cell.clock.now() + timedelta(days=11), why="no", status=400)
     cell.note(dead=(dead, replace(dead, seq=gap, gap=(BORN, BORN))))
     cell.wait(days=11)
     items = (await cell.call(cell.red, "GET webhooks/cmdb/dead-letters"))["items"]
@@ -242,7 +244,7 @@ async def test_dead_letters_are_listed_for_30_days_and_leave_the_list_by_a_repla
 async def test_replay_is_refused_when_too_many_wait() -> None:
     cell = Cell()
     await cell.create()
-    cell.note(refused=tuple(Missed(seq=-it, at=BORN) for it in range(REPLAYS_MAX)))
+    cell.note(refused=tuple(FailedDelivery(seq=-it, at=BORN) for it in range(REPLAYS_MAX)))
     seq = cell.happen(cell.red_id)
     assert (await cell.act("replay", events=[f"e1.{seq}"]))["code"] == "state_conflict"
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.webhooks.commands.deliveries import NoteFailedTest, NotePositions
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.http_sender import PROBE_AFTER_S
 from shared.errors import UpgradeUnfinished
 from shared.records.webhooks import Position, Webhook
@@ -69,7 +69,7 @@ async def test_a_webhook_is_working_from_a_delivery_until_a_test_fails():
     assert (await cell.create())["delivery"]["phase"] == "unconfirmed"
     assert await cell.findings(cell.red) == {}
     assert (await cell.act("test"))["delivery"]["phase"] == "working"
-    cell.wire.failure = NotTaken("it answered with 500")
+    cell.wire.failure = NotDelivered("it answered with 500")
     async with cell.client(token=cell.red) as client:
         for _ in range(2):
             path, key = "/api/v1/webhooks/cmdb/actions/test", {"Idempotency-Key": "the-same-key"}
@@ -104,7 +104,7 @@ async def test_no_confirmation_is_stored_before_the_upgrade_is_finalized():
     assert not cell.stored().is_confirmed
     with pytest.raises(UpgradeUnfinished):
         cell.apply(NoteFailedTest(subscription=made["id"]))
-    cell.wire.failure = NotTaken("it answered with 500")
+    cell.wire.failure = NotDelivered("it answered with 500")
     assert (await cell.act("test"))["code"] == "delivery_failed"
 
 
@@ -143,7 +143,7 @@ async def test_a_change_of_the_allowed_hosts_is_probed_at_once_and_delays_no_mes
     world = World()
     async with world.leader():
         await asyncio.sleep(2)
-        cluster, world.unreachable = world.state.cluster(), NotTaken("the URL is not allowed")
+        cluster, world.unreachable = world.state.cluster(), NotDelivered("the URL is not allowed")
         hosts = replace(cluster.webhooks, hosts=("other.example.com",))
         world.state.put(replace(cluster, webhooks=hosts), world.state.revision)
         await asyncio.sleep(15)

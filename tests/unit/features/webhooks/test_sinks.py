@@ -8,19 +8,19 @@ from msgspec.structs import replace
 from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
-from controlplane.features.webhooks.port import NotTaken
+from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.outage import Outage
 from controlplane.features.webhooks.sink_messages import (
     position_in,
     stream_headers,
     subject_matches,
 )
-from controlplane.features.webhooks.sink_port import SinkWire, StreamEnd
+from controlplane.features.webhooks.sink_port import SinkTransport, StreamEnd
 from controlplane.features.webhooks.sink_secret import sink_password, with_sink_password
 from controlplane.features.webhooks.sink_transport import NetworkSinks
 from controlplane.registry import SECRETS
 from shared.records.event_sinks import SINKS_MAX, EventSink, SinkType
-from shared.records.webhooks import Position, Trouble
+from shared.records.webhooks import Position, ReceiverOutage
 from shared.runtime.codec import pack, unpack
 from tests.worlds.api.world import BORN, World
 
@@ -33,7 +33,7 @@ BUS = {"name": "bus", "url": "nats://nats.example.com", "user": "ada", "password
 @pytest.fixture
 def world():
     world = World()
-    world.context.ports[SinkWire] = NetworkSinks(AlertSettings(hosts=HOSTS))
+    world.context.ports[SinkTransport] = NetworkSinks(AlertSettings(hosts=HOSTS))
     return world
 
 
@@ -129,7 +129,9 @@ async def test_no_sink_is_made_before_the_upgrade_is_finalized(world):
 async def test_a_sink_that_is_down_says_so_and_is_a_finding(world):
     async with world.client() as client:
         made = (await client.post(SINKS, json=LOGS)).json()
-        trouble = Trouble(since=world.clock.now() - timedelta(hours=1), why="it does not answer")
+        trouble = ReceiverOutage(
+            since=world.clock.now() - timedelta(hours=1), why="it does not answer"
+        )
         world.apply(NoteOutcomes(subscription=made["id"], turn=0, trouble=trouble))
         delivery = (await client.get(f"{SINKS}/logs")).json()["delivery"]
         findings = await client.get("/api/v1/findings")
@@ -152,10 +154,10 @@ async def test_only_a_log_server_gets_entries_again(world):
 
 
 async def test_any_reason_that_a_server_gives_can_be_recorded(world):
-    outage = Outage(world.clock, Trouble(since=BORN, why=""))
-    outage.failed(NotTaken("it refuses: \ud800"))  # JSON can spell half a character
+    outage = Outage(world.clock, ReceiverOutage(since=BORN, why=""))
+    outage.failed(NotDelivered("it refuses: \ud800"))  # JSON can spell half a character
 
-    assert unpack(pack(outage.trouble()), Trouble).why == "it refuses: ?"
+    assert unpack(pack(outage.trouble()), ReceiverOutage).why == "it refuses: ?"
 
 
 @pytest.mark.parametrize("at", ["0001-01-01T00:00+10:00", "9999-12-31T23:00-10:00"])
@@ -164,5 +166,5 @@ def test_a_time_in_a_stream_that_no_record_can_hold_is_no_position(at):
     sink = EventSink(id="", name="bus", created_at=BORN, url="", start=start, type=SinkType.NATS)
     headers = stream_headers("abcdef", sink, start, Position(2, datetime.fromisoformat(at)))
 
-    with pytest.raises(NotTaken, match="is not NovaCron's"):
+    with pytest.raises(NotDelivered, match="is not NovaCron's"):
         position_in(StreamEnd(number=1, headers=headers, found=1, room=1000), "abcdef", sink)

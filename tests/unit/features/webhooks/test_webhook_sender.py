@@ -8,14 +8,14 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.features.webhooks.commands.deliveries import begin_again, put_backlog
-from controlplane.features.webhooks.port import NotTaken
-from controlplane.features.webhooks.reconcilers.window import DOUBTS_MAX
+from controlplane.features.webhooks.port import NotDelivered
+from controlplane.features.webhooks.reconcilers.window import RECENT_FAILURES_MAX
 from shared.records.webhooks import (
     POSITIONS,
     REFUSED_MAX,
     Backlog,
     DeadLetters,
-    Missed,
+    FailedDelivery,
     Position,
     Positions,
     Webhook,
@@ -68,7 +68,7 @@ async def test_after_an_outage_all_follows_and_nothing_counts_as_refused(failure
         assert (world.backlog.trouble.since, world.backlog.retries) == (since, ())
         late = [at_s for _, at_s, _ in world.asked if at_s > 1500]
         assert max(b - a for a, b in itertools.pairwise(late)) < 300
-        assert len(late) < 20 + DOUBTS_MAX
+        assert len(late) < 20 + RECENT_FAILURES_MAX
         world.answer = lambda name: None
         await asyncio.sleep(300)
 
@@ -95,7 +95,7 @@ async def test_a_refused_message_holds_nothing_up_and_is_dead_after_ten_tries():
     assert len({message_id for name, _, message_id in world.asked if name == "a1"}) == 1
 
 
-@pytest.mark.parametrize("failure", [status(500), NotTaken("no answer", is_reached=True)])
+@pytest.mark.parametrize("failure", [status(500), NotDelivered("no answer", is_reached=True)])
 async def test_a_refused_message_that_is_alone_is_found_out_by_the_next_one(failure):
     world = World()
     world.answer = lambda name: failure if name == "a1" else None
@@ -193,7 +193,7 @@ async def test_what_people_ask_for_again_comes_with_the_same_ids_and_only_if_it_
         await asyncio.sleep(3)
         world.apply(Do(lambda t: begin_again(t, t.find(Webhook, HOOK), start)))
         await asyncio.sleep(3)
-        asked = tuple(Missed(seq=start.seq + number, at=BORN) for number in (1, 3))
+        asked = tuple(FailedDelivery(seq=start.seq + number, at=BORN) for number in (1, 3))
         world.apply(Do(lambda t: put_backlog(t, Backlog(id=HOOK, retries=asked))))
         await asyncio.sleep(3)
 
@@ -250,5 +250,5 @@ async def test_one_message_that_is_taken_amid_an_outage_does_not_make_the_others
         await asyncio.sleep(900)
 
         assert world.backlog.trouble is not None
-        assert world.backlog.refused < DOUBTS_MAX
+        assert world.backlog.refused < RECENT_FAILURES_MAX
         assert all(each.tries <= 2 for each in world.backlog.retries), "no further try counts"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from controlplane.features.backups.retention import kept_ones, surplus
+from controlplane.features.backups.retention import retained_backups, surplus
 from shared.derived.backup_schedule import begins_after, last_due, next_due
 from shared.parts.schedules import Schedule, Weekday, known_zone
 from shared.records.backups import Backup, BackupMode, BackupPlan, BackupSeries, Keep, Verification
@@ -97,7 +97,9 @@ def backup(at: str, plan: str = "plan-1", problem: str = "") -> Backup:
 
 def kept(backups: list[Backup], timezone: str = "UTC", **keep: int) -> list[str]:
     rule = Keep(**{"last": 0, "daily": 0, "weekly": 0, "monthly": 0, **keep})
-    return sorted(each.removeprefix("backup-") for each in kept_ones(backups, rule, timezone))
+    return sorted(
+        each.removeprefix("backup-") for each in retained_backups(backups, rule, timezone)
+    )
 
 
 def test_retention_keeps_the_last_backup_of_each_period() -> None:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from agent.migration.convergence import downtime_limit_ms
 from controlplane.commands.sagas import FailStep, FinishStep
-from controlplane.commands.vm.balanced_guests import EndRest
+from controlplane.commands.vm.balanced_guests import EndCooldown
 from controlplane.commands.vm.migration_queue import (
     CurrentQueue,
     MigrationQueue,
@@ -223,7 +223,7 @@ def test_a_guest_that_outruns_the_balancer_rests_for_a_week(
 
     for days, expected in ((6.9, rests), (0.2, False)):
         world.age(days=days)
-        world.apply(EndRest(vm_id=vm_id))
+        world.apply(EndCooldown(vm_id=vm_id))
         assert (condition(world.vm(vm_id), TOO_BUSY) is not None) is expected
 
 
