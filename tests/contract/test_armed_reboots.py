@@ -19,7 +19,7 @@ from tests.contract.hypervisor_worlds import (
 )
 from tests.worlds.contract.hypervisor import (
     NAME,
-    _boots,
+    boots,
     definition,
     remove_all,
     run_guest,
@@ -102,7 +102,7 @@ async def test_a_disarmed_guest_reboots_and_powers_off_as_any_other(world: World
         await driver.disarm_reboot(name)
     await driver.disarm_reboot("vm-unknown")
     assert await driver.armed_reboots() == ()
-    await until(lambda: _boots(driver, 2), "a second boot")
+    await until(lambda: boots(driver, 2), "a second boot")
     assert await end_of(driver, "vm-off") == OFF
     async with world.new_driver() as later:
         assert await end_of(later, "vm-off") == OFF
@@ -132,7 +132,7 @@ async def test_a_requested_reboot_goes_on_when_the_guest_is_disarmed(world: Worl
     await driver.reboot(NAME, 1)
     await driver.disarm_reboot(NAME)
     await driver.resume(NAME, 1)
-    await until(lambda: _boots(driver, 2), "a second boot")
+    await until(lambda: boots(driver, 2), "a second boot")
 
 
 async def test_an_armed_guest_that_ignored_a_reboot_may_power_off(world: World) -> None:

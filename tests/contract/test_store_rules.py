@@ -82,7 +82,7 @@ from tests.contract.store_worlds import (
     newer_three,
     real_three,
 )
-from tests.worlds.contract.store import BRIEF, VMS, _commit_surely, _puts, _until
+from tests.worlds.contract.store import BRIEF, VMS, commit_surely, puts, until
 from tests.worlds.core.world import BORN
 
 QUOTA_BYTES = 2 * 2**20
@@ -97,7 +97,7 @@ Result = TypeVar("Result")
 
 async def test_after_a_death_the_next_member_is_probed_first(world: World) -> None:
     world.give_up_soon()
-    fence = await _commit_surely(world.store, await world.lead())
+    fence = await commit_surely(world.store, await world.lead())
     (used,) = [spy for spy in world.spies if "txn" in spy.calls]
     alone = len(world.spies) == 1
     world.broken.kill(used.index)
@@ -108,12 +108,12 @@ async def test_after_a_death_the_next_member_is_probed_first(world: World) -> No
             with pytest.raises((StoreUnavailable, OutcomeUnknown)):
                 await world.store.commit(fence, [Put(keys.MARK, b"")])
         else:
-            fence = await _commit_surely(world.store, fence)
+            fence = await commit_surely(world.store, fence)
     finally:
         world.broken.restart(used.index)
     if alone:
         used.calls.clear()
-        fence = await _commit_surely(world.store, fence)
+        fence = await commit_surely(world.store, fence)
 
     written = [spy for spy in world.spies if "txn" in spy.calls and (alone or spy is not used)]
     assert written
@@ -133,10 +133,10 @@ async def test_a_slow_watcher_misses_nothing_without_a_word(world: World) -> Non
     got: list[int] = []
     was_compacted = False
     async with aclosing(watching), asyncio.timeout(CALL_S):
-        fence = await world.commit(fence, *_puts(1))
+        fence = await world.commit(fence, *puts(1))
         assert (await _change(watching)).revision == first
         for _ in range(50):
-            fence = await world.commit(fence, *_puts(1))
+            fence = await world.commit(fence, *puts(1))
         # Everything up to here is compacted while the watcher does not read.
         await world.store.compact(fence.mark_revision)
         try:
@@ -165,7 +165,7 @@ async def test_informer_finds_deletions_that_were_compacted_away(
 
         state.observe(note)
         fence = await _commit_in_doubt(world.store, fence, _key("seen"))
-        await _until(lambda: "seen" in state.api_keys)
+        await until(lambda: "seen" in state.api_keys)
         (watched,) = [spy for spy in world.spies if "watch" in spy.calls]
         watches_again, may_watch = asyncio.Event(), asyncio.Event()
 
@@ -185,13 +185,13 @@ async def test_informer_finds_deletions_that_were_compacted_away(
             fence = await _commit_in_doubt(world.store, fence, *writes)
         await _patiently(lambda: world.store.compact(fence.mark_revision))
         may_watch.set()
-        await _until(lambda: sorted(state.api_keys) == ["comes", "seen", "stays"])
+        await until(lambda: sorted(state.api_keys) == ["comes", "seen", "stays"])
         assert "the watch fell behind a compaction" in caplog.text
         assert gone == ["goes"]
         assert state.revision >= fence.mark_revision
         # And it follows again.
         fence = await _commit_in_doubt(world.store, fence, _key("later"))
-        await _until(lambda: "later" in state.api_keys)
+        await until(lambda: "later" in state.api_keys)
 
 
 # Unknown outcomes
@@ -235,7 +235,7 @@ async def test_an_unknown_outcome_is_read_back_by_its_id(world: World, lost: str
 async def test_a_member_that_goes_backwards_is_refused(
     world: World, caplog: pytest.LogCaptureFixture
 ) -> None:
-    fence = await world.commit(await world.lead(), *_puts(1))
+    fence = await world.commit(await world.lead(), *puts(1))
     members = [Rewound(spy) for spy in world.spies]
     store = _store(members, BRIEF)
     assert (await _patiently(lambda: store.list(VMS))).revision == fence.mark_revision
@@ -252,10 +252,10 @@ async def test_a_member_that_goes_backwards_is_refused(
         assert "is behind" in caplog.text
     else:
         assert (await _patiently(lambda: store.list(VMS))).revision == fence.mark_revision
-        fence = await _commit_surely(store, fence)
+        fence = await commit_surely(store, fence)
     for member in rewound:
         member.back_by = 0
-    await _commit_surely(store, fence)
+    await commit_surely(store, fence)
 
 
 @pytest.mark.etcd
@@ -263,7 +263,7 @@ async def test_a_member_that_lost_its_data_is_refused() -> None:
     """Its cluster's id is the same: it is made of the configuration."""
     with EtcdCluster() as cluster:
         async with etcd_world(cluster) as world:
-            fence = await world.commit(await world.lead(), *_puts(1))
+            fence = await world.commit(await world.lead(), *puts(1))
             store = world.new_store(BRIEF)
             assert (await _patiently(lambda: store.list(VMS))).revision == fence.mark_revision
             cluster.kill(0)
@@ -285,7 +285,7 @@ async def test_a_member_of_another_cluster_is_refused(world: World) -> None:
     members = [*world.spies, ModelMember(foreign, 9)]
     store = _store(members, BRIEF)
     fence = await world.lead()
-    fence = await _commit_surely(store, fence)
+    fence = await commit_surely(store, fence)
     member = (await store.members())[-1]
     assert (member.reachable, "cluster bad" in member.problem) == (False, True)
     for spy in world.spies:
@@ -307,7 +307,7 @@ async def test_a_member_of_another_cluster_is_refused(world: World) -> None:
 
 
 async def test_a_listing_that_is_compacted_under_it_begins_anew(world: World) -> None:
-    fence = await world.commit(await world.lead(), *_puts(20))
+    fence = await world.commit(await world.lead(), *puts(20))
     store = world.new_store(page_keys=7)
     await store.get(keys.LEADER)
     pages = 0
@@ -344,7 +344,7 @@ async def test_comparison_finds_records_that_the_watch_has_lost(
         state.put(ApiKey(id="c", sha256="", principal="p", role="r", created_at=BORN), 1)
         await compare()
         assert informer.mismatches == 3
-        await _until(lambda: sorted(state.api_keys) == ["a", "b"] and list(state.history) == [1])
+        await until(lambda: sorted(state.api_keys) == ["a", "b"] and list(state.history) == [1])
 
         # While it leads, memory is the truth, and writes by others are only reported.
         informer.audit_only()
@@ -394,7 +394,7 @@ async def _full_and_repaired(world: World) -> None:
     for member in await store.members():
         assert member.alarms == ()
         assert member.db_size_bytes < QUOTA_BYTES / 2
-    fence = await world.commit(fence, *_puts(1))
+    fence = await world.commit(fence, *puts(1))
     assert await store.grant_lease(60)
 
 
@@ -412,9 +412,9 @@ async def test_three_members_over_tls(tmp_path: Path) -> None:
             campaign = await store.campaign(b"leader", lease)
             fence = CommitGuard(campaign.leader.create_revision, 0)
             for index in range(3):
-                fence = await _commit_surely(store, fence)
+                fence = await commit_surely(store, fence)
                 cluster.kill(index)
-                fence = await _commit_surely(store, fence)
+                fence = await commit_surely(store, fence)
                 cluster.restart(index)
 
             async def all_are_there() -> None:

@@ -22,7 +22,7 @@ from controlplane.features.webhooks.syslog_connection import TcpSyslog
 from controlplane.http_client import is_usable, tls_trusting
 from shared.records.event_sinks import EventSink
 
-SinkConnection = TypeVar("Line")
+SinkConnection = TypeVar("SinkConnection")
 
 
 class NetworkSinks:

@@ -1,5 +1,5 @@
 ---
-# Generated from controlplane/features/alerts/rules.py by `.cache/venv/bin/python -m tests.reference`.
+# Generated from the alert rules by `.cache/venv/bin/python -m tests.reference`.
 - source_matchers: ['alertname = NovaCronNodesSilent']
   target_matchers: ['alertname = NovaCronNodeSilent']
   equal: []

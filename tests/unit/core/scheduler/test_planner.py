@@ -16,7 +16,7 @@ from shared.parts.cpu_models import CpuSettings
 from shared.records.identity import Share
 from tests.worlds.core import slow_placement
 from tests.worlds.scheduler.cluster_text import make_node, make_vm
-from tests.worlds.scheduler.properties import SETTINGS, _bound, many_nodes, many_vms, nodes
+from tests.worlds.scheduler.properties import SETTINGS, bound, many_nodes, many_vms, nodes
 
 MASKS = (None, RuleMask(1, {"node-n0": "no"}), RuleMask(2, {"node-n1": "no", "node-n2": "no"}))
 
@@ -65,7 +65,7 @@ def test_planner_answers_like_a_check_of_each_node(
         assert answer == slow_placement.place(planner.snapshot, request)
         if answer.node is not None:
             planner.add(request, answer.node)
-            placed.append(_bound(vm, by_id[answer.node]))
+            placed.append(bound(vm, by_id[answer.node]))
     now = replace(planner.snapshot, mix=None, busy=None)
     assert now == build_snapshot(by_id.values(), placed, SETTINGS)
     for vm in wanted:
