@@ -84,7 +84,11 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.telemetry.vm_days",
         "shared",
     ),
-    "controlplane/features/ovn": ("controlplane.state", "shared"),
+    "controlplane/features/ovn": (
+        "controlplane.commands.resources.ovn_networks",
+        "controlplane.state",
+        "shared",
+    ),
     "controlplane/ports": ("shared",),
     "controlplane/record_history.py": (),
     "controlplane/record_kinds.py": ("shared",),
@@ -117,6 +121,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # The moves of a rebalancing end with it.
         "controlplane.commands.rebalance_journal",
         "controlplane.commands.sagas",
+        # The disks of a guest that runs from its backup go on following.
+        "controlplane.commands.vm.lazy_disks",
         "controlplane.store.history",
         "controlplane.store.keys",
         "controlplane.store.port",

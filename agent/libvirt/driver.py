@@ -61,9 +61,9 @@ from agent.libvirt.node.open_vswitch import OpenVswitch
 from agent.libvirt.own_guests import OwnGuests
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes as storage
+from agent.libvirt.storage.disk_domains import is_internal
 from agent.libvirt.storage.file_claims import Use
 from agent.libvirt.storage.file_users import FileUsers
-from agent.libvirt.storage.helper_domains import is_internal
 from agent.libvirt.storage.images import LibvirtImages
 from agent.libvirt.storage.pool_mounts import PoolMounts
 from agent.libvirt.storage.pools import LibvirtPools

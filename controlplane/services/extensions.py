@@ -8,8 +8,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from controlplane.services.checks.issue import Issue
 from controlplane.services.context import Context, Principal
+from controlplane.services.issue import Issue
 from controlplane.services.resources.named_resources import ResourceKind
 from controlplane.services.schemas.requests import ObjectKind
 from shared.model import Operation

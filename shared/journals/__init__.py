@@ -1,1 +1,1 @@
-"""What the record of an operation stores for each kind of saga."""
+"""Journals of sagas, which the records of their operations store."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import Merge, WantedDisk
 from agent.libvirt.disks import offline_merges
-from agent.libvirt.storage.helper_domains import MERGE_HELPER_PREFIX
+from agent.libvirt.storage.disk_domains import MERGE_HELPER_PREFIX
 from shared.errors import HypervisorError
 from shared.model import ObservedPower
 from tests.contract.hypervisor_worlds import LibvirtWorld

@@ -10,6 +10,7 @@ from controlplane.cluster_backup.format import LEDGER_KEY, BackupReader, Key, Su
 from controlplane.cluster_backup.into_etcd import look, refusals, write
 from controlplane.cluster_backup.restoration import Restoration, make_restoration, new_epoch
 from controlplane.cluster_backup.take import take
+from controlplane.ports.ledger import LedgerReader
 from controlplane.services.cluster.cluster import show_cluster
 from controlplane.services.schemas.views import RestoreView
 from controlplane.services.vm.vms import delete_vm
@@ -36,7 +37,8 @@ class Disaster:
         now = context.clock.now()
         leading = self._bench.cluster.leading()
         # A replica of the previous release has no ledger.
-        files = leading.ledger.recent_files if isinstance(leading, ControlPlane) else None
+        is_present = isinstance(leading, ControlPlane)
+        files = leading.context().ports[LedgerReader].recent_files if is_present else None
         making = take(context.store, context.history, cluster, context.version, now, files)
         async with aclosing(making) as pieces:
             return b"".join([piece async for piece in pieces])

@@ -15,11 +15,13 @@ DEFAULT_FOLDERS = ("tests/unit/", "tests/histories/", "tests/reference/", "tests
 # One real path through each real component.
 REAL_PATHS = {
     "etcd with a leader failover": (
-        "tests/system/test_failover.py::test_a_failover_loses_nothing_and_stops_nobody[leader_killed]"
+        "tests/system/test_failover.py"
+        "::test_a_failover_loses_nothing_and_stops_nobody[leader_killed]"
     ),
     "libvirt with live migrations and a drain": "tests/system/test_demo.py",
     "fencing and an HA restart": (
-        "tests/system/test_node_loss.py::test_a_silent_node_is_switched_off_and_its_vms_run_elsewhere"
+        "tests/system/test_node_loss.py"
+        "::test_a_silent_node_is_switched_off_and_its_vms_run_elsewhere"
     ),
     "backup and restore": "tests/system/test_backups.py",
     "OVN": "tests/system/test_overlays.py",

@@ -36,7 +36,7 @@ from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.domains.lifecycle import act_on, find_domain, metadata_of
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes
-from agent.libvirt.storage.helper_domains import HELPER_PREFIX, MERGE_HELPER_PREFIX, helper_xml
+from agent.libvirt.storage.disk_domains import HELPER_PREFIX, MERGE_HELPER_PREFIX, helper_xml
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.xml.domain import disk_element, parse_xml
 from shared.errors import (

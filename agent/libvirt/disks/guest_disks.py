@@ -48,7 +48,7 @@ from agent.libvirt.domains import lifecycle as libvirt_domains
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.direct_io import BTRFS
-from agent.libvirt.storage.helper_domains import HELPER_PREFIX, MERGE_HELPER_PREFIX, running_helper
+from agent.libvirt.storage.disk_domains import HELPER_PREFIX, MERGE_HELPER_PREFIX, running_helper
 from agent.libvirt.storage.images import file_of_copy
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.qcow2_header import HEAD_BYTES, cluster_table

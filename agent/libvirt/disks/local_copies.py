@@ -14,7 +14,7 @@ from lxml import etree
 
 from agent.libvirt.disks.disk_copies import INTO_EXISTING
 from agent.libvirt.disks.restores import HELPER_TARGET, helper_name, wait_for_copy
-from agent.libvirt.storage.helper_domains import running_helper
+from agent.libvirt.storage.disk_domains import running_helper
 from agent.libvirt.storage.streams import OpenVolume, read
 from shared.errors import HypervisorError
 from shared.parts.attachments import PoolFile

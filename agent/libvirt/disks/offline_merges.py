@@ -26,7 +26,7 @@ from agent.hypervisor.restores import short_name
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.disks.disk_copies import ask_qemu
 from agent.libvirt.storage import volumes
-from agent.libvirt.storage.helper_domains import MERGE_HELPER_PREFIX, end_leftover, running_helper
+from agent.libvirt.storage.disk_domains import MERGE_HELPER_PREFIX, end_leftover, running_helper
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.qcow2_header import HEAD_BYTES, backing_name, with_backing
 from agent.libvirt.storage.streams import download, upload

@@ -24,7 +24,7 @@ from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.connection_pool import Work
 from agent.libvirt.disks import disk_copies
 from agent.libvirt.storage import volumes
-from agent.libvirt.storage.helper_domains import HELPER_PREFIX, end_leftover, running_helper
+from agent.libvirt.storage.disk_domains import HELPER_PREFIX, end_leftover, running_helper
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.qcow2_header import HEAD_BYTES, with_first_backing
 from agent.libvirt.storage.streams import OpenVolume, read, upload

@@ -32,9 +32,9 @@ from agent.libvirt.disks.checkpoints import LiveDisk
 from agent.libvirt.domains.lifecycle import find_domain, metadata_of
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes
+from agent.libvirt.storage.disk_domains import end_leftover
 from agent.libvirt.storage.file_claims import Use
 from agent.libvirt.storage.file_users import FileUsers
-from agent.libvirt.storage.helper_domains import end_leftover
 from agent.libvirt.storage.pools import LibvirtPools
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.messages.standby_orders import CapturedDisk

@@ -15,8 +15,8 @@ from msgspec import Struct
 
 from agent.libvirt.connection import UNREADABLE, LibvirtLink
 from agent.libvirt.domains.lifecycle import metadata_of
+from agent.libvirt.storage.disk_domains import is_internal
 from agent.libvirt.storage.file_sizes import DiskSize, sizes_of_disks
-from agent.libvirt.storage.helper_domains import is_internal
 from shared.errors import DomainNotFound, HypervisorError, HypervisorUnavailable
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 

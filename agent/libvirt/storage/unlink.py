@@ -11,7 +11,7 @@ from __future__ import annotations
 import libvirt
 from lxml import etree
 
-from agent.libvirt.storage.helper_domains import HELPER_PREFIX, helper_xml
+from agent.libvirt.storage.disk_domains import HELPER_PREFIX, helper_xml
 from shared.runtime.ids import domain_uuid
 
 

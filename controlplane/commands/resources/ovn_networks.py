@@ -12,8 +12,10 @@ from controlplane.commands.resources.tunnel_keys import tunnel_key
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.state import ClusterState
+from shared.derived.vm_properties import ovn_nics
 from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
-from shared.model import DEFAULT_TENANT, Node
+from shared.model import DEFAULT_TENANT, Node, Vm
 from shared.parts.ovn import OvnNetwork
 from shared.records.identity import Tenant
 from shared.records.networks import Network
@@ -133,3 +135,15 @@ def _subnets_seen(transaction: Transaction, tenant: str) -> Iterator[str]:
     for node in transaction.nodes():
         used = () if node.inventory is None else node.inventory.subnets
         yield from (each.subnet for each in used if not each.routed)
+
+
+def ovn_vm_count(state: ClusterState, node: Node) -> int:
+    """Return how many VMs in overlay networks a node has or is getting, running or not."""
+    vms = (stored.record for stored in state.vms_on(node.id))
+    return sum(ovn_nics(vm) > 0 and not _has_left(vm, node) for vm in vms)
+
+
+def _has_left(vm: Vm, node: Node) -> bool:
+    """Return whether one of a VM's nodes only has to clean up after it."""
+    status = vm.status
+    return node.id != status.node and status.migration is None and status.unproven is None

@@ -24,9 +24,9 @@ from controlplane.features.alerts.watch import AlertWatch
 from controlplane.ports.faults import FaultExchange
 from controlplane.ports.registry import Ports
 from controlplane.reconcilers.identity.resealing import Secrets
-from controlplane.services.checks.issue import Issue
 from controlplane.services.context import Context
 from controlplane.services.extensions import Checks
+from controlplane.services.issue import Issue
 from controlplane.services.schemas.requests import ObjectKind
 from shared.records.alerts import Alert, AlertRoute
 

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from controlplane.features.backups.commands.backups import INCOMPLETE
 from controlplane.features.backups.services.backup_summary import BackupLack, BackupSummary
-from controlplane.services.checks.issue import NAME, NAMES_MAX, Issue, counted, minute
+from controlplane.services.issue import NAME, NAMES_MAX, Issue, counted, minute
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
 from shared.parts.schedules import known_zone

@@ -23,9 +23,9 @@ from controlplane.features.backups.services.backup_summary import get_backup_sum
 from controlplane.features.backups.services.backup_targets import BACKUP_TARGETS
 from controlplane.features.backups.services.vaults import VAULTS
 from controlplane.ports.ledger import LedgerReader
-from controlplane.services.checks.issue import Issue
 from controlplane.services.context import Context, Principal
 from controlplane.services.extensions import Checks
+from controlplane.services.issue import Issue
 from shared.model import Cluster
 from shared.records.backups import BackupPlan
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.features.costs.budgets import Budgets
-from controlplane.services.checks.issue import NAME, Issue
 from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode
 from shared.records.price_lists import BUDGET_WARNING_PERCENT
 

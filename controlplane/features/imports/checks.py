@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from controlplane.features.imports.schemas import ImportPhase
 from controlplane.features.imports.services.phases import phase_of
-from controlplane.services.checks.issue import NAME, Issue
+from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
 from shared.records.imports import Import

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from controlplane.ports.ledger import LedgerReader
-from controlplane.services.checks.issue import Issue
 from controlplane.services.context import Context
+from controlplane.services.issue import Issue
 from controlplane.services.schemas.finding_views import FindingCode
 from shared.records.ledger import ONE_DAY, day_of
 from shared.records.ledger_head import LEDGER, LedgerHead

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from controlplane.features.ovn.projection import has_older_ovn, nodes_cut_off_by
-from controlplane.services.checks.issue import NAME, Issue, some
+from controlplane.services.issue import NAME, Issue, some
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
 from shared.model import Node, NodeState

@@ -17,9 +17,9 @@ from controlplane.features.ovn.reconcilers.status import RecordOvnStatus
 from controlplane.ports.registry import Ports
 from controlplane.reconcilers import loop
 from controlplane.sagas.context import OvnConnections
-from controlplane.services.checks.issue import Issue
 from controlplane.services.context import Context
 from controlplane.services.extensions import Checks
+from controlplane.services.issue import Issue
 
 
 def _check(context: Context, now: datetime) -> Iterable[Issue]:

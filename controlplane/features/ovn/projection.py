@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from controlplane.commands.resources.ovn_networks import ovn_vm_count
 from controlplane.features.ovn.wiring import Switch, SwitchPort, Wiring
-from controlplane.services.node.nodes import ovn_vm_count
 from controlplane.state import ClusterState
 from shared.journals.migration import MigrationStage
 from shared.model import Node, Vm

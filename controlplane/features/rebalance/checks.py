@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from controlplane.services.checks.issue import Issue, counted, minute
+from controlplane.services.issue import Issue, counted, minute
 from controlplane.services.schemas.finding_views import FindingCode
 from shared.journals.rebalancing import REBALANCE
 from shared.model import Cluster, Operation

@@ -7,8 +7,8 @@ from datetime import datetime
 
 from controlplane.commands.identity.accounts import administrators
 from controlplane.features.sign_on.providers import Providers
-from controlplane.services.checks.issue import NAME, Issue
 from controlplane.services.context import Context
+from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from shared.model import ApiKey
 from shared.records.identity import User

@@ -11,8 +11,8 @@ from controlplane.features.standbys.services.start_checks import (
     reason_names,
 )
 from controlplane.rules.standbys import excluded_copies
-from controlplane.services.checks.issue import NAME, Issue, some
 from controlplane.services.context import Context, Scope
+from controlplane.services.issue import NAME, Issue, some
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
 from controlplane.telemetry.standby_coverage import CoveredVm, covered_vms

@@ -17,9 +17,9 @@ from controlplane.features.standbys.services.node_off import plan_vms_with_copie
 from controlplane.features.standbys.services.standbys import STANDBYS
 from controlplane.ports.registry import Ports
 from controlplane.reconcilers.node.lost_vms import StandbyStarts
-from controlplane.services.checks.issue import Issue
 from controlplane.services.context import Context, Principal
 from controlplane.services.extensions import Checks
+from controlplane.services.issue import Issue
 from controlplane.services.node.off_plans import StandbyPlans
 from shared.model import Vm
 

@@ -18,9 +18,9 @@ from controlplane.features.webhooks.sink_port import NoSinks, SinkTransport
 from controlplane.features.webhooks.sink_secret import sink_password, with_sink_password
 from controlplane.ports.registry import Ports
 from controlplane.reconcilers.identity.resealing import Secrets
-from controlplane.services.checks.issue import Issue
 from controlplane.services.context import Context, Principal
 from controlplane.services.extensions import Checks
+from controlplane.services.issue import Issue
 from controlplane.store.history_reader import HistoryReader
 from shared.records.event_sinks import EventSink
 from shared.records.webhooks import Webhook

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
-from controlplane.services.checks.issue import NAMES_MAX, Issue, counted, minute, some
+from controlplane.services.issue import NAMES_MAX, Issue, counted, minute, some
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.services.schemas.views import ClusterView
 from controlplane.store.port import Room

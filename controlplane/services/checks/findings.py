@@ -12,7 +12,6 @@ from controlplane.services.checks.control_plane import (
     check_control_plane,
     check_replica_certificates,
 )
-from controlplane.services.checks.issue import Issue, counted, findings_of, some, worst_first
 from controlplane.services.checks.key_expiry import check_key_ends
 from controlplane.services.checks.nodes import (
     check_admissions,
@@ -29,6 +28,7 @@ from controlplane.services.cluster.settings import SettingsView, get_settings
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.extensions import Extensions
 from controlplane.services.history.failed_operations import failed_operations
+from controlplane.services.issue import Issue, counted, findings_of, some, worst_first
 from controlplane.services.placement.headroom import headroom_now
 from controlplane.services.schemas.finding_views import FindingCode, FindingList, FindingVerdict
 from controlplane.services.scope import needs, owners_seen

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 
 from controlplane.commands.identity.key_expiry import KeyEnd
-from controlplane.services.checks.issue import Issue, minute
 from controlplane.services.context import Context, Principal
 from controlplane.services.identity.api_keys import may_access
+from controlplane.services.issue import Issue, minute
 from controlplane.services.schemas.finding_views import FindingCode
 from shared.records.identity import ServiceAccount
 

@@ -8,8 +8,8 @@ from functools import partial
 
 from controlplane.power.agents import name_of
 from controlplane.power.answers import wrong_devices
-from controlplane.services.checks.issue import NAME, Issue, counted, minute, some
 from controlplane.services.cluster.settings import SettingsView
+from controlplane.services.issue import NAME, Issue, counted, minute, some
 from controlplane.services.node.fencing import hold_on
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState

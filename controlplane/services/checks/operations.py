@@ -9,7 +9,7 @@ from controlplane.commands.node.power_trial import POWER_TEST
 from controlplane.commands.operations import DISK_CHANGES
 from controlplane.commands.resources.images import KINDS as IMAGE_KINDS
 from controlplane.commands.vm.migrations import MIGRATE
-from controlplane.services.checks.issue import NAME, Issue
+from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode
 from controlplane.state import ClusterState
 from shared.derived.states import vm_phase

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from controlplane.rules.masks import PlacementRules
-from controlplane.services.checks.issue import NAME, Issue, counted, some
+from controlplane.services.issue import NAME, Issue, counted, some
 from controlplane.services.schemas.finding_views import FindingCode
 from shared.derived.vm_properties import is_deleted
 from shared.model import Vm

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from ipaddress import IPv4Network, IPv6Network, ip_network
 
-from controlplane.services.checks.issue import Issue, some
 from controlplane.services.context import Context, Principal
 from controlplane.services.identity.api_keys import may_access, owner_name
+from controlplane.services.issue import Issue, some
 from controlplane.services.schemas.finding_views import FindingCode
 
 Subnets = list[IPv4Network | IPv6Network]

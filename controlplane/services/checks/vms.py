@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from controlplane.commands.restored import RECOVERED
 from controlplane.commands.vm.attempts import STABLE_AFTER, crashed_at
-from controlplane.services.checks.issue import NAME, Issue
+from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.services.schemas.node_loss import node_loss
 from shared.derived.states import vm_phase

@@ -11,6 +11,7 @@ from msgspec import Struct
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.node.nodes import RemoveNode, SetCordon
 from controlplane.commands.node.taints import RemoveTaint, SetTaint
+from controlplane.commands.resources.ovn_networks import ovn_vm_count
 from controlplane.commands.restored import must_tell
 from controlplane.power.answers import answer_of
 from controlplane.services.context import Context, Permission, Principal
@@ -30,8 +31,7 @@ from controlplane.services.schemas.rows import NodeRowList
 from controlplane.services.scope import find_node, needs, strangers
 from controlplane.services.selection import carries
 from controlplane.state import ClusterState, Versioned
-from shared.derived.vm_properties import ovn_nics
-from shared.model import Node, Vm
+from shared.model import Node
 from shared.parts.node_power import NodePower
 from shared.parts.taints import Taint
 
@@ -224,15 +224,3 @@ def power_view(power: NodePower) -> PowerView:
 
 def _id(versioned: Versioned[Node]) -> str:
     return versioned.record.id
-
-
-def ovn_vm_count(state: ClusterState, node: Node) -> int:
-    """Return how many VMs in overlay networks a node has or is getting, running or not."""
-    vms = (stored.record for stored in state.vms_on(node.id))
-    return sum(ovn_nics(vm) > 0 and not _has_left(vm, node) for vm in vms)
-
-
-def _has_left(vm: Vm, node: Node) -> bool:
-    """Return whether one of a VM's nodes only has to clean up after it."""
-    status = vm.status
-    return node.id != status.node and status.migration is None and status.unproven is None

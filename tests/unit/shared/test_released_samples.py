@@ -46,7 +46,7 @@ INSIDE_OTHERS = frozenset(
     | {"Backup", "BackupFailure", "Verification", "Keep", "Schedule"}
     | {"Holding", "PoolRoom", "NodeCapacity", "Line", "Gap", "Day", "Closing"}
     | {"Seen", "Dismissal", "Premise", "AddedNic"}
-    | {"Position", "Subscription", "Trouble", "Missed"}
+    | {"Position", "Subscription", "ReceiverOutage", "FailedDelivery"}
 )
 MODULES = (
     history_entries,

@@ -34,4 +34,4 @@ def test_few_views_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
         vm = running_vm(world.ids.new("vm"), number, "node-a", "boot", BORN)
         world.state.put(vm, 7)
         assert view_of(world.state, world.state.vms[vm.id], 1).name == vm.name
-        assert len(view_cache._views._kept) <= 2
+        assert len(view_cache._views._cache) <= 2

@@ -56,7 +56,7 @@ class Watched(MoveWorld):
                 replicas=lambda: self.replicas,
                 has_leader=lambda: True,
                 store=lambda: self.store,
-                due_orders=dict,
+                features=(lambda _: OF_FEATURES,),
             ),
         )
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.features.alerts.reconcilers.alerts import MISSING_MAX_S
 from controlplane.features.costs.budget_watch import CACHE_TTL_S, BudgetWatch, budget_figures
+from controlplane.features.costs.budgets import Budgets as BudgetsPort
 from controlplane.features.costs.budgets import Spending, spending_by_tenant
 from controlplane.features.costs.prices import HOUR_S, Tariff
 from controlplane.ports.ledger import LedgerReader
@@ -103,7 +104,7 @@ class Budgets(Team):
         self.ledger = FailingLedger(days(november(1), november(10), *vms))
         self.watch = BudgetWatch(self.state, self.ledger, self.clock)
         self.context.ports[LedgerReader] = self.ledger
-        self.context.ports[Budgets] = Budgets(self.watch.uses)
+        self.context.ports[BudgetsPort] = BudgetsPort(self.watch.uses)
 
     async def figures(self) -> dict[str, dict]:
         sources = HealthSources(

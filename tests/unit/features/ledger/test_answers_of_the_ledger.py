@@ -30,9 +30,9 @@ async def world():
     return world
 
 
-def context_of(world):
+def context_of(world, **parts):
     """Return what a replica that does not lead answers from."""
-    context = replace(World().context, state=world.state, clock=world.clock)
+    context = replace(World().context, state=world.state, clock=world.clock, **parts)
     context.ports[LedgerReader] = world.b.ledger
     return context
 
