@@ -85,6 +85,8 @@ def _its_class(kind: type) -> Any:
     """Return the previous release's class that is ``kind`` in the present one."""
     if kind.__module__.startswith(PREFIX) or kind.__module__ in _shared():
         return kind
+    if kind.__module__ in _texts() and hasattr(load(kind.__module__), kind.__name__):
+        return getattr(load(kind.__module__), kind.__name__)
     names = {kind.__name__, CLASSES.get(kind.__name__, kind.__name__)}
     return _most_similar(kind, names, {_its_name(name): text for name, text in _texts().items()})
 

@@ -13,6 +13,7 @@ from controlplane.commands.cluster.cluster import RecordBackup
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.features.alerts.rules import RULES
+from controlplane.features.costs.budget_watch import budget_figures
 from controlplane.store.space import StoreHealth
 from controlplane.telemetry.exporter import Metrics
 from controlplane.telemetry.health import HealthFigures, HealthSources
@@ -31,6 +32,8 @@ from shared.text.units import GIB
 from tests.worlds.core.move_world import MoveWorld
 from tests.worlds.core.world import BORN, CELL, INVENTORY, LEADER
 from tests.worlds.samples.power import heard
+
+OF_FEATURES = ("novacron_order_due", "novacron_undelivered_seconds")
 
 DEVICE = PowerDevice(agent="fence_ipmilan", address="192.0.2.9")
 FAULT = PowerFault(replica="r1", why="wrong password", since=BORN)
@@ -56,7 +59,10 @@ class Watched(MoveWorld):
                 replicas=lambda: self.replicas,
                 has_leader=lambda: True,
                 store=lambda: self.store,
-                features=(lambda _: OF_FEATURES,),
+                features=(
+                    lambda _: budget_figures([]),
+                    lambda _: {name: {} for name in OF_FEATURES},
+                ),
             ),
         )
 
