@@ -1,5 +1,4 @@
-"""Tests the roles' parts for OVN that need no full node; `tests/system/test_site_ovn.py` has those.
-"""
+"""Tests the roles' parts for OVN that need no full node; `tests/system/test_site_ovn.py` has those."""
 
 from __future__ import annotations
 

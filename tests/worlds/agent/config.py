@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/agent/test_config.py`` to other tests."""
+"""Shares the fixtures of ``tests/unit/agent/test_config.py``."""
 
 from __future__ import annotations
 

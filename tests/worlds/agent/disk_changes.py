@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/agent/storage/test_disk_changes.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/agent/storage/test_disk_changes.py``."""
 
 from __future__ import annotations
 

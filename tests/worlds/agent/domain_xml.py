@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/agent/libvirt/test_domain_xml.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/agent/libvirt/test_domain_xml.py``."""
 
 from __future__ import annotations
 

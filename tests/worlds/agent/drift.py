@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/agent/drift/test_drift.py`` to other tests."""
+"""Shares the fixtures of ``tests/unit/agent/drift/test_drift.py``."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/agent/session/test_session.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/agent/session/test_session.py``."""
 
 from __future__ import annotations
 

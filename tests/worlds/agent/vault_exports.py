@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/agent/relay/test_vault_exports.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/agent/relay/test_vault_exports.py``."""
 
 from __future__ import annotations
 

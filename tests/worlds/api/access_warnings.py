@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of
-``tests/unit/core/services/identity/test_access_warnings.py`` to other tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/services/identity/test_access_warnings.py``."""
 
 from __future__ import annotations
 

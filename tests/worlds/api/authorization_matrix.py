@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/api/test_authorization_matrix.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/api/test_authorization_matrix.py``."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/api/test_console_pages.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/api/test_console_pages.py``."""
 
 from __future__ import annotations
 

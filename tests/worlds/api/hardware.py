@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/services/test_hardware.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/services/test_hardware.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/api/test_proxy.py`` to other tests."""
+"""Shares the fixtures of ``tests/unit/core/api/test_proxy.py``."""
 
 from __future__ import annotations
 

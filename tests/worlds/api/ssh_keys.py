@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/services/test_ssh_keys.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/services/test_ssh_keys.py``."""
 
 from __future__ import annotations
 

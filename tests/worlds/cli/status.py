@@ -1,5 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/cli/cluster/test_status.py`` to other tests.
-"""
+"""Shares the fixtures of ``tests/unit/cli/cluster/test_status.py``."""
 
 from __future__ import annotations
 

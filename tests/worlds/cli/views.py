@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/cli/core/test_views.py`` to other tests."""
+"""Shares the fixtures of ``tests/unit/cli/core/test_views.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/cli/vm/test_vm.py`` to other tests."""
+"""Shares the fixtures of ``tests/unit/cli/vm/test_vm.py``."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/commands/vm/test_unpinned_vms.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/commands/vm/test_unpinned_vms.py``."""
 
 from __future__ import annotations
 

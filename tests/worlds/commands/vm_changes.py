@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/commands/vm/test_vm_changes.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/commands/vm/test_vm_changes.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/console/test_vm_words.py`` to other tests."""
+"""Shares the fixtures of ``tests/console/test_vm_words.py``."""
 
 from __future__ import annotations
 

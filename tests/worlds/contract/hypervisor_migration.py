@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/contract/test_hypervisor_migration.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/contract/test_hypervisor_migration.py``."""
 
 from __future__ import annotations
 

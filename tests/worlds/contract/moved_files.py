@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/contract/test_moved_files.py`` to other tests."""
+"""Shares the fixtures of ``tests/contract/test_moved_files.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/contract/test_node_networks.py`` to other tests."""
+"""Shares the fixtures of ``tests/contract/test_node_networks.py``."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/sessions/test_agent_sessions.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/sessions/test_agent_sessions.py``."""
 
 from __future__ import annotations
 

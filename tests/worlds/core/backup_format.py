@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/cluster_backup/test_backup_format.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/cluster_backup/test_backup_format.py``."""
 
 from __future__ import annotations
 

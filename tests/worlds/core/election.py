@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/test_election.py`` to other tests."""
+"""Shares the fixtures of ``tests/unit/core/test_election.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/test_leader.py`` to other tests."""
+"""Shares the fixtures of ``tests/unit/core/test_leader.py``."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/telemetry/test_metrics_history.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/telemetry/test_metrics_history.py``."""
 
 from __future__ import annotations
 

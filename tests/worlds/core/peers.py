@@ -1,5 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/sessions/test_peers.py`` to other tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/sessions/test_peers.py``."""
 
 from __future__ import annotations
 

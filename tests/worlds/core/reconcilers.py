@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/reconcilers/test_reconcilers.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/reconcilers/test_reconcilers.py``."""
 
 from __future__ import annotations
 

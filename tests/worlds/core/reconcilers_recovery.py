@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/reconcilers/test_recovery.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/reconcilers/test_recovery.py``."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/features/alerts/test_notifications.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/features/alerts/test_notifications.py``."""
 
 from __future__ import annotations
 

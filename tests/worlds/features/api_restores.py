@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/features/backups/test_api_restores.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/features/backups/test_api_restores.py``."""
 
 from __future__ import annotations
 

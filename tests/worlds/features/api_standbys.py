@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/features/standbys/test_api_standbys.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/features/standbys/test_api_standbys.py``."""
 
 from __future__ import annotations
 

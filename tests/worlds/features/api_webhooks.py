@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/features/webhooks/test_api_webhooks.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/features/webhooks/test_api_webhooks.py``."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/features/costs/test_prices.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/features/costs/test_prices.py``."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/features/webhooks/test_webhook_sender.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/features/webhooks/test_webhook_sender.py``."""
 
 from __future__ import annotations
 

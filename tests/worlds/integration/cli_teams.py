@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/integration/test_cli_teams.py`` to other tests."""
+"""Shares the fixtures of ``tests/integration/test_cli_teams.py``."""
 
 from __future__ import annotations
 

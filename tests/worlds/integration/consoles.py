@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/integration/test_consoles.py`` to other tests."""
+"""Shares the fixtures of ``tests/integration/test_consoles.py``."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""Provides the fixtures and builders of ``tests/integration/test_ledger_files.py`` to other tests.
-"""
+"""Shares the fixtures of ``tests/integration/test_ledger_files.py``."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/scheduler/test_reserved_capacity.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/scheduler/test_reserved_capacity.py``."""
 
 from __future__ import annotations
 

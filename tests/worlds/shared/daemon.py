@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/shared/runtime/test_daemon.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/shared/runtime/test_daemon.py``."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/shared/text/test_machine_addresses.py`` to
-other tests.
-"""
+"""Shares the fixtures of ``tests/unit/shared/text/test_machine_addresses.py``."""
 
 from __future__ import annotations
 

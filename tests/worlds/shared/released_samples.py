@@ -1,6 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/shared/test_released_samples.py`` to other
-tests.
-"""
+"""Shares the fixtures of ``tests/unit/shared/test_released_samples.py``."""
 
 from __future__ import annotations
 

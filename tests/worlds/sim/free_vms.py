@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/sim/test_free_vms.py`` to other tests."""
+"""Shares the fixtures of ``tests/sim/test_free_vms.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/sim/test_node_loss.py`` to other tests."""
+"""Shares the fixtures of ``tests/sim/test_node_loss.py``."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/store/test_applier.py`` to other tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/store/test_applier.py``."""
 
 from __future__ import annotations
 

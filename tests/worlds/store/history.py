@@ -1,5 +1,4 @@
-"""Provides the fixtures and builders of ``tests/unit/core/store/test_history.py`` to other tests.
-"""
+"""Shares the fixtures of ``tests/unit/core/store/test_history.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/system/test_backup_faults.py`` to other tests."""
+"""Shares the fixtures of ``tests/system/test_backup_faults.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/system/test_images.py`` to other tests."""
+"""Shares the fixtures of ``tests/system/test_images.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Provides the fixtures and builders of ``tests/vault/test_moved_data.py`` to other tests."""
+"""Shares the fixtures of ``tests/vault/test_moved_data.py``."""
 
 from __future__ import annotations
 
