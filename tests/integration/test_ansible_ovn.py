@@ -1,4 +1,4 @@
-"""Tests the roles' parts for OVN that need no full node; `tests/system/test_site_ovn.py` has those."""
+"""Tests the roles' parts for OVN that need no full node, unlike `test_site_ovn.py`."""
 
 from __future__ import annotations
 

@@ -39,7 +39,10 @@ class WebhookConnection(Protocol):
     """Connections to one URL that stay open; each message under way has one for itself."""
 
     async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
-        """Return when the receiver has taken a message, signed with each key. Raises NotDelivered."""
+        """Return when the receiver has taken a message, signed with each key.
+
+        Raises NotDelivered.
+        """
         ...
 
     async def probe(self) -> None:

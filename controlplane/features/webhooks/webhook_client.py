@@ -48,7 +48,10 @@ class WebhookClient:
         self._line: tuple[Hosts, WebhookConnection] | None = None
 
     async def post(self, webhook: Webhook, now: datetime, name: str, body: bytes) -> None:
-        """Return when the receiver has taken the message with the id ``name``. Raises NotDelivered."""
+        """Return when the receiver has taken the message with the id ``name``.
+
+        Raises NotDelivered.
+        """
         keys = self._opened(webhook).keys(webhook, now)
         await self._line_to(webhook).post(keys, name, body)
 

@@ -205,7 +205,10 @@ class HttpConnection:
         *,
         is_kept: bool,
     ) -> HttpAnswer:
-        """Return the answer, and keep or close the connection. Raises NotDelivered, Disconnected."""
+        """Return the answer, and keep or close the connection.
+
+        Raises NotDelivered, Disconnected.
+        """
         reader, writer = connection
         answer, is_reusable = HttpAnswer(reader, ANSWER_BYTES_MAX), False
         try:
