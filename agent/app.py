@@ -58,13 +58,9 @@ from shared.messages.backup_orders import (
     FollowDisks,
     SendDisks,
 )
-from shared.messages.protocol import (
-    ImageProgress,
-    MigrationProgress,
-    QueryKind,
-    TelemetryHello,
-    VmReport,
-)
+from shared.messages.protocol import ImageProgress, MigrationProgress, VmReport
+from shared.messages.queries import QueryKind
+from shared.messages.telemetry import TelemetryHello
 from shared.runtime.executor import Offload
 
 

@@ -93,7 +93,8 @@ from controlplane.store.port import Store
 from controlplane.telemetry.exporter import Metrics
 from shared.derived.busy_moments import CpuUse, NoCpuUse
 from shared.errors import LeadershipLost, NoLeader, NovacronError
-from shared.messages.protocol import ImageProgress, MigrationProgress, Query
+from shared.messages.protocol import ImageProgress, MigrationProgress
+from shared.messages.queries import Query
 from shared.model import Cluster, Term
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload

@@ -1,7 +1,7 @@
 """The cluster's records in memory, with the indexes that decisions need.
 
-The leader's copy is advanced by its own commits; a follower's by the informer. Both go through
-``apply``, record by record, at the revision etcd gave. Nothing here decides anything.
+The leader's copy is advanced by its own commits; a follower's by the informer. Both call ``put``
+and ``remove``, record by record, with etcd's revision.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from controlplane.record_history import RecordHistory
 from controlplane.record_kinds import IDENTITY, LISTED, NAMED, OTHERS, RESOURCES
+from controlplane.vm_index import VmIndex, discard_member
 from shared.derived.quotas import (
     COUNTED,
     NOTHING,
@@ -24,17 +25,8 @@ from shared.derived.quotas import (
     amounts_of,
     subtracted,
 )
-from shared.derived.vm_properties import (
-    held_addresses,
-    images_of,
-    is_watched,
-    may_run_elsewhere,
-    nodes_of,
-    ovn_nics,
-    ports_of,
-)
 from shared.derived.vm_sizes import CommonSizes, SizeCounts
-from shared.model import ApiKey, AttemptState, Cluster, Node, Operation, Power, Record, Vm
+from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
 from shared.parts.placement_policies import PlacementPolicy
 from shared.records.admission import Admission, JoinToken
 from shared.records.cloud_init import SealedSeed, SshKey
@@ -53,7 +45,6 @@ from shared.records.volumes import Volume
 from shared.text.names import normal_name
 
 R = TypeVar("R", bound=Record)
-K = TypeVar("K")
 Observer = Callable[[Record | None, Record | None], None]
 HistoryObserver = Callable[[HistoryEntry], None]
 
@@ -66,7 +57,7 @@ class Versioned(Struct, Generic[R], frozen=True, gc=False):
 
 
 class RecordsAt(Struct, Generic[R], frozen=True):
-    """The records of one kind as they were at a revision; good until other tasks get their turn.
+    """The records of one kind as they were at a revision; valid until the next ``await``.
 
     ``ids_now`` returns the present ids, oldest first.
     """
@@ -107,7 +98,7 @@ class Changes:
         """Return a future that is done at the next change; cancel it if unused."""
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters[waiter] = None
-        # Who gives up waiting in a quiet cluster must not stay here until something changes.
+        # Remove cancelled waiters at once: in an idle cluster they would accumulate.
         waiter.add_done_callback(lambda done: self._waiters.pop(done, None))
         return waiter
 
@@ -159,27 +150,18 @@ class ClusterState:
         self._sizes = SizeCounts()
         # The VMs of each tenant, in the order in which they came, so that sorting them is quick.
         self._vms_of: dict[str, dict[str, None]] = {}
-        self._of_image: dict[str, set[str]] = {}
-        self._in_network: dict[str, set[str]] = {}
+        self._vm_index = VmIndex()
         self._ovn_networks: set[str] = set()
-        self._ovn_nics = 0
         self._unready_images: set[str] = set()
-        self._addresses: dict[tuple[str, str], str] = {}
-        self._macs: dict[str, str] = {}
-        self._adopted: dict[str, str] = {}
-        self._vms_on: dict[str, set[str]] = {}
-        self._unbound: set[str] = set()
-        # Counts the changes of VMs that wait for a node.
-        self.unbound_changes = 0
-        self._to_start: set[str] = set()
-        self._open_attempts: dict[tuple[str, str], set[str]] = {}
         self._operations_on: dict[str, set[str]] = {}
         self._sagas: set[str] = set()
-        self._claimed: set[str] = set()
-        self._unproven: set[str] = set()
-        self._with_next_size: dict[str, None] = {}
         self._series_of: dict[str, set[str]] = {}
         self._series_on: dict[str, set[str]] = {}
+
+    @property
+    def unbound_changes(self) -> int:
+        """The number of changes so far to VMs that wait for a node."""
+        return self._vm_index.unbound_changes
 
     def id_by_name(self, kind: type[Record], name: str, tenant: str = "") -> str | None:
         """Return the id of the record with a name; what belongs to the cell has no tenant."""
@@ -201,11 +183,11 @@ class ClusterState:
 
     def vm_ids_of_image(self, image_id: str) -> Iterable[str]:
         """Return the VMs that have a disk that began with an image, in no order."""
-        return self._of_image.get(image_id, ())
+        return self._vm_index.by_image.get(image_id, ())
 
     def vm_ids_in_network(self, network: str) -> Iterable[str]:
         """Return the VMs that have a NIC in the network with a ``key``, in no order."""
-        return self._in_network.get(network, ())
+        return self._vm_index.by_network.get(network, ())
 
     def ovn_network_ids(self) -> Collection[str]:
         """Return the overlay networks of all tenants, in no order."""
@@ -213,22 +195,22 @@ class ClusterState:
 
     def ovn_nic_count(self) -> int:
         """Return the number of NICs in all overlay networks."""
-        return self._ovn_nics
+        return self._vm_index.ovn_nics
 
     def unready_image_ids(self) -> list[str]:
         """Return the images that are still to come, oldest first."""
         return sorted(self._unready_images)
 
     def vm_id_by_mac(self, mac: str) -> str | None:
-        return self._macs.get(mac)
+        return self._vm_index.by_mac.get(mac)
 
     def vm_id_by_domain(self, domain_uuid: str) -> str | None:
         """Return the adopted VM whose domain has a UUID."""
-        return self._adopted.get(domain_uuid)
+        return self._vm_index.by_domain.get(domain_uuid)
 
     def vm_id_by_address(self, network: str, address: str) -> str | None:
         """Return the VM that was given an address, without its prefix length, by network key."""
-        return self._addresses.get((network, address))
+        return self._vm_index.by_address.get((network, address))
 
     def usage(self, tenant: str) -> Amounts:
         """Return what a tenant uses of its quota."""
@@ -264,19 +246,19 @@ class ClusterState:
 
     def vm_ids_on(self, node_id: str) -> list[str]:
         """Return the VMs of which a node holds, or may hold, something, oldest first."""
-        return sorted(self._vms_on.get(node_id, ()))
+        return sorted(self._vm_index.by_node.get(node_id, ()))
 
     def claimed_vm_ids(self) -> Iterable[str]:
         """Return the VMs with an open migration, in no order."""
-        return self._claimed
+        return self._vm_index.claimed
 
     def unproven_vm_ids(self) -> list[str]:
         """Return the VMs of which only a restored backup says where they are, oldest first."""
-        return sorted(self._unproven)
+        return sorted(self._vm_index.unproven)
 
     def vm_ids_with_next_size(self) -> Iterable[str]:
         """Return the VMs that wait for another size, the one that changed last at the end."""
-        return self._with_next_size
+        return self._vm_index.with_next_size
 
     def standby_series_of(self, vm_id: str) -> list[StandbySeries]:
         """Return the series of copies that nodes keep of a VM, oldest first."""
@@ -302,16 +284,16 @@ class ClusterState:
 
     def vm_ids_to_place(self) -> list[str]:
         """Return the VMs that should run and have no node, oldest first."""
-        return sorted(self._unbound)
+        return sorted(self._vm_index.unbound)
 
     def vm_ids_to_start(self) -> list[str]:
-        """Return the VMs that should run, have a node and no attempt under way, oldest first."""
-        return sorted(self._to_start)
+        """Return the VMs that should run, have a node and no open attempt, oldest first."""
+        return sorted(self._vm_index.to_start)
 
     def lost_attempts(self) -> list[str]:
         """Return the VMs whose node has booted since their open attempt began, oldest first."""
         lost: list[str] = []
-        for (node_id, boot_id), vm_ids in self._open_attempts.items():
+        for (node_id, boot_id), vm_ids in self._vm_index.open_attempts.items():
             node = self.nodes.get(node_id)
             if node is not None and node.record.boot_id != boot_id:
                 lost += vm_ids
@@ -371,7 +353,7 @@ class ClusterState:
         return len(self._table(kind))
 
     def put(self, record: Record, revision: int) -> None:
-        """Take one record as etcd has it at ``revision``."""
+        """Store a record that etcd has at ``revision``."""
         table = self._table(type(record))
         before = table.get(record.id)
         if type(record) in LISTED and (before is None or before.revision != revision):
@@ -408,16 +390,16 @@ class ClusterState:
         self.history.pop(seq, None)
 
     def advanced(self, revision: int, *, is_listed: bool = False) -> None:
-        """Declare that everything up to ``revision`` has been taken, and wake who waits.
+        """Declare that everything up to ``revision`` is applied, and wake the waiters.
 
-        ``is_listed``: it was taken from a listing, not change by change.
+        ``is_listed``: the records came from a listing, not from a watch.
         """
         since, self.revision = self.revision, max(self.revision, revision)
         self.past.seal(since, self.revision, is_whole=not is_listed)
         self.changes.notify()
 
     def then(self, kind: type[R], revision: int) -> RecordsAt[R] | None:
-        """Return the records of a kind as they were at a revision; None if no longer kept."""
+        """Return the records of a kind as they were at a revision; None if it is too old."""
         before = self.past.since(kind, revision)
         if before is None:
             return None
@@ -474,8 +456,7 @@ class ClusterState:
         if isinstance(record, NAMED):
             self._names[name_of(record)] = record.id
         if isinstance(record, Vm):
-            self._index_vm(record)
-            self._index_parts(record)
+            self._vm_index.add(record)
         elif isinstance(record, Image):
             if record.state in (ImageState.WAITING, ImageState.IMPORTING):
                 self._unready_images.add(record.id)
@@ -495,73 +476,11 @@ class ClusterState:
             self._series_of.setdefault(record.vm, set()).add(record.id)
             self._series_on.setdefault(record.node, set()).add(record.id)
 
-    def _index_vm(self, vm: Vm) -> None:
-        attempt = vm.status.attempt
-        over = attempt is None or attempt.state is AttemptState.ENDED
-        unproven = vm.status.unproven is not None
-        if attempt is not None and not over and not unproven:
-            key = (attempt.node, attempt.boot_id)
-            self._open_attempts.setdefault(key, set()).add(vm.id)
-        for node_id in nodes_of(vm):
-            self._vms_on.setdefault(node_id, set()).add(vm.id)
-        if vm.status.migration is not None:
-            self._claimed.add(vm.id)
-        if unproven:
-            self._unproven.add(vm.id)
-        if vm.next_size is not None:
-            self._with_next_size[vm.id] = None
-        held = (
-            vm.status.migration is not None or may_run_elsewhere(vm) or unproven or is_watched(vm)
-        )
-        if vm.spec.power is Power.STOPPED or vm.deleting or not over or held:
-            return
-        if vm.status.node is None:
-            self._unbound.add(vm.id)
-            self.unbound_changes += 1
-        elif vm.status.backup is None or not vm.status.backup.restores:
-            self._to_start.add(vm.id)
-
-    def _index_parts(self, vm: Vm) -> None:
-        if vm.adoption is not None:
-            self._adopted[vm.domain_uuid] = vm.id
-        for image in images_of(vm):
-            self._of_image.setdefault(image, set()).add(vm.id)
-        for port in ports_of(vm.id, vm.spec, vm.ports):
-            self._in_network.setdefault(port.network_key, set()).add(vm.id)
-            self._macs[port.mac] = vm.id
-        self._ovn_nics += ovn_nics(vm)
-        for held in held_addresses(vm):
-            self._addresses.setdefault(held, vm.id)
-
-    def _unindex_parts(self, vm: Vm) -> None:
-        if self._adopted.get(vm.domain_uuid) == vm.id:
-            del self._adopted[vm.domain_uuid]
-        for image in images_of(vm):
-            _discard(self._of_image, image, vm.id)
-        for port in ports_of(vm.id, vm.spec, vm.ports):
-            _discard(self._in_network, port.network_key, vm.id)
-            if self._macs.get(port.mac) == vm.id:
-                del self._macs[port.mac]
-        self._ovn_nics -= ovn_nics(vm)
-        for held in held_addresses(vm):
-            if self._addresses.get(held) == vm.id:
-                del self._addresses[held]
-
     def _unindex(self, record: Record) -> None:
         if isinstance(record, NAMED) and self._names.get(name_of(record)) == record.id:
             del self._names[name_of(record)]
         if isinstance(record, Vm):
-            self._unbound.discard(record.id)
-            self._to_start.discard(record.id)
-            self._claimed.discard(record.id)
-            self._unproven.discard(record.id)
-            self._with_next_size.pop(record.id, None)
-            for node_id in nodes_of(record):
-                _discard(self._vms_on, node_id, record.id)
-            if record.status.attempt is not None:
-                attempt = record.status.attempt
-                _discard(self._open_attempts, (attempt.node, attempt.boot_id), record.id)
-            self._unindex_parts(record)
+            self._vm_index.remove(record)
         elif isinstance(record, Image):
             self._unready_images.discard(record.id)
         elif isinstance(record, Network):
@@ -570,11 +489,11 @@ class ClusterState:
             self._limited.discard(record.id)
             self._policies.pop(record.id, None)
         elif isinstance(record, Operation):
-            _discard(self._operations_on, record.target, record.id)
+            discard_member(self._operations_on, record.target, record.id)
             self._sagas.discard(record.id)
         elif isinstance(record, StandbySeries):
-            _discard(self._series_of, record.vm, record.id)
-            _discard(self._series_on, record.node, record.id)
+            discard_member(self._series_of, record.vm, record.id)
+            discard_member(self._series_on, record.node, record.id)
 
 
 def name_of(record: Record) -> tuple[type[Record], str, str]:
@@ -583,11 +502,3 @@ def name_of(record: Record) -> tuple[type[Record], str, str]:
     """
     kind: Any = record
     return type(record), getattr(kind, "tenant", ""), kind.name
-
-
-def _discard(index: dict[K, set[str]], key: K, member: str) -> None:
-    if key not in index:
-        return
-    index[key].discard(member)
-    if not index[key]:
-        del index[key]

@@ -92,7 +92,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/ports": ("shared",),
     "controlplane/record_history.py": (),
     "controlplane/record_kinds.py": ("shared",),
+    "controlplane/vm_index.py": ("shared",),
     "controlplane/state.py": (
+        "controlplane.vm_index",
         "controlplane.record_history",
         "controlplane.record_kinds",
         "shared",
@@ -209,7 +211,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/features/ledger": (
         "controlplane.ports.ledger",
         "controlplane.scheduler.request",
+        "controlplane.scheduler.node_view",
         "controlplane.scheduler.snapshot",
+        "controlplane.scheduler.vm_loads",
         "controlplane.state",
         "controlplane.store.history",
         "controlplane.store.history_reader",

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, cast
 
 from shared.messages.backup_orders import BackupOrder, BackupWork
-from shared.messages.protocol import Query
+from shared.messages.queries import Query
 from shared.runtime.codec import pack, unpack
 
 # Each gets orders of one type only.

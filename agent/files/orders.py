@@ -32,7 +32,7 @@ from shared.messages.file_orders import (
     OfferFiles,
     WithdrawFiles,
 )
-from shared.messages.protocol import Query
+from shared.messages.queries import Query
 from shared.messages.vault import Stage
 from shared.model import Problem
 from shared.parts.attachments import PoolFile

@@ -21,7 +21,7 @@ from shared.messages.consoles import (
     ConsoleOver,
     FromGuest,
 )
-from shared.messages.protocol import Query
+from shared.messages.queries import Query
 from shared.runtime.codec import unpack
 from shared.transport.channel import Channel
 

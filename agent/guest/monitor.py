@@ -18,7 +18,8 @@ from msgspec.structs import replace
 from agent.hypervisor.guest_agents import GuestAgents
 from agent.workqueue import WorkQueue
 from shared.errors import GuestSilent, NovacronError, Overloaded
-from shared.messages.protocol import Query, VmReport
+from shared.messages.protocol import VmReport
+from shared.messages.queries import Query
 from shared.model import ObservedPower
 from shared.parts.guests import GuestAnswer
 from shared.runtime.codec import pack

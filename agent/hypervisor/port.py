@@ -17,7 +17,8 @@ from shared.derived.vm_properties import written_files
 from shared.errors import FieldError, HypervisorError
 from shared.journals.migration import EndState, MigrationFigures
 from shared.messages.foreign_domains import ForeignDomain
-from shared.messages.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.messages.protocol import DestinationLayout
+from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
 from shared.model import ObservedPower, VmSpec
 from shared.parts.attachments import BridgeFacts, DiskState, PoolFile, Port, UsedSubnet

@@ -71,7 +71,8 @@ from agent.libvirt.xml.domain import build_domain_xml
 from shared.errors import FieldError, HypervisorError, HypervisorUnavailable, PoolSilent
 from shared.journals.migration import MigrationFigures
 from shared.messages.foreign_domains import ForeignDomain
-from shared.messages.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.messages.protocol import DestinationLayout
+from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 
 from shared.errors import NodeUnreachable
 from shared.journals.fencing import Reached, RelayProbe, RelayProbed
-from shared.messages.protocol import Query
+from shared.messages.queries import Query
 from shared.runtime.codec import pack, unpack
 from shared.text.addresses import host_and_port
 

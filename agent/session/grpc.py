@@ -19,12 +19,8 @@ from agent.session.session import LeaderChannel
 from agent.storage.image_fetch import ImageStream
 from agent.telemetry.uploader import TelemetryChannel
 from shared.errors import Disconnected
-from shared.messages.protocol import (
-    SESSION_METHOD,
-    TELEMETRY_METHOD,
-    LeaderMessage,
-    TelemetryAnswer,
-)
+from shared.messages.protocol import SESSION_METHOD, LeaderMessage
+from shared.messages.telemetry import TELEMETRY_METHOD, TelemetryAnswer
 from shared.records.admission import RENEW_METHOD, Renewal, RenewalAnswer
 from shared.records.images import IMAGE_METHOD, ImageAnswer, ImageRequest
 from shared.runtime.codec import pack, unpack

@@ -35,13 +35,8 @@ from shared.messages.foreign_domains import ForeignDomains
 from shared.messages.protocol import (
     TOGETHER_MAX,
     AgentMessage,
-    Answer,
     Desired,
     DesiredTogether,
-    DestinationCheck,
-    DestinationQuestion,
-    FilesKept,
-    FilesToDelete,
     Heartbeat,
     HeartbeatSeen,
     Hello,
@@ -51,15 +46,22 @@ from shared.messages.protocol import (
     LeaderMessage,
     MigrationProgress,
     NotLeader,
-    Query,
-    QueryKind,
     Rejected,
     ReportsTogether,
-    SourceCheck,
     Stopping,
     TermAccepted,
     VmReport,
     Welcome,
+)
+from shared.messages.queries import (
+    Answer,
+    DestinationCheck,
+    DestinationQuestion,
+    FilesKept,
+    FilesToDelete,
+    Query,
+    QueryKind,
+    SourceCheck,
 )
 from shared.model import Term
 from shared.runtime.codec import pack, unpack

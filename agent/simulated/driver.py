@@ -42,7 +42,8 @@ from shared.errors import (
 )
 from shared.journals.migration import MigrationFigures
 from shared.messages.foreign_domains import ForeignDomain
-from shared.messages.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.messages.protocol import DestinationLayout
+from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile

@@ -13,7 +13,7 @@ from msgspec import Struct
 from agent.simulated.guest import ConsoleLog
 from shared.derived.vm_properties import files_of_disk, written_files
 from shared.errors import DiskMissing, FieldError, HypervisorError, PoolAtWork
-from shared.messages.protocol import DestinationQuestion
+from shared.messages.queries import DestinationQuestion
 from shared.parts.attachments import PoolFile
 from shared.parts.inventory import PoolFacts
 from shared.text.units import GIB

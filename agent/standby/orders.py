@@ -8,7 +8,7 @@ from agent.standby.captures import Captures
 from agent.standby.jobs import Jobs
 from agent.standby.salvage import Salvages
 from agent.standby.series import SeriesKeeper
-from shared.messages.protocol import Query
+from shared.messages.queries import Query
 from shared.messages.standby_orders import (
     CaptureDisks,
     ConfirmCopy,

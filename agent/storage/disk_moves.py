@@ -37,7 +37,8 @@ from shared.derived.problems import problem, problem_of
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import DiskElsewhere, HypervisorError, HypervisorUnavailable
 from shared.messages.disk_move_queries import AskFileSizes, MoveQuestion, MoveState
-from shared.messages.protocol import Desired, Query
+from shared.messages.protocol import Desired
+from shared.messages.queries import Query
 from shared.parts.attachments import PoolFile
 from shared.parts.disk_moves import DiskMove
 from shared.runtime.codec import pack, unpack

@@ -17,8 +17,8 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from shared.messages.protocol import Batch
 from shared.messages.samples import Sample
+from shared.messages.telemetry import Batch
 
 # A replica's restart or an election takes seconds, an upgrade with trouble minutes. Half of any
 # older samples would be outside the control plane's ten-minute windows anyway.

@@ -15,7 +15,7 @@ from typing import Protocol
 
 from agent.telemetry.sample_buffer import SampleBuffer
 from shared.errors import Disconnected, NovacronError
-from shared.messages.protocol import (
+from shared.messages.telemetry import (
     BatchSeen,
     TelemetryAnswer,
     TelemetryHello,

@@ -15,7 +15,7 @@ from agent.migration_order import AS_DESTINATION
 from agent.storage.disk_changes import DiskChanges
 from shared.derived.states import RUNNING_POWERS
 from shared.journals.migration import EndState
-from shared.messages.protocol import OtherDomain, Sighting
+from shared.messages.queries import OtherDomain, Sighting
 from shared.model import ObservedPower
 from shared.runtime.tracing import bound
 

@@ -48,7 +48,8 @@ from shared.errors import (
     HypervisorUnavailable,
     PoolSilent,
 )
-from shared.messages.protocol import Desired, Intent, MigrationReport, Survey, VmReport
+from shared.messages.protocol import Desired, Intent, MigrationReport, VmReport
+from shared.messages.queries import Survey
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
 from shared.runtime.ids import looks_like_id

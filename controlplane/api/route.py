@@ -18,6 +18,7 @@ from msgspec import Struct
 from controlplane.api.rate_limits import RateClass
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.public_urls import AskedName
+from controlplane.services.schemas.plan_views import PlanView
 from controlplane.services.schemas.requests import (
     Document,
     DryRunQuery,
@@ -26,7 +27,7 @@ from controlplane.services.schemas.requests import (
     NoQuery,
     Upload,
 )
-from controlplane.services.schemas.views import OperationView, PlanView
+from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import permission_of
 from controlplane.telemetry.exporter import Metrics
 

@@ -12,13 +12,13 @@ from controlplane.api.route import Call, Route, delete, get, patch, post
 from controlplane.services import batches
 from controlplane.services.cluster import usage
 from controlplane.services.placement import placement, plans
+from controlplane.services.schemas.plan_views import PlacementView
 from controlplane.services.schemas.requests import (
     VM_IMMUTABLE,
     DryRunQuery,
     ShutdownOrder,
     VmOrder,
 )
-from controlplane.services.schemas.views import PlacementView
 from controlplane.services.spec.vm_defaults import resolved_vm
 from controlplane.services.vm import (
     adoption,

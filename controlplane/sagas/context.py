@@ -26,7 +26,8 @@ from controlplane.scheduler.snapshot import Snapshot
 from controlplane.state import ClusterState
 from shared.derived.busy_moments import CpuUse, NoCpuUse
 from shared.errors import NodeUnreachable, NovacronError
-from shared.messages.protocol import MigrationProgress, MigrationReport, Query
+from shared.messages.protocol import MigrationProgress, MigrationReport
+from shared.messages.queries import Query
 from shared.model import Node, NodeState, Operation, Problem, Vm
 from shared.parts.ovn import OvnState
 from shared.runtime.clock import Clock

@@ -24,7 +24,8 @@ from controlplane.commands.node.drains import (
 )
 from controlplane.commands.sagas import is_past_return, unchanged
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
-from controlplane.commands.vm.migrations import MOTIONLESS, MOVABLE_PHASES
+from controlplane.commands.vm.migration_requests import MOVABLE_PHASES
+from controlplane.commands.vm.migrations import MOTIONLESS
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.context import (
     Done,

@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.node.drains import DRAIN
-from controlplane.commands.vm.migrations import MOVABLE_PHASES
+from controlplane.commands.vm.migration_requests import MOVABLE_PHASES
 from controlplane.scheduler.companions import companions, place_companions
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Ruled

@@ -30,7 +30,7 @@ from controlplane.store import keys
 from shared.errors import NodeUnreachable, Overloaded
 from shared.journals.fencing import Hold, Reached, RelayProbe, RelayProbed
 from shared.journals.migration import MigrationStage
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.model import AttemptState, Node, NodeState, Power, Vm
 from shared.parts.node_power import NodeLossSettings
 from shared.records.coordination import Replica

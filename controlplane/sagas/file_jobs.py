@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from controlplane.sagas.context import StepContext, StepFailed
 from controlplane.sagas.vault_jobs import ask_agent
 from shared.messages.file_orders import FetchFiles, FileOrder, FileWork, OfferFiles
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import Stage
 from shared.records.images import Image, image_order
 from shared.runtime.codec import pack, unpack

@@ -36,7 +36,7 @@ from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem
 from shared.errors import NovacronError, Unavailable
 from shared.messages.disk_move_queries import AskMoveState, MoveState
-from shared.messages.protocol import FilesToDelete, Query, QueryKind
+from shared.messages.queries import FilesToDelete, Query, QueryKind
 from shared.model import NodeState, Vm
 from shared.parts.attachments import PoolFile
 from shared.runtime.codec import pack, unpack

@@ -14,7 +14,7 @@ from shared.derived.unpinned_vms import disks_with_files, unshared_disks
 from shared.derived.vm_properties import may_have_run
 from shared.errors import FieldError
 from shared.messages.file_orders import FileWork, InspectFiles, RestingFiles
-from shared.messages.protocol import (
+from shared.messages.queries import (
     DestinationCheck,
     DestinationQuestion,
     Query,

@@ -12,7 +12,7 @@ from controlplane.sagas.context import StepContext, StepFailed, Waits
 from shared.derived.problems import problem, problem_of
 from shared.errors import NovacronError
 from shared.messages.backup_orders import BackupOrder, BackupWork
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import Refused, VaultAnswer, VaultRequest
 from shared.records.backups import BackupTarget, Vault
 from shared.runtime.codec import pack, unpack

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable, Mapping
 import numpy as np
 import numpy.typing as npt
 
+from controlplane.scheduler.node_view import GroupCount, NodeView, PoolView
 from controlplane.scheduler.relief import has_same_facts
 from controlplane.scheduler.request import GroupKey, PlacementRequest
-from controlplane.scheduler.snapshot import GroupCount, NodeView, PoolView
 from shared.parts.taints import Toleration, not_tolerated
 
 Floats = npt.NDArray[np.float64]

@@ -14,9 +14,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.scheduler.moves import move_request
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Load, PlacementRequest, Ruled, load_of_request, unruled
-from controlplane.scheduler.snapshot import NodeView, Snapshot, loads_of
+from controlplane.scheduler.snapshot import Snapshot
+from controlplane.scheduler.vm_loads import loads_of
 from shared.model import Node, Vm
 from shared.parts.spec_parts import GroupRule
 

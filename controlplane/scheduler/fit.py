@@ -15,6 +15,7 @@ from msgspec import Struct
 from controlplane.scheduler.columns import Floats, Mask
 from controlplane.scheduler.evacuation import plan_restarts, restart_order
 from controlplane.scheduler.filters import capacity_codes
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.reasons import ReasonCode
 from controlplane.scheduler.request import (
@@ -25,7 +26,6 @@ from controlplane.scheduler.request import (
     memory_needed_mib,
     unruled,
 )
-from controlplane.scheduler.snapshot import NodeView
 from shared.derived.vm_properties import devices_by_name
 from shared.model import Node, Vm
 

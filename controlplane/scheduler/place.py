@@ -14,12 +14,13 @@ from msgspec.structs import replace
 
 from controlplane.scheduler.columns import Columns, Nodes
 from controlplane.scheduler.filters import filters_for
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.planner import ordered
 from controlplane.scheduler.policies import decided, policy_of
 from controlplane.scheduler.reasons import Check, PlacementContext, Reason, ReasonCode, context_of
 from controlplane.scheduler.request import PlacementRequest
 from controlplane.scheduler.scores import SCORE_DIGITS, scores_for, total
-from controlplane.scheduler.snapshot import NodeView, Snapshot
+from controlplane.scheduler.snapshot import Snapshot
 from shared.parts.placement_policies import PlacementPolicy
 
 

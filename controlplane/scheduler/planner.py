@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from controlplane.scheduler.columns import FITS, Columns, Floats, Mask, Nodes, Refuses, Rows
 from controlplane.scheduler.filters import FILTERS, Filter, filters_for
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.policies import decided, with_loads, with_sizes
 from controlplane.scheduler.reasons import ReasonCode, context_of
 from controlplane.scheduler.request import (
@@ -28,7 +29,7 @@ from controlplane.scheduler.request import (
     load_of_request,
 )
 from controlplane.scheduler.scores import Score, scores_for, total
-from controlplane.scheduler.snapshot import NodeView, Snapshot
+from controlplane.scheduler.snapshot import Snapshot
 from shared.derived.vm_sizes import CommonSizes
 from shared.model import Node, Vm
 from shared.parts.cpu_models import CpuSettings

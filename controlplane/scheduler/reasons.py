@@ -11,8 +11,9 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.request import GroupKey, PlacementRequest
-from controlplane.scheduler.snapshot import NodeView, Snapshot
+from controlplane.scheduler.snapshot import Snapshot
 from shared.parts.spec_parts import GroupRule
 
 

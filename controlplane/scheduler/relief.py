@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from controlplane.scheduler.node_view import Countable, DeviceView, NodeView
 from controlplane.scheduler.request import Load
-from controlplane.scheduler.snapshot import Countable, DeviceView, NodeView
 
 _NOTHING = Load()
 _NO_DEVICES = DeviceView(0)

@@ -6,9 +6,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.scheduler.headroom import takers_if_empty
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import PlacementRequest, request_of
-from controlplane.scheduler.snapshot import NodeView
 from shared.model import Vm
 from shared.text.names import Labels
 

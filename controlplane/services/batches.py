@@ -29,8 +29,9 @@ from controlplane.services.schemas.batches import (
     BatchOrder,
     BatchView,
 )
+from controlplane.services.schemas.plan_views import PlannedVm
 from controlplane.services.schemas.requests import MigrateOrder, ShutdownOrder
-from controlplane.services.schemas.views import OperationView, PlannedVm, VmView
+from controlplane.services.schemas.views import OperationView, VmView
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.vm import migrations, vms
 from shared.derived.problems import problem, problem_of

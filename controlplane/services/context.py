@@ -35,7 +35,7 @@ from controlplane.telemetry.progress import Progress, ProgressFrame
 from controlplane.telemetry.windows import Rates, Series
 from shared.derived.busy_moments import CpuUse, NoCpuUse
 from shared.messages.consoles import ConsoleKind, ConsolePass
-from shared.messages.protocol import Query
+from shared.messages.queries import Query
 from shared.model import DEFAULT_TENANT, Record, Vm
 from shared.records.coordination import Replica
 from shared.runtime.clock import Clock

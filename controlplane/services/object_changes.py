@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from controlplane.commands.node.fencing import FENCE
 from controlplane.record_kinds import RESOURCES
-from controlplane.scheduler.snapshot import loads_of
+from controlplane.scheduler.vm_loads import loads_of
 from controlplane.services.schemas.requests import ObjectKind
 from controlplane.state import ClusterState, Versioned
 from shared.derived import standby_rules

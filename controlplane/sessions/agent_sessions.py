@@ -1,16 +1,15 @@
 """Serves the sessions that agents have with the leader.
 
-Knows which nodes are connected and when each last sent a message. Turns agents' reports into
-commands and records into messages; decides nothing about VMs. A node has one session: a newer one
-replaces the older. ``AgentSessions`` lives for one term of the leader.
+Performs the handshake, and tracks which nodes are connected and when each last sent a message. Each
+session then runs three tasks: the receiver here, ``ReportWriter`` and ``DesiredSender``. A node has
+one session: a newer one replaces the older. ``AgentSessions`` lives for one term of the leader.
 """
 
 from __future__ import annotations
 
 import asyncio
-import itertools
 import logging
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 
 from msgspec import Struct
@@ -18,23 +17,19 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.admission import refusal_of
 from controlplane.commands.node.fencing import RecordLeft
-from controlplane.commands.node.nodes import JoinNode, ReportInventory, SetNodeState, TouchNode
+from controlplane.commands.node.nodes import JoinNode, SetNodeState
 from controlplane.commands.restored import must_tell
 from controlplane.commands.transaction import Author
-from controlplane.commands.vm.attempts import ObserveVms
 from controlplane.encryption import Encryptor
-from controlplane.sessions.cleanups import cleanup_of
-from controlplane.sessions.cloud_init import with_seed
-from controlplane.sessions.desired import desired_of, is_repeated, task_in
+from controlplane.sessions.desired_sender import DesiredSender
 from controlplane.sessions.hello import checked_hello, reject
-from controlplane.sessions.image_orders import image_orders
-from controlplane.sessions.migration_secrets import with_secrets
 from controlplane.sessions.peer_messages import AgentList
+from controlplane.sessions.report_writer import ReportWriter
 from controlplane.sessions.revocation import check_admitted
-from controlplane.sessions.session import AgentChannel, AgentSession, Said
+from controlplane.sessions.session import AgentChannel, AgentSession
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
-from shared.derived.vm_properties import images_of, nodes_of
+from shared.derived.vm_properties import nodes_of
 from shared.errors import (
     Conflict,
     Disconnected,
@@ -42,38 +37,30 @@ from shared.errors import (
     NodeUnreachable,
     NovacronError,
     Overloaded,
-    StoreCorrupt,
-    StoreFull,
     Unavailable,
 )
 from shared.messages.protocol import (
-    TOGETHER_MAX,
-    Answer,
-    Desired,
-    DesiredTogether,
     Heartbeat,
     HeartbeatSeen,
     Hello,
     ImageProgress,
-    InSync,
-    Intent,
     InventoryReport,
     MigrationProgress,
     MigrationReport,
-    Query,
     ReportsTogether,
     Stopping,
     TermAccepted,
     VmReport,
     Welcome,
 )
+from shared.messages.queries import Answer, Query
 from shared.model import Node, NodeState, Record, Term, Vm
 from shared.records.admission import Admission
 from shared.records.images import Image
 from shared.runtime.ids import IdSource
 from shared.runtime.tasks import until_one_ends
 from shared.runtime.timeouts import TIMEOUT_FACTOR
-from shared.runtime.tracing import fields_of, trace
+from shared.runtime.tracing import trace
 from shared.transport.tls import Identity
 
 log = logging.getLogger(__name__)
@@ -89,8 +76,6 @@ GREETINGS_WAITING_MAX = 4000
 # Queries wait for an agent this long; a console log is read in well under a second.
 QUERY_TIMEOUT_S = 10.0 * TIMEOUT_FACTOR
 QUERIES_PER_NODE_MAX = 16
-# Retry interval for reports that etcd refused because it was full; an operator must free space.
-STORE_FULL_PAUSE_S = 5.0
 
 
 class AgentSessionSettings(Struct, frozen=True, kw_only=True):
@@ -126,10 +111,18 @@ class AgentSessions:
         self._migration_observers: list[Callable[[], None]] = []
         self._progress = progress
         self._replicas = replicas
-        self._encryptor = encryptor
         self._replicas_seen: Mapping[str, str] = {}
         # Whether a VM's next reboot is to end its guest; the leader's loop for that replaces it.
         self.ends_at_reboot: Callable[[Vm], bool] = lambda vm: False
+        self._report_writer = ReportWriter(applier, state)
+        self._sender = DesiredSender(
+            applier,
+            state,
+            encryptor,
+            replicas,
+            self.migration_report,
+            lambda vm: self.ends_at_reboot(vm),  # noqa: PLW0108 (it is replaced later)
+        )
         state.observe(self._record_changed)
 
     def close(self) -> None:
@@ -222,7 +215,7 @@ class AgentSessions:
         """
         try:
             async with asyncio.timeout(GREETING_TIMEOUT_S):
-                async with self._lock(channel):
+                async with self._handshake_slot(channel):
                     session = await self._greet(channel, identity, serial)
         except Disconnected:
             return
@@ -243,7 +236,7 @@ class AgentSessions:
             self._forget(session)
 
     @asynccontextmanager
-    async def _lock(self, channel: AgentChannel) -> AsyncIterator[None]:
+    async def _handshake_slot(self, channel: AgentChannel) -> AsyncIterator[None]:
         """Wait until fewer than GREETINGS_MAX greetings are in progress. Raises Overloaded."""
         if self._waiting >= GREETINGS_WAITING_MAX:
             # An agent that is answered before its hello sees only a closed stream, not the answer.
@@ -263,7 +256,7 @@ class AgentSessions:
         first = await channel.receive()
         check_admitted(self._state, identity.name, serial)
         hello = checked_hello(first, identity)
-        self._refuse_twin(hello)
+        self._refuse_duplicate(hello)
         by = Author(f"agent:{hello.node_name}")
         node_id = await self._applier.submit(
             JoinNode(
@@ -298,42 +291,22 @@ class AgentSessions:
         self._refuse_if_off(node_id)
         session = self._admit(node_id, hello, channel, serial)
         try:
-            await self._take_hello(session, hello)
+            await self._record_hello(session, hello)
         except BaseException:
             self._forget(session)
             raise
         return session
 
-    async def _take_hello(self, session: AgentSession, hello: Hello) -> None:
+    async def _record_hello(self, session: AgentSession, hello: Hello) -> None:
         """Record the agent's list of domains; only then may the node get new work."""
-        await self._observe(session, hello.domains)
+        await self._report_writer.commit_vm_reports(session, hello.domains)
         session.greeted = True
-        self._tell_trust(session.node_id)
+        self._notify_trust_observers(session.node_id)
         await self._applier.submit(
             SetNodeState(node_id=session.node_id, state=NodeState.READY, by=Author("leader"))
         )
 
-    async def _observe(self, session: AgentSession, reports: tuple[VmReport, ...]) -> None:
-        """Commit reports. A refused report on one VM must not end the node's session."""
-        by = Author(f"agent:{session.node_name}")
-        for cleanup in filter(None, (cleanup_of(session.node_id, each) for each in reports)):
-            try:
-                await self._applier.submit(cleanup)
-            except Conflict as refused:
-                extra = {"vm": cleanup.vm_id}
-                log.error(
-                    "cannot record the cleanup of %s: %s", cleanup.vm_id, refused, extra=extra
-                )
-        while reports:
-            taken = await self._applier.submit(
-                ObserveVms(node_id=session.node_id, reports=reports, by=by)
-            )
-            for vm_id, why in taken.refused:
-                extra = fields_of(self._state.newest_operation_on(vm_id)) | {"vm": vm_id}
-                log.error("refused a report on %s: %s", vm_id, why, extra=extra)
-            reports = reports[taken.count :]
-
-    def _refuse_twin(self, hello: Hello) -> None:
+    def _refuse_duplicate(self, hello: Hello) -> None:
         """Refuse a second machine with a node's certificate: its boot ID would end the first's
         attempts.
 
@@ -367,7 +340,7 @@ class AgentSessions:
         session = AgentSession(node_id, hello, channel, now_s, serial)
         self._sessions[node_id] = session
         self._sessions_changed += 1
-        self._tell_trust(node_id)
+        self._notify_trust_observers(node_id)
         return session
 
     def _forget(self, session: AgentSession) -> None:
@@ -375,14 +348,14 @@ class AgentSessions:
         if self._sessions.get(session.node_id) is session:
             del self._sessions[session.node_id]
             self._sessions_changed += 1
-            self._tell_trust(session.node_id)
+            self._notify_trust_observers(session.node_id)
 
     async def _run(self, session: AgentSession) -> None:
         try:
             await until_one_ends(
                 self._receive(session),
-                self._take_what_is_said(session),
-                self._push(session),
+                self._report_writer.run(session),
+                self._sender.run(session),
                 session.displaced.wait(),
             )
         except Disconnected:
@@ -446,99 +419,6 @@ class AgentSessions:
         if stored is not None and stored.record.status.migration is not None:
             self.mark(stored.record)
 
-    async def _take_what_is_said(self, session: AgentSession) -> None:
-        while True:
-            said = await session.next_said()
-            try:
-                await self._take(session, said)
-            except (StoreFull, StoreCorrupt) as full:
-                # Keep the session and the report, and retry until etcd has space again.
-                log.warning("a report from %s must wait for etcd: %s", session.node_name, full)
-                session.say_again(said)
-                await asyncio.sleep(STORE_FULL_PAUSE_S)
-
-    async def _take(self, session: AgentSession, said: Said) -> None:
-        if isinstance(said, Heartbeat):
-            await self._applier.submit(TouchNode(node_id=session.node_id))
-            await session.channel.send(HeartbeatSeen(term=self._applier.term, number=said.number))
-            return
-        if not isinstance(said, InventoryReport):
-            await self._observe(session, said)
-            return
-        await self._applier.submit(
-            ReportInventory(
-                node_id=session.node_id,
-                inventory=said.inventory,
-                foreign_domains=said.foreign_domains,
-                faults=said.faults,
-            )
-        )
-
-    async def _push(self, session: AgentSession) -> None:
-        """Send all of the node's VMs, then InSync, then each VM that changes."""
-        vm_ids = tuple(self._state.vm_ids_on(session.node_id))
-        for start in range(0, len(vm_ids), TOGETHER_MAX):
-            await self._push_vms(session, vm_ids[start : start + TOGETHER_MAX])
-        await session.channel.send(InSync(term=self._applier.term, vm_ids=vm_ids))
-        while True:
-            await session.wake.wait()
-            session.wake.clear()
-            while session.dirty:
-                dirty = list(itertools.islice(session.dirty, TOGETHER_MAX))
-                for vm_id in dirty:
-                    del session.dirty[vm_id]
-                await self._push_vms(session, dirty)
-
-    async def _push_vms(self, session: AgentSession, vm_ids: Iterable[str]) -> None:
-        due = tuple(d for d in (self._due(session, vm_id) for vm_id in vm_ids) if d is not None)
-        if len(due) == 1:
-            await session.channel.send(due[0])
-        elif due:
-            await session.channel.send(DesiredTogether(desired=due))
-
-    def _due(self, session: AgentSession, vm_id: str) -> Desired | None:
-        """Return the message about a VM, and record it as sent; None if nothing has changed."""
-        desired = self._desired(session, vm_id)
-        if desired is None:
-            session.sent.pop(vm_id, None)
-            session.migrations.pop(vm_id, None)
-            return None
-        if is_repeated(session.sent.get(vm_id), desired):
-            return None
-        session.sent[vm_id] = desired
-        if desired.operation:
-            extra = {"vm": vm_id, "operation": desired.operation, "trace": desired.trace}
-            to, task = session.node_name, task_in(desired)
-            log.info("%s: sent to %s: %s", desired.name, to, task, extra=extra)
-        return desired
-
-    def _desired(self, session: AgentSession, vm_id: str) -> Desired | None:
-        stored = self._state.vms.get(vm_id)
-        node = self._state.nodes.get(session.node_id)
-        if stored is None or node is None:
-            return None
-        operation = self._state.newest_operation_on(vm_id)
-        desired = desired_of(stored, node.record, self._applier.term, self._node_name, operation)
-        if desired is not None and images_of(stored.record):
-            orders = image_orders(stored.record, node.record.id, self._image, self._replicas())
-            desired = replace(desired, images=orders)
-        if desired is not None and desired.seeded:
-            desired = with_seed(desired, stored.record, self._state, self._encryptor)
-        if desired is not None and desired.intent is Intent.RUN and stored.record.next_size:
-            desired = replace(desired, ends_at_reboot=self.ends_at_reboot(stored.record))
-        if desired is None or desired.migration is None:
-            return desired
-        order = with_secrets(stored.record, desired.migration, self.migration_report)
-        return replace(desired, migration=order)
-
-    def _image(self, image_id: str) -> Image | None:
-        stored = self._state.images.get(image_id)
-        return None if stored is None else stored.record
-
-    def _node_name(self, node_id: str) -> str:
-        stored = self._state.nodes.get(node_id)
-        return "" if stored is None else stored.record.name
-
     def _record_changed(self, before: Record | None, after: Record | None) -> None:
         if isinstance(after, Admission):
             self._end_unless_admitted(after)
@@ -568,6 +448,6 @@ class AgentSessions:
         if session is not None and refusal_of(admission, session.serial) is not None:
             session.displaced.set()
 
-    def _tell_trust(self, node_id: str) -> None:
+    def _notify_trust_observers(self, node_id: str) -> None:
         for observer in self._trust_observers:
             observer(node_id)

@@ -22,7 +22,7 @@ from shared.messages.consoles import (
     ConsoleOver,
     FromGuest,
 )
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.model import Vm
 from shared.runtime.codec import pack
 from shared.runtime.timeouts import TIMEOUT_FACTOR

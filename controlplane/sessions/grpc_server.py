@@ -31,13 +31,8 @@ from shared.errors import (
     Unavailable,
 )
 from shared.messages.consoles import ConsoleData, FromGuest
-from shared.messages.protocol import (
-    AgentMessage,
-    LeaderMessage,
-    NotLeader,
-    TelemetryAnswer,
-    TelemetryMessage,
-)
+from shared.messages.protocol import AgentMessage, LeaderMessage, NotLeader
+from shared.messages.telemetry import TelemetryAnswer, TelemetryMessage
 from shared.records.admission import Issued, Renewal, RenewalAnswer, RenewalRefused
 from shared.records.images import ImageRefused, ImageRequest
 from shared.runtime.codec import pack, unpack

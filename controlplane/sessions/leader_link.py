@@ -34,7 +34,7 @@ from shared.errors import (
     OutcomeUnknown,
     Unavailable,
 )
-from shared.messages.protocol import Query
+from shared.messages.queries import Query
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 Result = TypeVar("Result")

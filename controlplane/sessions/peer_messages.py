@@ -20,7 +20,7 @@ from controlplane.telemetry.quarter_hours import QuarterTotal
 from controlplane.telemetry.windows import Rates, Series
 from shared.errors import RecordUnreadable
 from shared.messages.consoles import ConsolePass
-from shared.messages.protocol import Query
+from shared.messages.queries import Query
 from shared.model import Problem
 from shared.records.history_entries import HistoryEntry
 from shared.runtime.codec import unpack

@@ -12,7 +12,6 @@ from shared.errors import NodeUnreachable
 from shared.messages.protocol import (
     TOGETHER_MAX,
     AgentMessage,
-    Answer,
     Desired,
     Heartbeat,
     Hello,
@@ -21,6 +20,7 @@ from shared.messages.protocol import (
     MigrationReport,
     VmReport,
 )
+from shared.messages.queries import Answer
 from shared.transport.channel import Channel
 
 AgentChannel = Channel[LeaderMessage, AgentMessage]

@@ -13,7 +13,8 @@ from controlplane.state import ClusterState
 from controlplane.telemetry.windows import Windows
 from shared.derived.problems import problem_of
 from shared.errors import Forbidden, NovacronError
-from shared.messages.protocol import (
+from shared.messages.samples import Sample
+from shared.messages.telemetry import (
     Batch,
     BatchSeen,
     TelemetryAnswer,
@@ -21,7 +22,6 @@ from shared.messages.protocol import (
     TelemetryMessage,
     TelemetryRefused,
 )
-from shared.messages.samples import Sample
 from shared.runtime.clock import Clock
 from shared.transport.channel import Channel
 from shared.transport.tls import Identity

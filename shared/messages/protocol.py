@@ -1,11 +1,8 @@
-"""Defines the messages of the two RPCs between agents and the control plane.
+"""Defines the messages of ``Session``, the bidirectional stream between an agent and the leader.
 
-``Session``: one bidirectional stream per node to the leader; small and rare messages. Each message
-to an agent carries the term, and for a VM its revision and generation. ``Telemetry``: batches of
-samples to any replica, acknowledged cumulatively.
-
-A leader keeps the last messages about each VM in memory, so the garbage collector does not track
-them, as with records (``gc=False``).
+Messages are small and rare. Each message to an agent carries the term, and for a VM its revision
+and generation. The leader holds the last messages about each VM in memory, so the garbage collector
+does not track them, as with records (``gc=False``).
 """
 
 from __future__ import annotations
@@ -14,7 +11,7 @@ from msgspec import Struct
 
 from shared.errors import FieldError
 from shared.journals.migration import EndState, MigrationFigures, MigrationStage
-from shared.messages.samples import Sample
+from shared.messages.queries import Answer, Query
 from shared.model import ObservedPower, Problem, Term, VmSpec
 from shared.parts.attachments import DiskOrigin, DiskState, PoolFile, Port
 from shared.parts.disk_moves import DiskMove
@@ -29,7 +26,6 @@ from shared.text.open_enum import OpenEnum
 PROTOCOL_LEVEL = 1
 
 SESSION_METHOD = "/novacron.Agents/Session"
-TELEMETRY_METHOD = "/novacron.Agents/Telemetry"
 
 # A hello of a node with 500 domains and a full inventory is 200 kB; the limit leaves room.
 MESSAGE_BYTES_MAX = 4 * 1024 * 1024
@@ -50,24 +46,6 @@ class Intent(OpenEnum):
     WATCH = "watch"  # a domain of others: only report it
     ADOPT = "adopt"  # mark a domain of others as managed, under the generation
     RELEASE = "release"  # remove that mark, and forget the domain
-    UNKNOWN = "unknown"
-
-
-class QueryKind(OpenEnum):
-    CONSOLE_LOG = "console_log"
-    CONSOLE_SIZE = "console_size"
-    MIGRATION_SOURCE = "migration_source"
-    MIGRATION_DESTINATION = "migration_destination"
-    SURVEY = "survey"
-    DELETE_FILES = "delete_files"  # of a detached volume, which no desired state includes
-    CONSOLE_OPEN = "console_open"
-    GUEST = "guest"
-    FOREIGN_DOMAINS = "foreign_domains"
-    RELAY_PORT = "relay_port"  # try to reach another node; agents of 0.4 do not know it
-    BACKUP = "backup"  # an order of ``shared/messages/backup_orders.py``; the same
-    FILES = "files"  # an order of ``shared/messages/file_orders.py``; from schema level 5 on
-    STANDBY = "standby"  # an order of ``shared/messages/standby_orders.py``; the same
-    DISK_MOVE = "disk_move"  # a question of ``shared/messages/disk_move_queries.py``; the same
     UNKNOWN = "unknown"
 
 
@@ -280,12 +258,6 @@ class Heartbeat(Struct, frozen=True, kw_only=True, tag="heartbeat"):
     commit: bool = False
 
 
-class Answer(Struct, frozen=True, kw_only=True, tag="answer"):
-    query_id: str
-    data: bytes = b""
-    problem: Problem | None = None
-
-
 class MigrationProgress(Struct, frozen=True, kw_only=True, tag="migration_progress"):
     """The progress of a running migration; it is stored nowhere."""
 
@@ -422,90 +394,6 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     may_merge: bool = False
 
 
-class SourceCheck(Struct, frozen=True, kw_only=True):
-    """A source's answer before a migration: blockers, and the requirements of its guest.
-
-    ``virtualization`` is empty from agents before 0.5.
-    """
-
-    blockers: tuple[FieldError, ...] = ()
-    machine: str = ""
-    cpu_xml: str = ""
-    virtualization: str = ""
-
-
-class DestinationQuestion(Struct, frozen=True, kw_only=True):
-    """The question to a node before a VM migrates to it.
-
-    ``machine`` and ``cpu_xml`` are those of the running guest, and empty for a stopped VM.
-    ``virtualization`` is that of the guest, which keeps it.
-    """
-
-    vm_id: str
-    domain_uuid: str
-    spec: VmSpec
-    copied: tuple[str, ...]
-    machine: str
-    cpu_xml: str
-    virtualization: str = ""
-    disks: DiskState = DiskState()
-
-
-class DestinationCheck(Struct, frozen=True, kw_only=True):
-    blockers: tuple[FieldError, ...] = ()
-
-
-class Sighting(Struct, frozen=True, kw_only=True):
-    """One managed domain in a domain report.
-
-    ``departing``: the node or another tool has begun to migrate it away, to an unknown end.
-    ``disks``: the files of each disk of a running guest; it writes to the last one. ``size``: the
-    vCPUs and MiB of memory that NovaCron has started that guest with; None if unknown.
-    """
-
-    vm_id: str
-    generation: int
-    end: EndState
-    power: ObservedPower
-    departing: bool = False
-    disks: tuple[tuple[str, ...], ...] = ()
-    size: tuple[int, int] | None = None
-
-
-class OtherDomain(Struct, frozen=True, kw_only=True):
-    """A domain that libvirt's users have made, or that was released. ``vm_id`` is that of the VM
-    that it was adopted as; empty for none.
-    """
-
-    uuid: str
-    power: ObservedPower
-    vm_id: str = ""
-
-
-class Survey(Struct, frozen=True, kw_only=True):
-    """A domain report: all managed domains of a node, without running work of earlier epochs.
-
-    ``others`` are those that NovaCron has not made, or has released; agents of 0.4 do not tell.
-    """
-
-    boot_id: str
-    epoch: int
-    domains: tuple[Sighting, ...]
-    others: tuple[OtherDomain, ...] = ()
-
-
-class FilesToDelete(Struct, frozen=True, kw_only=True):
-    files: tuple[PoolFile, ...]
-
-
-class FilesKept(Struct, frozen=True, kw_only=True):
-    """The answer: why some files stay, since others on the node need them. Agents of 0.4 give no
-    reasons.
-    """
-
-    kept: tuple[str, ...] = ()
-
-
 class InSync(Struct, frozen=True, kw_only=True, tag="in_sync"):
     """All desired states of this node were sent; a managed domain without one belongs to no VM
     here.
@@ -513,22 +401,6 @@ class InSync(Struct, frozen=True, kw_only=True, tag="in_sync"):
 
     term: Term
     vm_ids: tuple[str, ...]
-
-
-class Query(Struct, frozen=True, kw_only=True, tag="query"):
-    """A question with one answer, mostly a read; a negative ``offset`` counts from the end.
-
-    ``trace`` is the trace id of the request that asks, for log lines; agents of 0.4 ignore it.
-    """
-
-    id: str
-    kind: QueryKind
-    vm_id: str
-    domain_name: str
-    offset: int = 0
-    limit_bytes: int = 65536
-    payload: bytes = b""
-    trace: str = ""
 
 
 class HeartbeatSeen(Struct, frozen=True, kw_only=True, tag="heartbeat_seen"):
@@ -545,35 +417,3 @@ class DesiredTogether(Struct, frozen=True, kw_only=True, tag="desired_together")
 LeaderMessage = (
     Welcome | NotLeader | Rejected | Desired | DesiredTogether | InSync | Query | HeartbeatSeen
 )
-
-
-class TelemetryHello(Struct, frozen=True, kw_only=True, tag="telemetry_hello"):
-    node_name: str
-    node_id: str
-    incarnation: str
-
-
-class Batch(Struct, frozen=True, kw_only=True, tag="batch"):
-    """Samples in order of time; ``dropped`` counts those that the agent has dropped since its
-    start.
-    """
-
-    number: int
-    samples: tuple[Sample, ...]
-    dropped: int = 0
-
-
-TelemetryMessage = TelemetryHello | Batch
-
-
-class BatchSeen(Struct, frozen=True, kw_only=True, tag="batch_seen"):
-    """The replica has accepted every batch up to ``number``."""
-
-    number: int
-
-
-class TelemetryRefused(Struct, frozen=True, kw_only=True, tag="telemetry_refused"):
-    problem: Problem
-
-
-TelemetryAnswer = BatchSeen | TelemetryRefused

@@ -17,8 +17,8 @@ from agent.config import TelemetryConfig
 from agent.session.grpc import Dialler
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.uploader import SampleUploader, TelemetryChannel
-from shared.messages.protocol import TelemetryHello
 from shared.messages.samples import Sample
+from shared.messages.telemetry import TelemetryHello
 from shared.runtime.clock import SystemClock
 from shared.transport.tls import ProcessRole
 from tests.bench.telemetry_cell import Certificates, node_id, node_name, vm_ids

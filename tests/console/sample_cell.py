@@ -15,7 +15,7 @@ from controlplane.commands.resources.templates import CreateTemplate
 from controlplane.commands.resources.volumes import CreateVolume
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.attempts import NotePlacement
-from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.alerts.alert import alert_of
 from controlplane.features.alerts.commands.alerts import FireAlerts

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from agent.libvirt.node.devices import pci_addresses
 from shared.errors import HypervisorError
-from shared.messages.protocol import DestinationQuestion
+from shared.messages.queries import DestinationQuestion
 from shared.parts.spec_parts import DeviceSpec
 from shared.runtime.ids import domain_uuid
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings

@@ -18,7 +18,7 @@ from shared.errors import (
     HypervisorError,
 )
 from shared.journals.migration import EndState
-from shared.messages.protocol import DestinationQuestion
+from shared.messages.queries import DestinationQuestion
 from shared.model import DiskSpec, NicSpec, ObservedPower
 from shared.parts.spec_parts import Watchdog
 from shared.parts.virtualization import EMULATION

@@ -18,7 +18,7 @@ a listing is of one revision    test_store: pages_of_a_listing_are_of_one_revisi
                                 a_listing_that_is_compacted_under_it_begins_anew
 list again, and compare         what_is_compacted_away_is_told_and_made_good; unit/test_informer
 memory against store            what_the_watch_has_lost_is_found; unit/test_comparison
-the quota's alarm               a_full_store_and_its_repair; integration/test_full_store
+the quota's alarm               test_store_quota; integration/test_full_store
 mTLS                            three_members_over_tls (the model has no wire);
                                 test_member_rpc: tls_with_client_certificates (of one)
 
@@ -55,13 +55,10 @@ from controlplane.store.port import (
     Committed,
     Delete,
     Put,
-    Room,
     Store,
-    WatchBatch,
     Write,
 )
-from controlplane.store.space import StoreSpace
-from shared.errors import Compacted, OutcomeUnknown, StoreFull, StoreUnavailable
+from shared.errors import Compacted, OutcomeUnknown, StoreUnavailable
 from shared.model import ApiKey, Record, Term
 from shared.records.coordination import Applied
 from shared.records.history_entries import Event
@@ -69,25 +66,16 @@ from shared.runtime.clock import SystemClock
 from shared.runtime.codec import pack, unpack
 from shared.runtime.ids import IdSource
 from tests.contract.certificates import certificates
-from tests.contract.etcd_process import DEBIAN, EtcdCluster, newer_etcd
+from tests.contract.etcd_process import EtcdCluster
 from tests.contract.store_worlds import (
     CALL_S,
     POLL_S,
     Spied,
     World,
     etcd_world,
-    long_one,
-    model_world,
-    newer_one,
-    newer_three,
-    real_three,
 )
-from tests.worlds.contract.store import BRIEF, VMS, commit_surely, puts, until
+from tests.worlds.contract.store import BRIEF, VMS, commit_surely, next_change, puts, until
 from tests.worlds.core.world import BORN
-
-QUOTA_BYTES = 2 * 2**20
-# etcd measures its size every 100 ms; faster than that it is filled past its quota.
-MEASURED_S = 0.15
 
 Result = TypeVar("Result")
 
@@ -134,14 +122,14 @@ async def test_a_slow_watcher_misses_nothing_without_a_word(world: World) -> Non
     was_compacted = False
     async with aclosing(watching), asyncio.timeout(CALL_S):
         fence = await world.commit(fence, *puts(1))
-        assert (await _change(watching)).revision == first
+        assert (await next_change(watching)).revision == first
         for _ in range(50):
             fence = await world.commit(fence, *puts(1))
         # Everything up to here is compacted while the watcher does not read.
         await world.store.compact(fence.mark_revision)
         try:
             while len(got) < 50:
-                got.append((await _change(watching)).revision)
+                got.append((await next_change(watching)).revision)
         except Compacted as compacted:
             was_compacted = compacted.compact_revision == fence.mark_revision
     assert got == list(range(first + 1, first + 1 + len(got)))
@@ -183,7 +171,7 @@ async def test_informer_finds_deletions_that_were_compacted_away(
         await watches_again.wait()
         for writes in ([Delete(_key("goes").key)], [_key("comes")], [_key("comes")]):
             fence = await _commit_in_doubt(world.store, fence, *writes)
-        await _patiently(lambda: world.store.compact(fence.mark_revision))
+        await _with_retries(lambda: world.store.compact(fence.mark_revision))
         may_watch.set()
         await until(lambda: sorted(state.api_keys) == ["comes", "seen", "stays"])
         assert "the watch fell behind a compaction" in caplog.text
@@ -238,7 +226,7 @@ async def test_a_member_that_goes_backwards_is_refused(
     fence = await world.commit(await world.lead(), *puts(1))
     members = [Rewound(spy) for spy in world.spies]
     store = _store(members, BRIEF)
-    assert (await _patiently(lambda: store.list(VMS))).revision == fence.mark_revision
+    assert (await _with_retries(lambda: store.list(VMS))).revision == fence.mark_revision
     # All but one; a cluster of one has no other.
     rewound = members[:-1] or members
     for member in rewound:
@@ -251,7 +239,7 @@ async def test_a_member_that_goes_backwards_is_refused(
             await store.commit(fence, [Put(keys.MARK, b"late")])
         assert "is behind" in caplog.text
     else:
-        assert (await _patiently(lambda: store.list(VMS))).revision == fence.mark_revision
+        assert (await _with_retries(lambda: store.list(VMS))).revision == fence.mark_revision
         fence = await commit_surely(store, fence)
     for member in rewound:
         member.back_by = 0
@@ -265,7 +253,7 @@ async def test_a_member_that_lost_its_data_is_refused() -> None:
         async with etcd_world(cluster) as world:
             fence = await world.commit(await world.lead(), *puts(1))
             store = world.new_store(BRIEF)
-            assert (await _patiently(lambda: store.list(VMS))).revision == fence.mark_revision
+            assert (await _with_retries(lambda: store.list(VMS))).revision == fence.mark_revision
             cluster.kill(0)
             cluster.restart_empty(0)
             await world.rpcs[0].status(CALL_S)  # so that it is connected
@@ -298,7 +286,7 @@ async def test_a_member_of_another_cluster_is_refused(world: World) -> None:
     finally:
         for spy in world.spies:
             world.broken.resume(spy.index)
-    assert (await _patiently(lambda: store.list(keys.ROOT))).revision < foreign.revision
+    assert (await _with_retries(lambda: store.list(keys.ROOT))).revision < foreign.revision
     assert foreign.revision == 10**12, "nothing was written there"
     await foreign.close()
 
@@ -354,50 +342,6 @@ async def test_comparison_finds_records_that_the_watch_has_lost(
         assert sorted(state.api_keys) == ["a", "b"]
 
 
-# Room
-
-
-@pytest.mark.parametrize("kind", ["model", long_one, real_three, newer_one, newer_three])
-async def test_a_full_store_and_its_repair(kind: str) -> None:
-    async with _small_world(kind) as world:
-        await _full_and_repaired(world)
-
-
-async def _full_and_repaired(world: World) -> None:
-    store, key = world.store, f"{VMS}big"
-    lease = await store.grant_lease(600)
-    fence = await _put_until_full(world, key)
-    space = StoreSpace(cast(Store, store), QUOTA_BYTES, lambda *figures: None)
-
-    await space.reconcile()
-    assert space.room is Room.FULL
-    for refused in (
-        store.grant_lease(60),
-        store.commit(fence, [Put(keys.MARK, b"mark")]),
-        store.register_replica("r1", b"", lease),
-    ):
-        with pytest.raises(StoreFull):
-            await refused
-    # What adds nothing goes on: reads, renewals, watches, and transactions of deletions alone.
-    assert await store.renew_lease(lease) > 0
-    assert await store.get(key) is not None
-    watching = store.watch(VMS, fence.mark_revision + 1)
-    async with aclosing(watching):
-        deleted = await store.commit(fence, [Delete(key)])
-        assert (await _change(watching)).deletes == (key,)
-    assert isinstance(deleted, Committed)
-
-    repaired = await space.repair()
-    assert repaired.after_bytes < repaired.before_bytes
-    assert repaired.skipped == ()
-    assert await _room(space) == "enough"
-    for member in await store.members():
-        assert member.alarms == ()
-        assert member.db_size_bytes < QUOTA_BYTES / 2
-    fence = await world.commit(fence, *puts(1))
-    assert await store.grant_lease(60)
-
-
 # TLS
 
 
@@ -421,7 +365,7 @@ async def test_three_members_over_tls(tmp_path: Path) -> None:
                 if not all(member.reachable for member in await store.members()):
                     raise StoreUnavailable("one is not connected yet")
 
-            await _patiently(all_are_there)
+            await _with_retries(all_are_there)
             with pytest.raises(StoreUnavailable):
                 await stranger.list(keys.ROOT)
         finally:
@@ -480,14 +424,6 @@ async def _mark(world: World) -> Any:
     return found
 
 
-async def _change(watching: AsyncIterator[WatchBatch]) -> WatchBatch:
-    async with asyncio.timeout(CALL_S):
-        while True:
-            batch = await anext(watching)
-            if batch.puts or batch.deletes:
-                return batch
-
-
 async def _commit_in_doubt(store: EtcdStore, fence: CommitGuard, *writes: Write) -> CommitGuard:
     """Commit over what a member's death does to it."""
     async with asyncio.timeout(CALL_S):
@@ -500,7 +436,7 @@ async def _commit_in_doubt(store: EtcdStore, fence: CommitGuard, *writes: Write)
                 return CommitGuard(fence.leader_revision, done.mark.mod_revision)
 
 
-async def _patiently(call: Callable[[], Awaitable[Result]]) -> Result:
+async def _with_retries(call: Callable[[], Awaitable[Result]]) -> Result:
     """Return what a call returns once members answer."""
     async with asyncio.timeout(CALL_S):
         while True:
@@ -508,44 +444,6 @@ async def _patiently(call: Callable[[], Awaitable[Result]]) -> Result:
                 return await call()
             except (OutcomeUnknown, StoreUnavailable):
                 await asyncio.sleep(POLL_S)
-
-
-async def _room(space: StoreSpace) -> str:
-    await space.reconcile()
-    return space.room.value
-
-
-@asynccontextmanager
-async def _small_world(kind: str) -> AsyncIterator[World]:
-    """Yield a world with a small quota, of its own."""
-    if kind == "model":
-        async with model_world(QUOTA_BYTES) as (world, _):
-            yield world
-        return
-    members = 1 if kind.endswith("one") else 3
-    programs = newer_etcd() if kind.startswith("newer") else DEBIAN
-    options = (f"--quota-backend-bytes={QUOTA_BYTES}",)
-    with EtcdCluster(members, options=options, programs=programs) as cluster:
-        async with etcd_world(cluster) as real:
-            yield real
-
-
-async def _put_until_full(world: World, key: str) -> CommitGuard:
-    fence = await world.lead()
-    async with asyncio.timeout(CALL_S):
-        while True:
-            writes = [Put(keys.MARK, b"mark"), Put(key, bytes(2**18))]
-            try:
-                done = await world.store.commit(fence, writes)
-            except StoreFull:
-                return fence
-            # The write that exhausts the quota may be committed although its answer is a refusal.
-            if isinstance(done, Committed):
-                fence = CommitGuard(fence.leader_revision, done.revision)
-            else:
-                assert done.mark is not None
-                fence = CommitGuard(fence.leader_revision, done.mark.mod_revision)
-            await asyncio.sleep(MEASURED_S)
 
 
 @asynccontextmanager

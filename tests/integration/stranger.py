@@ -9,17 +9,9 @@ from contextlib import asynccontextmanager
 
 from agent.session.grpc import Dialler
 from agent.session.session import LeaderChannel
-from shared.messages.protocol import (
-    Batch,
-    Hello,
-    InSync,
-    LeaderMessage,
-    TelemetryAnswer,
-    TelemetryHello,
-    TermAccepted,
-    Welcome,
-)
+from shared.messages.protocol import Hello, InSync, LeaderMessage, TermAccepted, Welcome
 from shared.messages.samples import Sample
+from shared.messages.telemetry import Batch, TelemetryAnswer, TelemetryHello
 from shared.model import Term
 from shared.parts.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
 from shared.transport.tls import TlsMaterial

@@ -27,15 +27,9 @@ from controlplane.services.schemas.node_views import (
     NewJoinTokenView,
 )
 from shared.errors import Disconnected, Unauthenticated
-from shared.messages.protocol import (
-    BatchSeen,
-    Heartbeat,
-    Rejected,
-    TelemetryHello,
-    TelemetryRefused,
-    Welcome,
-)
+from shared.messages.protocol import Heartbeat, Rejected, Welcome
 from shared.messages.samples import Sample
+from shared.messages.telemetry import BatchSeen, TelemetryHello, TelemetryRefused
 from shared.records.admission import Issued, Renewal, RenewalRefused
 from shared.runtime.clock import SystemClock
 from shared.text.join_token import JoinTokenText, parse_join_token

@@ -8,7 +8,8 @@ from functools import partial
 
 import pytest
 
-from controlplane.services.schemas.views import ClusterView, EventList
+from controlplane.services.schemas.cluster_views import ClusterView
+from controlplane.services.schemas.views import EventList
 from controlplane.store.etcd_grpc import GrpcMember
 from controlplane.store.etcd_rpc import DeleteOp, PutOp, Txn, prefix_end
 from shared.errors import OutcomeUnknown, StoreFull

@@ -8,7 +8,8 @@ from functools import partial
 
 import pytest
 
-from controlplane.services.schemas.views import ClusterView, EventList, LeaderView
+from controlplane.services.schemas.cluster_views import ClusterView, LeaderView
+from controlplane.services.schemas.views import EventList
 from controlplane.store import keys
 from controlplane.store.port import KeyValue
 from shared.records.coordination import LeaderKey

@@ -13,16 +13,11 @@ import pytest
 from agent.session import grpc as session_grpc
 from controlplane import pki
 from controlplane.cell_files import CellFiles
-from controlplane.services.schemas.views import SeriesView
+from controlplane.services.schemas.usage_views import SeriesView
 from shared.errors import Disconnected, Forbidden
-from shared.messages.protocol import (
-    BatchSeen,
-    Rejected,
-    TelemetryHello,
-    TelemetryRefused,
-    Welcome,
-)
+from shared.messages.protocol import Rejected, Welcome
 from shared.messages.samples import Sample
+from shared.messages.telemetry import BatchSeen, TelemetryHello, TelemetryRefused
 from shared.runtime.clock import SystemClock
 from shared.transport.tls import Identity, ProcessRole, TlsMaterial
 from tests.integration.simulated_agent import WitnessNode

@@ -10,7 +10,7 @@ from contextlib import ExitStack, asynccontextmanager
 
 import pytest
 
-from controlplane.services.schemas.views import ClusterView
+from controlplane.services.schemas.cluster_views import ClusterView
 from shared.model import OperationState
 from shared.records.images import SEGMENT_BYTES, ImageFormat, ImageState
 from shared.text.units import MIB

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from controlplane.services.schemas.views import SeriesView
+from controlplane.services.schemas.usage_views import SeriesView
 from shared.model import NodeState, VmPhase
 from tests.integration.replica_api import until
 from tests.integration.simulated_agent import WitnessNode

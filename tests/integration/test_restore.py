@@ -9,7 +9,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from controlplane.services.schemas.views import ClusterView, EventList
+from controlplane.services.schemas.cluster_views import ClusterView
+from controlplane.services.schemas.views import EventList
 from shared.model import NodeState, VmPhase
 from tests.integration.replica_api import BASE, until
 from tests.integration.simulated_agent import WitnessNode

@@ -26,7 +26,7 @@ from controlplane.features.ledger.day_file import decoded
 from controlplane.features.ledger.files import LedgerFolder
 from controlplane.images.files import ImageFolder
 from controlplane.record_kinds import RESOURCES
-from controlplane.services.schemas.views import ClusterView
+from controlplane.services.schemas.cluster_views import ClusterView
 from controlplane.store import keys
 from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.etcd_pool import connect

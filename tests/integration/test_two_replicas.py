@@ -7,7 +7,9 @@ from functools import partial
 
 import pytest
 
-from controlplane.services.schemas.views import ClusterView, EventList, SeriesView, UsageList
+from controlplane.services.schemas.cluster_views import ClusterView
+from controlplane.services.schemas.usage_views import SeriesView, UsageList
+from controlplane.services.schemas.views import EventList
 from controlplane.sessions.peer_grpc import PeerDialler
 from controlplane.sessions.peer_messages import Exchange, PeerRefused
 from tests.integration.etcd_past import check_history

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.services.cluster.cluster import Readiness
-from controlplane.services.schemas.views import ClusterView
+from controlplane.services.schemas.cluster_views import ClusterView
 from controlplane.store import keys
 from controlplane.store.etcd_pool import EtcdStore, connect
 from controlplane.store.port import CommitGuard, Committed, Put

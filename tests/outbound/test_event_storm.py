@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.services.schemas.views import ClusterView
+from controlplane.services.schemas.cluster_views import ClusterView
 from tests.contract.etcd_process import EtcdCluster
 from tests.integration.replica_api import BASE, Api, Lost, until
 from tests.integration.replica_process import Cell, ReplicaProcess, Settings, free_ports

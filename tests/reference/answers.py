@@ -17,7 +17,7 @@ from controlplane.api.stream import Place
 from controlplane.features.rebalance.schemas import RebalancePlanView, RebalanceView
 from controlplane.features.selftest.schemas import SelftestPlanView
 from controlplane.registry import ROUTES
-from controlplane.services.schemas.views import PlanView
+from controlplane.services.schemas.plan_views import PlanView
 from shared.model import Problem
 
 PACKAGE = "controlplane.cli.answers"

@@ -29,14 +29,15 @@ from agent.simulated.driver import SimulatedDriver
 from shared.errors import FieldError, HypervisorError, HypervisorUnavailable
 from shared.journals.migration import MigrationFigures
 from shared.messages.foreign_domains import ForeignDomain
-from shared.messages.protocol import DestinationLayout, DestinationQuestion, SourceCheck
+from shared.messages.protocol import DestinationLayout
+from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
 from shared.messages.vault import VaultPlace
 from shared.parts.attachments import PoolFile
 from shared.parts.ovn import OvnFacts
+from tests.sim.events import Pausing, Restarting, SetOut
 from tests.sim.libvirtd import Libvirtd, Observer
 from tests.sim.process import Process, never_mind, outside
-from tests.sim.replay import Pausing, Restarting, SetOut
 
 Result = TypeVar("Result")
 

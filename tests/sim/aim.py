@@ -17,7 +17,8 @@ from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.registry import SAGAS
 from shared.model import Operation
-from tests.sim.replay import Committed, Replay, SimEvent
+from tests.sim.events import Committed, SimEvent
+from tests.sim.replay import Replay
 from tests.sim.workload import Workload
 
 # A saga waits for an election or for a slot before it comes where it is wanted.

@@ -21,7 +21,8 @@ from shared.parts.schedules import Schedule
 from shared.records.backups import BackupPlan, BackupTarget, Keep, Vault
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
-from tests.sim.replay import Replay, WrongBackup
+from tests.sim.events import WrongBackup
+from tests.sim.replay import Replay
 
 ADDRESS = "vault:8446"
 TARGETS = ("backup-target-1", "backup-target-2")

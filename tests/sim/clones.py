@@ -18,9 +18,10 @@ from shared.parts.attachments import PoolFile
 from shared.records.history_entries import Event
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
+from tests.sim.events import Committed, SimEvent, WrongClone
 from tests.sim.kept_backups import Blocks, contents
 from tests.sim.node import SHARED_POOL, SimNode
-from tests.sim.replay import Committed, Replay, SimEvent, WrongClone
+from tests.sim.replay import Replay
 
 ASK_S = (10.0, 60.0)
 # From the request to what disturbs it; a clone takes about as long.

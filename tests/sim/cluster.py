@@ -35,14 +35,8 @@ from controlplane.store import comparison
 from controlplane.store.etcd_members import Limits
 from shared.errors import NoLeader
 from shared.messages.consoles import CONSOLE_METHOD, ConsoleData, FromGuest
-from shared.messages.protocol import (
-    SESSION_METHOD,
-    TELEMETRY_METHOD,
-    AgentMessage,
-    LeaderMessage,
-    TelemetryAnswer,
-    TelemetryMessage,
-)
+from shared.messages.protocol import SESSION_METHOD, AgentMessage, LeaderMessage
+from shared.messages.telemetry import TELEMETRY_METHOD, TelemetryAnswer, TelemetryMessage
 from shared.model import SCHEMA_LEVEL, ApiKey, Cluster
 from shared.parts.virtualization import KVM
 from shared.records.images import IMAGE_METHOD, ImageAnswer, ImageRequest
@@ -51,10 +45,10 @@ from shared.runtime.ids import new_cell
 from tests.sim.clocks import BIRTH, HostClock
 from tests.sim.commits import committed
 from tests.sim.etcd import Commit, EtcdHosts
+from tests.sim.events import SimEvent
 from tests.sim.network import Kinds, Network, NetworkSettings
 from tests.sim.node import SHARED_POOL, SimNode
 from tests.sim.power import PowerDevices
-from tests.sim.replay import SimEvent
 from tests.sim.replica import SimReplica
 from tests.sim.trace import Trace
 from tests.sim.virtual_loop import VirtualLoop, true_time_s

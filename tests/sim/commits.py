@@ -8,7 +8,7 @@ from shared.records.coordination import Applied, LeaderKey
 from shared.records.history_entries import HistoryEntry
 from shared.runtime.codec import unpack
 from shared.runtime.ids import created_at_of, looks_like_id
-from tests.sim.replay import Committed
+from tests.sim.events import Committed
 
 
 def committed(

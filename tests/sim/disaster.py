@@ -12,15 +12,15 @@ from controlplane.cluster_backup.restoration import Restoration, make_restoratio
 from controlplane.cluster_backup.take import take
 from controlplane.ports.ledger import LedgerReader
 from controlplane.services.cluster.cluster import show_cluster
-from controlplane.services.schemas.views import RestoreView
+from controlplane.services.schemas.cluster_views import RestoreView
 from controlplane.services.vm.vms import delete_vm
 from controlplane.store.etcd_pool import EtcdStore
 from shared.records.ledger import seconds_of
 from shared.runtime.ids import IdSource
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.etcd_link import EtcdLink
+from tests.sim.events import DeleteAsked, RecordsLost
 from tests.sim.process import Process
-from tests.sim.replay import DeleteAsked, RecordsLost
 
 
 class Disaster:

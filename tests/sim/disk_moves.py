@@ -17,9 +17,10 @@ from shared.derived.vm_properties import attempt_generation, disk_of_file
 from shared.model import DEFAULT_TENANT, Vm
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
+from tests.sim.events import Committed, LostWrites, SimEvent
 from tests.sim.kept_backups import Blocks
 from tests.sim.node import SHARED_POOL
-from tests.sim.replay import Committed, LostWrites, Replay, SimEvent
+from tests.sim.replay import Replay
 
 ASK_S = (10.0, 60.0)
 # From the request to what disturbs it; a move at full speed takes about as long.

@@ -13,9 +13,10 @@ from shared.records.history_entries import FinishedOperation
 from shared.records.imports import Import, Runs
 from tests.sim.backups import ADDRESS
 from tests.sim.cluster import SimCluster
+from tests.sim.events import Committed, RecordsLost, SimEvent, Started
 from tests.sim.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport
 from tests.sim.old_hosts import Disks, OldHosts, OldMachine
-from tests.sim.replay import Committed, RecordsLost, Replay, SimEvent, Started
+from tests.sim.replay import Replay
 
 
 class ImportWitness:

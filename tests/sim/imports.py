@@ -34,12 +34,13 @@ from shared.records.imports import Import, Runs
 from tests.sim.backups import ADDRESS, TARGETS
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
+from tests.sim.events import SimEvent
 from tests.sim.faults import links, nodes, processes
 from tests.sim.faults.scene import Scene
 from tests.sim.import_witness import ImportWitness
 from tests.sim.node import SHARED_POOL
 from tests.sim.old_hosts import LATE_MAX_S, OldMachine, Trouble
-from tests.sim.replay import Replay, SimEvent
+from tests.sim.replay import Replay
 
 KINDS = ("proxmox", "libvirt", "files")
 THINK_S = (0.5, 8.0)

@@ -20,8 +20,7 @@ from agent.simulated.driver import SimulatedDriver
 from agent.simulated.node import SimulatedNodeState
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.model import ObservedPower
-from tests.sim.process import Process, later, never_mind, outside
-from tests.sim.replay import (
+from tests.sim.events import (
     Arrived,
     Ended,
     Erased,
@@ -33,6 +32,7 @@ from tests.sim.replay import (
     Started,
     StillRuns,
 )
+from tests.sim.process import Process, later, never_mind, outside
 from tests.sim.virtual_loop import true_time_s
 
 Result = TypeVar("Result")

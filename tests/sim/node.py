@@ -24,8 +24,9 @@ from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader, TelemetryChannel
 from shared.journals.fencing import Reached
 from shared.messages.consoles import CONSOLE_METHOD
-from shared.messages.protocol import SESSION_METHOD, TELEMETRY_METHOD
+from shared.messages.protocol import SESSION_METHOD
 from shared.messages.samples import Sample
+from shared.messages.telemetry import TELEMETRY_METHOD
 from shared.model import ObservedPower
 from shared.records.images import IMAGE_METHOD, ImageRequest
 from shared.runtime.executor import inline
@@ -38,13 +39,13 @@ from tests.sim.agent_ports import (
 )
 from tests.sim.backup_ports import ProcessBackups
 from tests.sim.disk_ports import ProcessDisks, ProcessRestores
+from tests.sim.events import Died
 from tests.sim.image_ports import NotesOfProcess, ProcessImages
 from tests.sim.invariants import Found
 from tests.sim.libvirtd import Libvirtd
 from tests.sim.node_ovn import NodeOvn
 from tests.sim.previous_processes import make_agent
 from tests.sim.process import Process
-from tests.sim.replay import Died
 from tests.sim.standby_ports import ProcessStandbys
 
 if TYPE_CHECKING:

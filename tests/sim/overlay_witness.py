@@ -20,8 +20,9 @@ from shared.parts.attachments import Port, bare_address
 from shared.parts.ovn import OvnService, OvnState
 from shared.records.networks import Network
 from tests.sim.cluster import SimCluster
+from tests.sim.events import Committed, RecordsLost, SimEvent
 from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
-from tests.sim.replay import Committed, RecordsLost, Replay, SimEvent
+from tests.sim.replay import Replay
 
 POLL_S = 1.0
 # A write may hang for 10 s, and a leader needs as long to find that it has lost its term.

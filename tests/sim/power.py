@@ -19,8 +19,8 @@ from controlplane.power.device_groups import Action, Answer, DeviceGroups
 from controlplane.power.port import PowerFailed
 from shared.model import Node
 from shared.parts.node_power import NodePower, PowerDevice
+from tests.sim.events import SaidOff
 from tests.sim.process import Process, never_mind, outside
-from tests.sim.replay import SaidOff
 
 if TYPE_CHECKING:
     from tests.sim.cluster import SimCluster

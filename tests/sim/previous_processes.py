@@ -22,7 +22,8 @@ from controlplane.store.history import History
 from controlplane.telemetry.point_files import PointFiles
 from shared.errors import Disconnected, NotFound, NovacronError
 from shared.messages.consoles import CONSOLE_METHOD
-from shared.messages.protocol import SESSION_METHOD, TELEMETRY_METHOD
+from shared.messages.protocol import SESSION_METHOD
+from shared.messages.telemetry import TELEMETRY_METHOD
 from shared.records.images import IMAGE_METHOD
 from shared.runtime.executor import Offload, inline
 from tests.previous_release import VERSION

@@ -42,6 +42,7 @@ from shared.transport.tls import Identity, ProcessRole
 from shared.version import VERSION
 from tests.sim.encryptor import PlainEncryptor
 from tests.sim.etcd_link import EtcdLink
+from tests.sim.events import Died
 from tests.sim.image_disk import ImageDisk
 from tests.sim.ledger_disk import LedgerDisk
 from tests.sim.network import Stream
@@ -49,7 +50,6 @@ from tests.sim.peer_port import PeersOfProcess
 from tests.sim.power import PowerOfProcess
 from tests.sim.previous_processes import make_replica, replica_kinds, serve_as
 from tests.sim.process import Process, later
-from tests.sim.replay import Died
 from tests.sim.vault_port import VaultsOfProcess
 
 if TYPE_CHECKING:

@@ -1,17 +1,15 @@
-"""A small cluster in which one saga runs, and what disturbs it at a named step, undo or commit.
+"""Runs one saga in a small simulated cluster; ``saga_faults.py`` injects faults into it.
 
-Owns how each saga of the product is set up; a new one joins by a row in SETUPS. Knows nothing of
-what a saga does in between: that is read from its table of steps and from its record.
+Each saga of the product has a row in ``SETUPS``. Its steps are read from the saga's own table.
 """
 
 from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
-from unittest.mock import patch
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -43,7 +41,6 @@ from controlplane.features.standbys.commands.starts import STANDBY_START
 from controlplane.features.standbys.services.standbys import NewStandby, create_standby
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
 from controlplane.registry import SAGAS
-from controlplane.sagas.context import Act, Done, Outcome, Step, StepContext, StepFailed
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.drains import drain_node
 from controlplane.services.node.fencing import fence_node
@@ -54,7 +51,6 @@ from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm
-from shared.derived.problems import problem
 from shared.derived.states import OPERATION_ENDS, VmAction
 from shared.errors import StateConflict
 from shared.journals.rebalancing import REBALANCE
@@ -73,13 +69,13 @@ from shared.records.history_entries import FinishedOperation
 from tests.sim import saga_imports
 from tests.sim.backups import TARGETS, add_vault
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
+from tests.sim.events import Committed, SaidOff, SimEvent
 from tests.sim.import_witness import ImportWitness
 from tests.sim.invariants import Judge, Violation, everything_settles
 from tests.sim.kept_backups import keep_backup, write
 from tests.sim.node import SHARED_POOL
 from tests.sim.power import GivePower
-from tests.sim.process import adopt_by_context, outside
-from tests.sim.replay import Committed, SaidOff, SimEvent
+from tests.sim.process import adopt_by_context
 from tests.sim.replica import SimReplica
 from tests.sim.virtual_loop import run_virtual
 
@@ -427,113 +423,11 @@ SETUPS: dict[str, Setup] = {
     START: Setup(saga_imports.copied_vm, saga_imports.start),
     BACK: Setup(saga_imports.started_vm, saga_imports.take_back, back=("web",)),
 }
-
-# What disturbs a step: each makes another action (or undo) of one.
-
-INJECTED = problem("injected", "a test has failed this step")
-Wrap = Callable[[SagaWorld, Act], Act]
 Disturb = Callable[[SagaWorld], AbstractContextManager[object]]
 
 
 def undisturbed(world: SagaWorld) -> AbstractContextManager[object]:
     return nullcontext()
-
-
-def at_step(kind: str, step: str, action: Wrap) -> Disturb:
-    """Have a step of a saga act otherwise."""
-    return lambda world: _changed(
-        kind,
-        lambda each: (
-            replace(each, action=action(world, each.action)) if each.name == step else each
-        ),
-    )
-
-
-def at_every_undo(kind: str, undo: Wrap) -> Disturb:
-    return lambda world: _changed(
-        kind,
-        lambda each: each if each.undo is None else replace(each, undo=undo(world, each.undo)),
-    )
-
-
-def both(one: Disturb, other: Disturb) -> Disturb:
-    @contextmanager
-    def enter(world: SagaWorld) -> Iterator[None]:
-        with one(world), other(world):
-            yield
-
-    return enter
-
-
-def _changed(kind: str, change: Callable[[Step], Step]) -> AbstractContextManager[object]:
-    saga = SAGAS[kind]
-    return patch.dict(SAGAS, {kind: replace(saga, steps=tuple(map(change, saga.steps)))})
-
-
-def twice(world: SagaWorld, act: Act) -> Act:
-    """The engine looks again before what the first look answered is committed."""
-
-    async def look_twice(context: StepContext) -> Outcome:
-        await act(context)
-        return await act(context)
-
-    return look_twice
-
-
-def fails_at_once(world: SagaWorld, act: Act) -> Act:
-    return _fails_once(world, act, at_its_end=False)
-
-
-def fails_after_its_effect(world: SagaWorld, act: Act) -> Act:
-    return _fails_once(world, act, at_its_end=True)
-
-
-def cancelled_at_once(asked: list[bool]) -> Wrap:
-    return lambda world, act: _cancelled(world, act, asked, at_its_end=False)
-
-
-def cancelled_at_its_end(asked: list[bool]) -> Wrap:
-    return lambda world, act: _cancelled(world, act, asked, at_its_end=True)
-
-
-def meanwhile(happens: Callable[[SagaWorld], Coroutine[Any, Any, None]]) -> Wrap:
-    """Have something happen beside a step, from its first look on."""
-
-    def beside(world: SagaWorld, act: Act) -> Act:
-        begun: list[asyncio.Task[None]] = []
-
-        async def look(context: StepContext) -> Outcome:
-            if not begun:
-                # Not in the leader's process: it may die meanwhile.
-                begun.append(outside(happens(world), "meanwhile"))
-            return await act(context)
-
-        return look
-
-    return beside
-
-
-def _fails_once(world: SagaWorld, act: Act, *, at_its_end: bool) -> Act:
-    failed: list[bool] = []
-
-    async def fail(context: StepContext) -> Outcome:
-        outcome = None if not at_its_end else await act(context)
-        if not failed and (outcome is None or isinstance(outcome, Done)):
-            failed.append(True)
-            raise StepFailed(INJECTED)
-        return outcome or await act(context)
-
-    return fail
-
-
-def _cancelled(world: SagaWorld, act: Act, asked: list[bool], *, at_its_end: bool) -> Act:
-    async def cancel(context: StepContext) -> Outcome:
-        outcome = None if not at_its_end else await act(context)
-        if not asked and (outcome is None or isinstance(outcome, Done)):
-            asked.append(await world.cancel())
-        return outcome or await act(context)
-
-    return cancel
 
 
 class Played(Struct, frozen=True, kw_only=True):

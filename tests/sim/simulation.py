@@ -22,6 +22,7 @@ from tests.sim.books import DiskTrouble, audit, before_midnight
 from tests.sim.clones import Clones
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.disk_moves import DiskMoves, MovedDisks
+from tests.sim.events import Died, SimEvent
 from tests.sim.faults.healing import heal
 from tests.sim.faults.injector import Faults, Pair
 from tests.sim.faults.kinds import FAULTS, FAULTS_OF_MOVES
@@ -42,7 +43,6 @@ from tests.sim.next_sizes import NextSizes
 from tests.sim.overlays import Overlays
 from tests.sim.process import adopt_by_context
 from tests.sim.rebalances import VMS_MAX, Rebalances
-from tests.sim.replay import Died, SimEvent
 from tests.sim.restarts import Restarts
 from tests.sim.sign_ons import SignOns
 from tests.sim.sizes import sizes

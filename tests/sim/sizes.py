@@ -14,7 +14,8 @@ from controlplane.app import ControlPlane
 from controlplane.sessions.agent_sessions import QUERIES_PER_NODE_MAX
 from controlplane.store.applier import WAITING_COMMANDS_MAX
 from tests.sim.cluster import SimCluster
-from tests.sim.replay import Measured, Replay
+from tests.sim.events import Measured
+from tests.sim.replay import Replay
 
 # A replica's loops, and for each node the tasks of its session, with some requests on top.
 REPLICA_TASKS, TASKS_A_NODE = 80, 16

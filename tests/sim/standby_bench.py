@@ -16,9 +16,9 @@ from shared.model import DiskSpec, OperationState, Vm
 from shared.parts.attachments import PoolFile
 from shared.records.standbys import StandbyCopy, StandbySeries
 from tests.sim.bench import ADMIN, Bench
+from tests.sim.events import SimEvent
 from tests.sim.node import SimNode
 from tests.sim.process import adopt_by_context
-from tests.sim.replay import SimEvent
 from tests.sim.standbys import CopyWitness, Moment, read_states
 from tests.sim.virtual_loop import run_virtual
 from tests.worlds.sim.node_loss import lose

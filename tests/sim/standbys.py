@@ -26,7 +26,8 @@ from shared.parts.attachments import PoolFile
 from shared.records.standbys import StandbyCopy, StandbySeries, copy_file
 from tests.sim.client import Client, use
 from tests.sim.cluster import ADMIN, SimCluster
-from tests.sim.replay import Committed, Replay, ShownCurrent, SimEvent, WrongCopy
+from tests.sim.events import Committed, ShownCurrent, SimEvent, WrongCopy
+from tests.sim.replay import Replay
 from tests.sim.virtual_loop import true_time_s
 
 # No other part of the load writes to these blocks.

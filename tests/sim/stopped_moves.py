@@ -16,7 +16,8 @@ from shared.journals.migration import MigrationJournal, MovedFile
 from shared.model import DEFAULT_TENANT, Operation, Vm
 from tests.sim.client import Client
 from tests.sim.cluster import SimCluster
-from tests.sim.replay import Committed, Replay, SimEvent, WrongArrival
+from tests.sim.events import Committed, SimEvent, WrongArrival
+from tests.sim.replay import Replay
 
 ASK_S = (20.0, 90.0)
 # From the request to what disturbs it; a move takes about as long.

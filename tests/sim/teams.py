@@ -49,8 +49,9 @@ from shared.parts.quota_limits import Quota
 from shared.records.identity import Role, Tenant
 from tests.sim.client import Client, has_missed_something, use, write
 from tests.sim.cluster import SimCluster
+from tests.sim.events import Admitted, Counted, Shown
 from tests.sim.process import current
-from tests.sim.replay import Admitted, Counted, Replay, Shown
+from tests.sim.replay import Replay
 from tests.sim.team_replay import COUNTED, amounts_of, owner_of
 from tests.sim.virtual_loop import true_time_s
 

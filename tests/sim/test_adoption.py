@@ -13,8 +13,8 @@ from shared.derived.states import vm_phase
 from shared.model import ObservedPower, OperationState, VmPhase
 from shared.parts.adoption import AdoptionStage
 from tests.sim.bench import ADMIN, Bench, run
+from tests.sim.events import DeleteAsked
 from tests.sim.node import SimNode
-from tests.sim.replay import DeleteAsked
 
 PET = "pet"
 UUID = "0f0f0f0f-1111-4222-8333-444444444444"

@@ -8,8 +8,8 @@ from controlplane.services.node.lost_nodes import remove_lost_node
 from controlplane.services.vm.vms import delete_vm
 from shared.model import DiskSpec, OperationState
 from tests.sim.bench import ADMIN, Bench, run
+from tests.sim.events import DeleteAsked
 from tests.sim.node import SHARED_POOL
-from tests.sim.replay import DeleteAsked
 from tests.worlds.sim.node_loss import lose, node_of
 
 # A deletion that waits for no node.

@@ -11,7 +11,8 @@ from agent.storage.move_copying import MoveCopying
 from controlplane.commands.resources.shares import POOL, SetShare
 from controlplane.commands.resources.volumes import CreateVolume
 from controlplane.commands.upgrade import HARDWARE_LEVEL
-from controlplane.commands.vm.disks import AttachVolume, DetachVolume, RevertVm, TakeSnapshot
+from controlplane.commands.vm.disks import AttachVolume, DetachVolume
+from controlplane.commands.vm.snapshots import RevertVm, TakeSnapshot
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.services.history.operations import cancel_operation
 from shared.derived.sharing import pool_id

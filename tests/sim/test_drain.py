@@ -24,8 +24,8 @@ from shared.errors import HypervisorError
 from shared.journals.migration import DrainJournal
 from shared.model import DiskSpec, ObservedPower, Operation, OperationState, Power
 from tests.sim.bench import ADMIN, Bench, run
+from tests.sim.events import DeleteAsked
 from tests.sim.node import SHARED_POOL
-from tests.sim.replay import DeleteAsked
 from tests.worlds.sim.drain import END_LIMIT_S, begin, home_of, refuse, replace_call
 from tests.worlds.sim.node_loss import lose
 

@@ -21,12 +21,12 @@ from tests.sim.backups import add_vault
 from tests.sim.bench import Bench
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.disaster import Disaster
+from tests.sim.events import SimEvent
 from tests.sim.faults.healing import heal
 from tests.sim.imports import Imports
 from tests.sim.invariants import INVARIANTS, Judge, Violation, guests
 from tests.sim.planted.importing import restore_holds_no_import
 from tests.sim.process import adopt_by_context
-from tests.sim.replay import SimEvent
 from tests.sim.simulation import ELECTION, SESSIONS, STORE
 from tests.sim.trace import Tell, Trace
 from tests.sim.virtual_loop import run_virtual

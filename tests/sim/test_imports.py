@@ -35,12 +35,12 @@ from tests.sim.backups import TARGETS, add_vault
 from tests.sim.bench import Bench
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.disaster import Disaster
+from tests.sim.events import SimEvent
 from tests.sim.import_witness import ImportWitness
 from tests.sim.invariants import Violation
 from tests.sim.kept_backups import contents, write
 from tests.sim.old_hosts import Trouble
 from tests.sim.process import adopt_by_context
-from tests.sim.replay import SimEvent
 from tests.sim.simulation import ELECTION, SESSIONS, STORE
 from tests.sim.virtual_loop import run_virtual
 

@@ -25,17 +25,7 @@ from shared.records.history_entries import AuditRecord, HistoryEntry
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import ProviderLogin, Role, Tenant, User
 from shared.records.volumes import Volume
-from tests.sim.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport
-from tests.sim.invariants import (
-    INVARIANTS,
-    Judge,
-    Violation,
-    rebalances,
-)
-from tests.sim.invariants.guests import HELD_WITHIN_S, last_copy_is_kept, single_runner
-from tests.sim.invariants.records import key_is_used_once
-from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
-from tests.sim.replay import (
+from tests.sim.events import (
     Acknowledged,
     Admitted,
     Arrived,
@@ -65,6 +55,16 @@ from tests.sim.replay import (
     WrongClone,
     WrongCopy,
 )
+from tests.sim.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport
+from tests.sim.invariants import (
+    INVARIANTS,
+    Judge,
+    Violation,
+    rebalances,
+)
+from tests.sim.invariants.guests import HELD_WITHIN_S, last_copy_is_kept, single_runner
+from tests.sim.invariants.records import key_is_used_once
+from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
 from tests.sim.sign_on_replay import Acted, Entered, Given, Guessed, Taken, TurnedAway
 from tests.worlds.sim.invariants import (
     ATTEMPT,

@@ -11,15 +11,13 @@ from shared.model import (
     Record,
     Vm,
 )
+from tests.sim.events import Acknowledged
 from tests.sim.invariants import (
     everything_settles,
     replicas_agree,
 )
 from tests.sim.invariants.settled import acknowledged_is_kept
-from tests.sim.replay import (
-    Acknowledged,
-    Replay,
-)
+from tests.sim.replay import Replay
 from tests.worlds.sim.invariants import (
     GOOD,
     LEFT,

@@ -24,8 +24,9 @@ from shared.parts.node_power import NodeOff, OffProof
 from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings
 from shared.parts.spec_parts import MigrationSpec
 from shared.parts.virtualization import KVM
+from tests.sim.events import Committed
 from tests.sim.invariants import INVARIANTS, Judge, Violation, rebalances
-from tests.sim.replay import Committed, Replay
+from tests.sim.replay import Replay
 from tests.worlds.sim.invariants import ATTEMPT, CLAIM, NODE, NOW, OPERATION, SPEC, VM, commit, gone
 
 OWN = [each for each in INVARIANTS if each.__module__ == rebalances.__name__]

@@ -15,9 +15,9 @@ from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.model import BootSpec, ObservedPower, VmSpec
 from shared.runtime.clock import SystemClock
 from tests.sim.agent_ports import ProcessHypervisor
+from tests.sim.events import SimEvent
 from tests.sim.libvirtd import EARLY_ANSWER_S, SILENCE_LIMIT_S, Libvirtd
 from tests.sim.process import Process, adopt_by_context
-from tests.sim.replay import SimEvent
 from tests.sim.virtual_loop import run_virtual
 
 VM = DomainDefinition(

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.upgrade import HARDWARE_LEVEL
-from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.vm_patch import ChangeVm, SpecPatch, VmPatch
 from controlplane.sagas.context import StepContext
 from controlplane.sagas.migrate import MIGRATION

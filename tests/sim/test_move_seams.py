@@ -6,7 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.resources.volumes import CreateVolume
-from controlplane.commands.vm.disks import AttachVolume, TakeSnapshot
+from controlplane.commands.vm.disks import AttachVolume
+from controlplane.commands.vm.snapshots import TakeSnapshot
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.lost_nodes import remove_lost_node
 from controlplane.services.vm.vms import delete_vm
@@ -15,9 +16,9 @@ from shared.derived.vm_properties import switches_pool
 from shared.errors import PoolSilent
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
+from tests.sim.events import DeleteAsked
 from tests.sim.kept_backups import contents, write
 from tests.sim.node import SHARED_POOL
-from tests.sim.replay import DeleteAsked
 from tests.worlds.sim import clones as sim_clones
 from tests.worlds.sim.disk_moves import BY, LOCAL, NAME, SLOW, WRITTEN, Scene, scene
 from tests.worlds.sim.drain import refuse, replace_call

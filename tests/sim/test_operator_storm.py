@@ -25,10 +25,10 @@ from shared.errors import Conflict, StateConflict
 from shared.model import DiskSpec, VmPhase
 from tests.sim.bench import ADMIN, run
 from tests.sim.disaster import Disaster
+from tests.sim.events import Ended, SaidOff
 from tests.sim.faults.healing import heal
 from tests.sim.invariants import Violation
 from tests.sim.node import SHARED_POOL, SimNode
-from tests.sim.replay import Ended, SaidOff
 from tests.worlds.sim.free_vms import cut_off, runners
 
 DISKS = (DiskSpec(name="root", size_gib=1, pool=SHARED_POOL),)

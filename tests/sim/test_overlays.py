@@ -29,9 +29,9 @@ from shared.model import DiskSpec, NicSpec
 from shared.parts.ovn import OvnState
 from tests.sim.bench import ADMIN
 from tests.sim.disaster import Disaster
+from tests.sim.events import SaidOff
 from tests.sim.overlay_bench import LEADER_FAULTS, TAKEOVER_LIMIT_S, LeaderFault, OverlayBench, run
 from tests.sim.overlays import APP
-from tests.sim.replay import SaidOff
 from tests.worlds.sim.fencing import cut_off
 from tests.worlds.sim.node_loss import SHARED, confirm, lose, until_silent
 

@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from shared.journals.rebalancing import MoveState, RebalanceJournal
+from tests.sim.events import SimEvent
 from tests.sim.losses import LossSettings
 from tests.sim.planted import REBALANCES
 from tests.sim.rebalances import Rebalances
-from tests.sim.replay import SimEvent
 from tests.sim.simulation import simulate
 from tests.worlds.sim.restore_storm import Storm, check, play, unsettled
 

@@ -36,8 +36,8 @@ from shared.version import VERSION, release_of
 from tests import previous_release
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
+from tests.sim.events import Ended, SaidOff, SimEvent
 from tests.sim.node import SimNode
-from tests.sim.replay import Ended, SaidOff, SimEvent
 
 ROOT = (DiskSpec(name="root", size_gib=1),)
 Story = Callable[[Bench, Disaster], Awaitable[None]]

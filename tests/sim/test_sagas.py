@@ -17,11 +17,8 @@ from controlplane.registry import SAGAS
 from controlplane.sagas.context import Step
 from shared.journals.selftests import SELFTEST
 from shared.model import OperationState
-from tests.sim.saga_world import (
+from tests.sim.saga_faults import (
     INJECTED,
-    SETUPS,
-    Kill,
-    Played,
     Wrap,
     at_every_undo,
     at_step,
@@ -30,9 +27,9 @@ from tests.sim.saga_world import (
     cancelled_at_once,
     fails_after_its_effect,
     fails_at_once,
-    play,
     twice,
 )
+from tests.sim.saga_world import SETUPS, Kill, Played, play
 
 STEPS = [(kind, step.name) for kind, saga in SAGAS.items() for step in saga.steps]
 FAILURES: dict[str, Wrap] = {"at once": fails_at_once, "after its effect": fails_after_its_effect}

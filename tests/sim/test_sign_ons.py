@@ -16,12 +16,12 @@ from shared.errors import NovacronError, ProviderFailed, SignOnRefused
 from shared.records.identity import User
 from tests.sim.bench import Bench
 from tests.sim.company import JOINS, PROGRAM, STAYS, WRONG_PASSWORD, Company, Held
+from tests.sim.events import SimEvent
 from tests.sim.faults.healing import heal
 from tests.sim.invariants import Violation
 from tests.sim.invariants.teams import REFUSED_AFTER_S
 from tests.sim.planted import SIGN_ONS
 from tests.sim.process import adopt_by_context
-from tests.sim.replay import SimEvent
 from tests.sim.replica import SimReplica
 from tests.sim.simulation import simulate
 from tests.sim.virtual_loop import run_virtual

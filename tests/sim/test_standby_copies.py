@@ -32,8 +32,8 @@ from shared.parts.quota_limits import Quota
 from shared.records.standbys import StandbySeries
 from tests.sim.bench import ADMIN
 from tests.sim.client import use, write
+from tests.sim.events import Committed, DeleteAsked
 from tests.sim.node import SHARED_POOL
-from tests.sim.replay import Committed, DeleteAsked
 from tests.sim.standby_bench import EVERY_S, LOCAL, StandbyBench, run
 from tests.worlds.sim.node_loss import lose
 

@@ -23,7 +23,7 @@ from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import HaSpec
 from shared.records.standbys import INTERVALS_MAX
 from tests.sim.bench import ADMIN
-from tests.sim.replay import DeleteAsked
+from tests.sim.events import DeleteAsked
 from tests.sim.standby_bench import EVERY_S, LOCAL, StandbyBench, run
 from tests.worlds.sim.fencing import BACK_LIMIT_S, cut_off, give_devices
 from tests.worlds.sim.node_loss import RESTART_LIMIT_S, confirm, until_silent

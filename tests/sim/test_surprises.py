@@ -11,7 +11,8 @@ from shared.model import OperationState
 from tests.sim.cluster import SimCluster
 from tests.sim.etcd import Commit
 from tests.sim.network import KEEPALIVE_S
-from tests.sim.saga_world import SagaWorld, at_step, meanwhile, play
+from tests.sim.saga_faults import at_step, meanwhile
+from tests.sim.saga_world import SagaWorld, play
 from tests.sim.simulation import SETTLE_LOOK_S
 
 POLL_S = 0.001

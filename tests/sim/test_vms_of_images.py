@@ -7,9 +7,9 @@ import pytest
 from controlplane.services.vm.vms import delete_vm
 from shared.model import OperationState
 from tests.sim.bench import ADMIN, Bench, run
+from tests.sim.events import DeleteAsked
 from tests.sim.images import CONTENT, add_image, from_image
 from tests.sim.node import SHARED_POOL, SimNode
-from tests.sim.replay import DeleteAsked
 
 
 async def begin(bench: Bench) -> str:

@@ -20,9 +20,9 @@ from shared.records.webhooks import Backlog, DeadLetters, Positions, Webhook
 from tests.sim.bench import Bench
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.disaster import Disaster
+from tests.sim.events import Committed, SimEvent
 from tests.sim.invariants import Violation
 from tests.sim.process import adopt_by_context
-from tests.sim.replay import Committed, SimEvent
 from tests.sim.replica import SimReplica
 from tests.sim.simulation import ELECTION, SESSIONS, STORE
 from tests.sim.upgrade import Upgrade

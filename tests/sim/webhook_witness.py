@@ -9,8 +9,8 @@ from typing import Any
 from shared.records.history_entries import Event
 from shared.records.webhooks import Backlog, DeadLetters, FailedDelivery, Positions, Webhook
 from tests.sim.clocks import RATES
+from tests.sim.events import Committed, SimEvent
 from tests.sim.invariants import Violation
-from tests.sim.replay import Committed, SimEvent
 from tests.sim.webhook_transport import Message, Receiver
 
 AT_ONCE_MAX = 8

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 
-from controlplane.commands.vm.migrations import MOVABLE_PHASES
+from controlplane.commands.vm.migration_requests import MOVABLE_PHASES
 from controlplane.scheduler.moves import loss_blocker
 from shared.derived.states import VmAction, vm_phase
 from shared.derived.vm_properties import is_deleted

@@ -21,7 +21,7 @@ from agent.libvirt.xml.domain import parse_xml
 from agent.libvirt.xml.migration import destination_xml, disk_targets, migration_needs, node_cpu_xml
 from shared.errors import DomainNotFound, FieldError
 from shared.journals.migration import EndState, MigrationFigures
-from shared.messages.protocol import DestinationQuestion, SourceCheck
+from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.model import VmSpec
 from shared.parts.spec_parts import Firmware
 from shared.text.machine_addresses import in_url

@@ -21,7 +21,7 @@ from agent.libvirt.storage.streams import download, upload
 from agent.libvirt.storage.unlink import is_unlink_denied, unlink_as_root
 from shared.derived.vm_properties import files_of_disk, written_files
 from shared.errors import DiskMissing, FieldError, HypervisorError, PoolAtWork
-from shared.messages.protocol import DestinationQuestion
+from shared.messages.queries import DestinationQuestion
 from shared.parts.attachments import PoolFile
 from shared.parts.inventory import PoolFacts
 from shared.text.units import GIB, KIB

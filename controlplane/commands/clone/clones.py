@@ -28,7 +28,8 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.attempts import BindVm, NodeCheck
 from controlplane.commands.vm.backup_claims import reason_to_wait
 from controlplane.commands.vm.conditions import without_condition
-from controlplane.commands.vm.disks import changeable, snapshot_of
+from controlplane.commands.vm.disks import changeable
+from controlplane.commands.vm.snapshots import snapshot_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from shared.derived.unpinned_vms import is_at_rest
 from shared.derived.vm_properties import (

@@ -20,7 +20,8 @@ from controlplane.commands.sagas import (
     open_saga,
 )
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.migrations import MIGRATE, RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
+from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.commands.vm.unpinned_vms import left_node
 from shared.derived.standby_rules import same_node_notes
 from shared.derived.vm_properties import data_elsewhere

@@ -1,12 +1,8 @@
-"""Changes a VM's disks during its lifetime: grow, attach, detach, snapshots, CDs.
+"""Changes a VM's disks during its lifetime: grow, attach, detach, CDs.
 
 The record holds the desired disks and the number of the change. The VM's node applies it, whether
 the guest runs or not, and reports the number. A change that fails is rolled back: the record
 returns to the earlier disks, and the node restores those. There is one change at a time.
-
-A file that the guest no longer writes to stays unchanged while a snapshot needs it. So a snapshot
-is the list of its files, and a revert starts a new overlay over them. Files that no snapshot needs
-separately are merged by the node.
 """
 
 from __future__ import annotations
@@ -18,13 +14,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import (
     ATTACH,
-    DELETE_SNAPSHOT,
     DETACH,
     EJECT_CD,
     GROW_DISK,
     INSERT_CD,
-    REVERT,
-    SNAPSHOT,
     free_volumes,
     open_operation,
     put_vm,
@@ -40,10 +33,7 @@ from shared.derived.vm_properties import (
     backup_tie,
     data_elsewhere,
     disks_change,
-    files_of,
-    may_have_run,
     migration_of,
-    next_file,
     present_origins,
     reverts_disks,
     with_volume_files,
@@ -51,14 +41,12 @@ from shared.derived.vm_properties import (
 from shared.errors import FieldError, NameTaken, NotFound, StateConflict, ValidationFailed
 from shared.messages.protocol import VmReport
 from shared.model import AttemptState, DisksBefore, DiskSpec, Node, Vm
-from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from shared.parts.spec_parts import CDROMS_MAX, Cdrom
 from shared.records.volumes import Volume
 
 # As many disks as a spec may have.
 DISKS_MAX = 16
-# Each is a file that every read of older data goes through.
-SNAPSHOTS_MAX = 32
 
 
 class GrowDisk(Struct, frozen=True, kw_only=True, tag="grow_disk"):
@@ -131,7 +119,7 @@ class AttachVolume(Struct, frozen=True, kw_only=True, tag="attach_volume"):
         if volume.files:
             attached_files = DiskFiles(disk=disk.name, files=volume.files)
             # The VM may have had another disk of this name, or this one with other data.
-            state = replace(_rewound(state), files=(*state.files, attached_files))
+            state = replace(with_invalid_bitmaps(state), files=(*state.files, attached_files))
         taken = replace(volume, vm=vm.id, disk=disk.name, updated_at=transaction.now)
         transaction.put(taken)
         return change_disks(transaction, vm, ATTACH, self.by, (*vm.spec.disks, disk), state)
@@ -186,7 +174,7 @@ class InsertCd(Struct, frozen=True, kw_only=True, tag="insert_cd"):
             drives[empty] = filled
         elif len(drives) >= CDROMS_MAX:
             raise StateConflict(f"{vm.name!r} has {CDROMS_MAX} CD drives, all full: eject a CD")
-        elif _runs(vm):
+        elif is_running(vm):
             raise StateConflict(
                 f"{vm.name!r} has no empty CD drive, and can get one only while it is stopped: "
                 f"eject a CD, or stop the VM first (novacron vm shutdown {vm.name})"
@@ -221,101 +209,6 @@ class EjectCd(Struct, frozen=True, kw_only=True, tag="eject_cd"):
         drives = tuple(Cdrom() if each in wanted else each for each in vm.spec.cdroms)
         return change_disks(
             transaction, vm, EJECT_CD, self.by, vm.spec.disks, vm.disks, cdroms=drives
-        )
-
-
-class TakeSnapshot(Struct, frozen=True, kw_only=True, tag="take_snapshot"):
-    """Returns the operation's id. Raises NotFound, NameTaken, StateConflict.
-
-    ``quiesced``: only with frozen file systems, which needs qemu-guest-agent in the guest.
-    """
-
-    vm_id: str
-    name: str
-    quiesced: bool
-    by: Author
-
-    def decide(self, transaction: Transaction) -> str:
-        vm = changeable(transaction, self.vm_id)
-        if not vm.spec.disks:
-            raise StateConflict(f"{vm.name!r} has no disks")
-        if not may_have_run(vm):
-            raise StateConflict(
-                f"{vm.name!r} has never run, so its disks have no data for a snapshot"
-            )
-        if any(snapshot.name == self.name for snapshot in vm.disks.snapshots):
-            raise NameTaken(f"{vm.name!r} already has a snapshot {self.name!r}")
-        if len(vm.disks.snapshots) >= SNAPSHOTS_MAX:
-            raise StateConflict(
-                f"{vm.name!r} has {SNAPSHOTS_MAX} snapshots, the maximum: delete one first"
-            )
-        now = files_of(vm.id, vm.spec, vm.disks)
-        snapshot = VmSnapshot(
-            id=transaction.new_id("snapshot"),
-            name=self.name,
-            created_at=transaction.now,
-            files=now,
-            quiesced=self.quiesced,
-        )
-        state = replace(vm.disks, snapshots=(*vm.disks.snapshots, snapshot))
-        return change_disks(
-            transaction, vm, SNAPSHOT, self.by, vm.spec.disks, with_new_overlays(vm, state, now)
-        )
-
-
-class DeleteSnapshot(Struct, frozen=True, kw_only=True, tag="delete_snapshot"):
-    """Returns the operation's id. Raises NotFound, StateConflict.
-
-    The node merges files that only this snapshot needed, except the one that the guest writes to.
-    """
-
-    vm_id: str
-    snapshot_id: str
-    by: Author
-
-    def decide(self, transaction: Transaction) -> str:
-        vm = changeable(transaction, self.vm_id)
-        state = without_snapshot(vm, snapshot_of(vm, self.snapshot_id))
-        return change_disks(transaction, vm, DELETE_SNAPSHOT, self.by, vm.spec.disks, state)
-
-
-class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
-    """Returns the operation's id. Raises NotFound; StateConflict unless the VM is stopped.
-
-    Data written since the snapshot is lost, unless another snapshot has it; the snapshot stays.
-    """
-
-    vm_id: str
-    snapshot_id: str
-    by: Author
-
-    def decide(self, transaction: Transaction) -> str:
-        vm = changeable(transaction, self.vm_id)
-        snapshot = snapshot_of(vm, self.snapshot_id)
-        attempt = vm.status.attempt
-        if attempt is not None and attempt.state is not AttemptState.ENDED:
-            raise StateConflict(
-                f"{vm.name!r} is running, or may be: stop it first (novacron vm stop {vm.name})"
-            )
-        now = files_of(vm.id, vm.spec, vm.disks)
-        saved, present = ({each.disk for each in files} for files in (snapshot.files, now))
-        if saved != present and not (snapshot.replaced and saved < present):
-            raise StateConflict(
-                f"{vm.name!r} has other disks than when {snapshot.name!r} was taken: attach or "
-                "detach volumes until they match"
-            )
-        state = with_new_overlays(vm, _rewound(vm.disks), snapshot.files)
-        # A restore of some disks has left the others alone.
-        left = tuple(each for each in now if each.disk not in saved)
-        state = discard_unused_files(vm, replace(state, files=(*state.files, *left)))
-        return change_disks(
-            transaction,
-            vm,
-            REVERT,
-            self.by,
-            vm.spec.disks,
-            state,
-            uefi_variables=snapshot.uefi_variables,
         )
 
 
@@ -456,8 +349,8 @@ def _kept_after_all(vm: Vm, refused: DiskState) -> Vm:
     return replace(changed, disks=replace(changed.disks, files=with_volume_files(changed)))
 
 
-def _rewound(state: DiskState) -> DiskState:
-    """Return the state for a change by which disks get files whose marked changes mislead."""
+def with_invalid_bitmaps(state: DiskState) -> DiskState:
+    """Return the state for a change after which the disks' dirty bitmaps cannot be trusted."""
     return replace(state, rewound=state.change + 1, misleading=None)
 
 
@@ -474,37 +367,6 @@ def without_disk(vm: Vm, name: str) -> Vm:
     disks = tuple(disk for disk in vm.spec.disks if disk.name != name)
     files = tuple(each for each in vm.disks.files if each.disk != name)
     return replace(vm, spec=replace(vm.spec, disks=disks), disks=replace(vm.disks, files=files))
-
-
-def snapshot_of(vm: Vm, reference: str) -> VmSnapshot:
-    """Return a VM's snapshot by id or name. Raises NotFound."""
-    for snapshot in vm.disks.snapshots:
-        if reference in (snapshot.id, snapshot.name):
-            return snapshot
-    raise NotFound(f"{vm.name!r} has no snapshot {reference!r}")
-
-
-def without_snapshot(vm: Vm, snapshot: VmSnapshot) -> DiskState:
-    """Return the state of a VM's disks for the change that deletes a snapshot."""
-    left = tuple(each for each in vm.disks.snapshots if each is not snapshot)
-    state, now = replace(vm.disks, snapshots=left), files_of(vm.id, vm.spec, vm.disks)
-    tops = {each.files[-1] for each in snapshot.files}
-    tops -= {each.files[-1] for other in left for each in other.files}
-    if _runs(vm) and any(tops & {*each.files[-2:-1]} for each in now):
-        # The guest must stop writing to the file that will be merged into the snapshot's.
-        state = with_new_overlays(vm, state, now)
-    return discard_unused_files(vm, state)
-
-
-def with_new_overlays(vm: Vm, state: DiskState, below: tuple[DiskFiles, ...]) -> DiskState:
-    """Return the state in which each disk has a new overlay over the given files."""
-    disks = {disk.name: disk for disk in vm.spec.disks}
-    change = vm.disks.change + 1
-    files = tuple(
-        replace(each, files=(*each.files, next_file(vm.id, disks[each.disk], change)))
-        for each in below
-    )
-    return replace(state, files=files)
 
 
 def discard_unused_files(vm: Vm, state: DiskState) -> DiskState:
@@ -541,7 +403,7 @@ def reaches(records: Records, vm: Vm, volume: Volume) -> bool:
     return any(pool.name == volume.pool and pool.shared for pool in pools)
 
 
-def _runs(vm: Vm) -> bool:
+def is_running(vm: Vm) -> bool:
     return vm.status.attempt is not None and vm.status.attempt.state is AttemptState.RUNNING
 
 

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from shared.journals.migration import EndState
-from shared.messages.protocol import Sighting
+from shared.messages.queries import Sighting
 from shared.model import ObservedPower
 
 

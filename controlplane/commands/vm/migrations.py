@@ -2,54 +2,36 @@
 
 A claim is the VM's one open migration and blocks every other request. Its generation is given out
 here, for one attempt on one node in one boot of it. One transaction changes the owner. The
-functions below ``RequestMigration`` are effects of the steps in ``controlplane/sagas/migrate.py``.
+functions here are effects of the steps in ``controlplane/sagas/migrate.py``.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from datetime import timedelta
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.operations import open_operation_id, put_vm, vm_gone_from_node
-from controlplane.commands.rebalance_journal import is_of_automatic_run
-from controlplane.commands.sagas import Effect, new_saga, open_saga
+from controlplane.commands.operations import put_vm, vm_gone_from_node
+from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_level, require_level
-from controlplane.commands.vm.balanced_guests import after_failed_move, check_balancer_may_move
+from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
+from controlplane.commands.vm.balanced_guests import after_failed_move
 from controlplane.commands.vm.conditions import with_condition, without_condition
 from shared.derived.standby_rules import same_node_notes
-from shared.derived.states import vm_phase
-from shared.derived.unpinned_vms import (
-    is_at_rest,
-    is_proven_stopped,
-    local_disks,
-    tie_beside_disks,
-    tie_to_node,
-    unshared_disks,
-)
 from shared.derived.vm_properties import (
     LOCATED,
-    attempt_generation,
-    backup_tie,
-    device_tie,
-    disks_change,
-    migration_blocker,
     moves_by_file,
     over_images,
     unknown_node,
 )
 from shared.errors import StateConflict
-from shared.journals.backups import BackupClaim
 from shared.journals.migration import (
     Leftover,
     MigrationClaim,
     MigrationFigures,
     MigrationJournal,
     MigrationStage,
-    StoppedMove,
 )
 from shared.journals.rebalancing import TOO_BUSY
 from shared.model import (
@@ -59,18 +41,11 @@ from shared.model import (
     Node,
     ObservedPower,
     Operation,
-    Power,
     Vm,
-    VmPhase,
     VmStatus,
 )
 
 MIGRATE = "vm.migrate"
-STOPPED_STEPS = ("admit", "transfer", "switch", "finalize")
-MOVABLE_PHASES = frozenset({VmPhase.RUNNING, VmPhase.PAUSED})
-# Covers the longest transfer that its own limits allow, after a queue; it ends only sagas that wait
-# for a node that never returns.
-MIGRATION_DEADLINE = timedelta(hours=12)
 
 # Stages in which no data is transferred.
 MOTIONLESS = frozenset({MigrationStage.LOOK, MigrationStage.CLEAN, MigrationStage.RESUME})
@@ -86,171 +61,6 @@ class MigrationLimits(Struct, frozen=True, kw_only=True):
     cluster: int = 5
     out_of_node: int = 2
     into_node: int = 2
-
-
-class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration"):
-    """Returns the id of the operation. Raises NotFound, StateConflict.
-
-    ``companions`` are the VMs that must run together with this one and move with it, each with its
-    new node: all of them are requested, or none. Their operations have this one as their parent, if
-    it has none itself. A VM that does not run needs no claim, and the first step alone: that binds
-    it to another node. If its disks have to be copied, it takes STOPPED_STEPS.
-
-    ``rebalances``: the balancer asks, so the migration is the last in the queue, and the VM must
-    run. That raises UpgradeUnfinished, too.
-    """
-
-    vm_id: str
-    destination: str | None
-    steps: tuple[str, ...]
-    no_return: frozenset[str]
-    by: Author
-    parent: str | None = None
-    companions: dict[str, str] = {}
-    rebalances: bool = False
-
-    def decide(self, transaction: Transaction) -> str:
-        if self.rebalances:
-            require_level(transaction, STORAGE_LEVEL, "rebalancing")
-            for vm_id in (self.vm_id, *self.companions):
-                check_balancer_may_move(transaction.vm(vm_id))
-        if not self.companions:
-            return self._request(transaction, self.vm_id, self.destination, self.parent, ())
-        for vm_id in self.companions:
-            _check_companion(transaction, vm_id, transaction.vm(self.vm_id))
-        together = (self.vm_id, *self.companions)
-        operation_id = self._request(
-            transaction, self.vm_id, self.destination, self.parent, tuple(self.companions)
-        )
-        for vm_id, destination in self.companions.items():
-            others = tuple(each for each in together if each != vm_id)
-            parent = self.parent or operation_id
-            self._request(transaction, vm_id, destination, parent, others)
-        return operation_id
-
-    def _request(
-        self,
-        transaction: Transaction,
-        vm_id: str,
-        destination: str | None,
-        parent: str | None,
-        companions: tuple[str, ...],
-    ) -> str:
-        vm = transaction.vm(vm_id)
-        is_live = bool(companions) or self.rebalances
-        is_cold = not is_live and _moves_offline(transaction, vm, in_drain=parent is not None)
-        stopped = _check_free(transaction, vm) if is_cold else None
-        if not is_cold:
-            check_movable(transaction, vm)
-        steps = self.steps if not is_cold else self.steps[:1] if stopped is None else STOPPED_STEPS
-        assert vm.status.node is not None, "what moves is bound"
-        if destination is not None and transaction.node(destination).id == vm.status.node:
-            there = transaction.node(destination).name
-            raise StateConflict(f"{vm.name!r} {'is' if is_cold else 'runs'} already on {there!r}")
-        operation = new_saga(
-            transaction,
-            MIGRATE,
-            target=vm.id,
-            tenant=vm.tenant,
-            steps=steps,
-            no_return=self.no_return,
-            by=self.by,
-            within=MIGRATION_DEADLINE,
-            journal=MigrationJournal(
-                source=vm.status.node,
-                requested=destination,
-                companions=companions,
-                stopped=stopped,
-                rebalances=self.rebalances,
-            ),
-            parent=parent,
-        )
-        open_saga(transaction, operation)
-        if not is_of_automatic_run(transaction, operation):  # Nobody has asked for that.
-            transaction.audit(MIGRATE, vm.id, self.by, vm.tenant)
-        _event(transaction, "vm.migrate_requested", vm, self.by.principal, operation=operation.id)
-        if stopped is not None:
-            hold = BackupClaim(operation=operation.id, migrates=True)
-            put_vm(transaction, replace(vm, status=replace(vm.status, backup=hold)))
-        elif not is_cold:
-            claim = MigrationClaim(
-                operation=operation.id,
-                stage=MigrationStage.REQUESTED,
-                source=vm.status.node,
-                source_generation=attempt_generation(vm),
-                rebalances=self.rebalances,
-            )
-            _put_claim(transaction, vm, claim)
-        return operation.id
-
-
-def _check_companion(transaction: Transaction, vm_id: str, vm: Vm) -> None:
-    """Raise StateConflict, with both names, unless a VM can move together with another one."""
-    companion = transaction.vm(vm_id)
-    try:
-        check_movable(transaction, companion)
-    except StateConflict as conflict:
-        raise StateConflict(
-            f"{vm.name!r} must run together with {companion.name!r}, and stays with it: {conflict}"
-        ) from conflict
-
-
-def _moves_offline(transaction: Transaction, vm: Vm, *, in_drain: bool) -> bool:
-    """Return whether a VM moves without running.
-
-    A drain has a way of its own for those without local disks, also if they have just ended.
-    """
-    if vm.status.node is None or not is_at_rest(vm):
-        return False
-    is_local = bool(unshared_disks(vm, transaction.node(vm.status.node)))
-    return not in_drain or (is_local and has_level(transaction, STORAGE_LEVEL))
-
-
-def _check_free(transaction: Transaction, vm: Vm) -> StoppedMove | None:
-    """Return how a VM that does not run is copied; None if its node has nothing of it to copy.
-
-    Raises StateConflict unless it may leave its node, and UpgradeUnfinished.
-    """
-    if known := open_operation_id(transaction, MIGRATE, vm):
-        raise StateConflict(f"{vm.name!r} is already being migrated, by {known}")
-    node = transaction.node(vm.status.node or "")
-    is_copied = bool(local_disks(vm, node))
-    if tie := tie_beside_disks(vm, node) if is_copied else tie_to_node(vm, node, transaction.now):
-        raise StateConflict(f"{vm.name!r} cannot leave its node: {tie}")
-    if not is_copied:
-        return None
-    require_level(transaction, STORAGE_LEVEL, "the migration of a stopped VM with local disks")
-    return StoppedMove(
-        generation=vm.status.generation,
-        was_stopped=vm.spec.power is Power.STOPPED,
-        was_proven=is_proven_stopped(vm),
-    )
-
-
-def check_movable(transaction: Transaction, vm: Vm) -> None:
-    """Raise StateConflict unless a migration of ``vm`` may be asked for."""
-    claim = vm.status.migration
-    if claim is not None:
-        raise StateConflict(f"{vm.name!r} is already being migrated, by {claim.operation}")
-    if tie := backup_tie(vm):
-        raise StateConflict(f"{vm.name!r} cannot migrate now: {tie}")
-    if tie := migration_blocker(vm):
-        raise StateConflict(f"{vm.name!r} cannot leave its node: {tie}")
-    if tie := device_tie(vm):
-        raise StateConflict(
-            f"{vm.name!r} cannot migrate: {tie}. If its disks are on shared storage, stop it and "
-            "drain its node: it then starts on another one"
-        )
-    if disks_change(vm):
-        raise StateConflict(
-            f"the disks of {vm.name!r} are being changed: wait until that has ended"
-        )
-    attempt = vm.status.attempt
-    phase = vm_phase(vm)
-    if phase not in MOVABLE_PHASES or attempt is None or attempt.node != vm.status.node:
-        raise StateConflict(
-            f"cannot migrate {vm.name!r} while it is {phase.value}: it must be Running or Paused"
-        )
 
 
 def holds_slot(claim: MigrationClaim, answers: Callable[[str], bool]) -> bool:
@@ -308,7 +118,7 @@ def claim_destination(check: NodeCheck, copied: tuple[str, ...]) -> Effect:
             over_images=over_images(vm, copied) if _lays_over_images(node) else (),
         )
         status = replace(vm.status, generation=generation)
-        _event(
+        record_event(
             transaction,
             "vm.migrating",
             vm,
@@ -318,7 +128,7 @@ def claim_destination(check: NodeCheck, copied: tuple[str, ...]) -> Effect:
             destination=claim.destination,
             generation=generation,
         )
-        _put_claim(transaction, replace(vm, status=status), given)
+        put_claim(transaction, replace(vm, status=status), given)
         return _journal(operation, generation=generation)
 
     return effect
@@ -335,7 +145,7 @@ def to_stage(stage: MigrationStage, *, unclean: bool = False) -> Effect:
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         vm, claim = claimed(transaction, operation)
-        _put_claim(transaction, vm, replace(claim, stage=stage, unclean=claim.unclean or unclean))
+        put_claim(transaction, vm, replace(claim, stage=stage, unclean=claim.unclean or unclean))
         return operation
 
     return effect
@@ -348,7 +158,7 @@ def begin_transfer(there: Collection[str]) -> Effect:
         vm, claim = claimed(transaction, operation)
         still = tuple(name for name in claim.over_images if name in there)
         given = replace(claim, stage=MigrationStage.TRANSFER, over_images=still)
-        _put_claim(transaction, vm, given)
+        put_claim(transaction, vm, given)
         return operation
 
     return effect
@@ -397,7 +207,7 @@ def _switch(transaction: Transaction, operation: Operation, power_seen: Observed
         fault=None,
         failed_on=(),
     )
-    _event(
+    record_event(
         transaction,
         "vm.migrated",
         vm,
@@ -407,7 +217,7 @@ def _switch(transaction: Transaction, operation: Operation, power_seen: Observed
         destination=claim.destination,
         generation=claim.generation,
     )
-    _put_claim(
+    put_claim(
         transaction, replace(vm, status=status), replace(claim, stage=MigrationStage.FINALIZE)
     )
     series = transaction.standby_series_of(vm.id)
@@ -454,7 +264,7 @@ def close_claim(figures: MigrationFigures | None, *, swept: bool, empty: bool = 
                 empty=empty,
             )
             leftovers = (*leftovers, left)
-            _event(transaction, "vm.leftover", vm, operation.by, node=claim.source)
+            record_event(transaction, "vm.leftover", vm, operation.by, node=claim.source)
         status = replace(vm.status, migration=None, leftovers=leftovers)
         put_vm(transaction, replace(vm, status=status))
         return _journal(operation, figures=figures)
@@ -473,7 +283,7 @@ def drop_claim(transaction: Transaction, operation: Operation) -> Operation:
         return operation
     if claim.generation:
         detail = "" if operation.error is None else operation.error.detail
-        _event(
+        record_event(
             transaction,
             "vm.migration_undone",
             vm,
@@ -495,7 +305,7 @@ def drop_claim(transaction: Transaction, operation: Operation) -> Operation:
             arrival=destination.boot_id == claim.boot_id,
         )
         leftovers = (*leftovers, left)
-        _event(transaction, "vm.leftover", vm, operation.by, node=destination.id)
+        record_event(transaction, "vm.leftover", vm, operation.by, node=destination.id)
     status = replace(without_condition(vm.status, LOCATED), migration=None, leftovers=leftovers)
     if claim.rebalances:
         status = after_failed_move(status, operation.error, transaction.now)
@@ -548,7 +358,7 @@ def claimed(transaction: Transaction, operation: Operation) -> tuple[Vm, Migrati
     return vm, claim
 
 
-def _put_claim(transaction: Transaction, vm: Vm, claim: MigrationClaim) -> None:
+def put_claim(transaction: Transaction, vm: Vm, claim: MigrationClaim) -> None:
     put_vm(transaction, replace(vm, status=replace(vm.status, migration=claim)))
 
 
@@ -557,5 +367,5 @@ def _journal(operation: Operation, **changes: object) -> Operation:
     return replace(operation, saga=replace(operation.saga, **changes))
 
 
-def _event(transaction: Transaction, kind: str, vm: Vm, by: str, **data: object) -> None:
+def record_event(transaction: Transaction, kind: str, vm: Vm, by: str, **data: object) -> None:
     transaction.event(kind, vm.id, Author(by), tenant=vm.tenant, **data)

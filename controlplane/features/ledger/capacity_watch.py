@@ -5,8 +5,9 @@ from __future__ import annotations
 import math
 from datetime import date
 
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
-from controlplane.scheduler.snapshot import NodeView, build_snapshot
+from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.state import ClusterState
 from shared.model import NodeState
 from shared.records.ledger import NodeCapacity, PoolRoom, Room

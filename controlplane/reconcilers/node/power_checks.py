@@ -23,7 +23,7 @@ from controlplane.power.port import PowerFailed, PowerSwitch
 from controlplane.services.context import Execute
 from controlplane.state import ClusterState
 from shared.errors import NovacronError, OutcomeUnknown, Unavailable
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.model import Node
 from shared.parts.node_power import PowerDevice
 from shared.runtime.clock import Clock

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
 from controlplane.scheduler.request import PlacementRequest, memberships
-from controlplane.scheduler.snapshot import Snapshot, loads_of
+from controlplane.scheduler.snapshot import Snapshot
+from controlplane.scheduler.vm_loads import loads_of
 from shared.model import Node, Vm
 
 

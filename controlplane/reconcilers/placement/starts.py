@@ -6,7 +6,8 @@ import asyncio
 from datetime import datetime, timedelta
 
 from controlplane.commands.transaction import Author
-from controlplane.commands.vm.attempts import RESTART_CAP, NotePlacement, PermitStart
+from controlplane.commands.vm.attempts import NotePlacement, PermitStart
+from controlplane.commands.vm.crash_backoff import RESTART_CAP
 from controlplane.reconcilers.batching import TOGETHER_MAX
 from controlplane.reconcilers.placement.capacity import Capacity, DoesNotFit
 from controlplane.reconcilers.placement.placement import RETRY_AFTER

@@ -8,7 +8,7 @@ from controlplane.commands.resources.volumes import NoteVolumeGone
 from controlplane.commands.transaction import Author
 from controlplane.reconcilers.term_parts import TermParts
 from shared.errors import NovacronError
-from shared.messages.protocol import FilesKept, FilesToDelete, Query, QueryKind
+from shared.messages.queries import FilesKept, FilesToDelete, Query, QueryKind
 from shared.parts.attachments import PoolFile
 from shared.records.volumes import Volume
 from shared.runtime.codec import pack, unpack

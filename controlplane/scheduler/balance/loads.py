@@ -17,7 +17,7 @@ from controlplane.scheduler.balance.exclusions import has_cpu_figures, takes_par
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.scheduler.columns import Floats, Rows
 from controlplane.scheduler.request import is_uefi, memory_needed_mib
-from controlplane.scheduler.snapshot import loads_of
+from controlplane.scheduler.vm_loads import loads_of
 from shared.derived.vm_properties import is_watched, nodes_of
 from shared.model import AttemptState, ObservedPower, Vm
 

@@ -5,9 +5,9 @@
 
 from __future__ import annotations
 
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.reasons import PlacementContext, Reason, ReasonCode
 from controlplane.scheduler.request import PlacementRequest
-from controlplane.scheduler.snapshot import NodeView
 
 
 def bound_elsewhere(

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from controlplane.scheduler.node_view import DeviceView, NodeView
 from controlplane.scheduler.reasons import PlacementContext, Reason, ReasonCode
 from controlplane.scheduler.request import PlacementRequest
-from controlplane.scheduler.snapshot import DeviceView, NodeView
 from shared.parts.spec_parts import DEVICE
 
 

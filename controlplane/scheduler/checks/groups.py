@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.reasons import Check, PlacementContext, Reason, ReasonCode
 from controlplane.scheduler.request import PlacementRequest
-from controlplane.scheduler.snapshot import NodeView
 from shared.parts.spec_parts import GroupRule
 
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.reasons import PlacementContext, Reason, ReasonCode, listed
 from controlplane.scheduler.request import PlacementRequest
-from controlplane.scheduler.snapshot import NodeView
 from shared.parts.cpu_models import PASSTHROUGH, offers
 from shared.parts.virtualization import KVM
 

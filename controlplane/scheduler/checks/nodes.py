@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.reasons import PlacementContext, Reason, ReasonCode, listed
 from controlplane.scheduler.request import PlacementRequest, domain_labels
-from controlplane.scheduler.snapshot import NodeView
 from shared.derived.sharing import may_use, pool_id
 from shared.model import NodeState
 from shared.parts.node_faults import NodeFaultKind

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from controlplane.services.issue import NAMES_MAX, Issue, counted, minute, some
+from controlplane.services.schemas.cluster_views import ClusterView
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
-from controlplane.services.schemas.views import ClusterView
 from controlplane.store.port import Room
 from shared.records.coordination import Replica
 

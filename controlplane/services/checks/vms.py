@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from controlplane.commands.restored import RECOVERED
-from controlplane.commands.vm.attempts import STABLE_AFTER, crashed_at
+from controlplane.commands.vm.crash_backoff import STABLE_AFTER, crashed_at
 from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.services.schemas.node_loss import node_loss

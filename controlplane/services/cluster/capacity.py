@@ -19,8 +19,8 @@ from controlplane.services.schemas.capacity_views import (
     StrandedVmView,
     WaitingVmView,
 )
+from controlplane.services.schemas.plan_views import RoomMovesView
 from controlplane.services.schemas.summary_views import LargestVmView
-from controlplane.services.schemas.views import RoomMovesView
 from controlplane.services.scope import needs
 from controlplane.services.vms_and_nodes import VmAndNode, vms_and_nodes
 from shared.derived.vm_properties import HELD_UP, PLACED, condition

@@ -14,8 +14,7 @@ from controlplane.commands.upgrade import FinalizeUpgrade, not_upgraded, why_unf
 from controlplane.services.context import Context, Leadership, Permission, Principal, Scope
 from controlplane.services.node.fencing import held_nodes
 from controlplane.services.revisions import cluster_revision
-from controlplane.services.schemas.record_views import view_from
-from controlplane.services.schemas.views import (
+from controlplane.services.schemas.cluster_views import (
     ClusterView,
     LeaderView,
     MemberView,
@@ -24,6 +23,7 @@ from controlplane.services.schemas.views import (
     RestoreView,
     StoreView,
 )
+from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs, open_to_everyone
 from controlplane.state import ClusterState
 from controlplane.store.port import MemberStatus, Room

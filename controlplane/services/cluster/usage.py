@@ -21,7 +21,7 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.pages import cut, records, walk
 from controlplane.services.revisions import ClusterRevision
 from controlplane.services.schemas.requests import SeriesQuery, UsageKind, UsageQuery
-from controlplane.services.schemas.views import Figures, SeriesView, UsageList, UsageView
+from controlplane.services.schemas.usage_views import Figures, SeriesView, UsageList, UsageView
 from controlplane.services.scope import authorize, find_node, find_vm, needs
 from controlplane.services.vm.vms import ids_in_scope
 from controlplane.state import ClusterState

@@ -14,7 +14,7 @@ import numpy as np
 from msgspec import Struct
 
 from controlplane.services.context import Context, UsageArchive
-from controlplane.services.schemas.views import Figures, SeriesView
+from controlplane.services.schemas.usage_views import Figures, SeriesView
 from controlplane.telemetry.points import FIGURES, MINUTE_S, PEAKS, Floats, Points, joined
 from shared.errors import FieldError, Unavailable, ValidationFailed
 

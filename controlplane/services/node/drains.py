@@ -18,8 +18,9 @@ from controlplane.services.operation_starts import start_operation
 from controlplane.services.placement.placement import placement_view, snapshot_now
 from controlplane.services.placement.plans import MOVE, plan_view, planned_vm, with_copy_note
 from controlplane.services.revisions import cluster_revision
+from controlplane.services.schemas.plan_views import PlannedVm, PlanView, ReasonView
 from controlplane.services.schemas.requests import DrainOrder
-from controlplane.services.schemas.views import OperationView, PlannedVm, PlanView, ReasonView
+from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_node, find_vm, needs
 from shared.derived.standby_rules import copy_nodes
 from shared.model import Node, Vm

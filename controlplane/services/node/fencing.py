@@ -10,7 +10,8 @@ from controlplane.sagas.fence import FENCING
 from controlplane.sagas.fence_facts import lets_a_vm_run
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.operation_starts import start_operation
-from controlplane.services.schemas.views import HeldNode, OperationView
+from controlplane.services.schemas.cluster_views import HeldNode
+from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_node, needs
 from controlplane.state import ClusterState
 from shared.journals.fencing import Hold

@@ -12,7 +12,7 @@ from controlplane.services.node.standby_copies import lost_copies
 from controlplane.services.placement.plans import plan_view, planned_vm
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.node_views import NodeView
-from controlplane.services.schemas.views import LossView, PlannedVm, PlanView
+from controlplane.services.schemas.plan_views import LossView, PlannedVm, PlanView
 from controlplane.services.scope import find_node, needs
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import data_elsewhere, is_deleted

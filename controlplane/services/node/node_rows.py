@@ -10,12 +10,13 @@ from msgspec import Struct
 
 from controlplane.commands.restored import must_tell
 from controlplane.scheduler.request import SchedulerSettings
-from controlplane.scheduler.snapshot import build_snapshot, foreign_load, loads_of
+from controlplane.scheduler.snapshot import build_snapshot
+from controlplane.scheduler.vm_loads import foreign_load, loads_of
 from controlplane.services.node.fencing import hold_on
 from controlplane.services.revisions import epoch_of, object_revision
 from controlplane.services.schemas.node_views import Allocated
+from controlplane.services.schemas.plan_views import ReasonView
 from controlplane.services.schemas.rows import MachineSize, NodeRow
-from controlplane.services.schemas.views import ReasonView
 from controlplane.state import ClusterState, Versioned
 from shared.derived.vm_properties import is_deleted
 from shared.model import Node, Vm

@@ -13,7 +13,7 @@ from controlplane.services.dry_run import dry_run
 from controlplane.services.node.fencing import fence_request
 from controlplane.services.placement.plans import plan_view
 from controlplane.services.revisions import cluster_revision
-from controlplane.services.schemas.views import PlannedVm, PlanView
+from controlplane.services.schemas.plan_views import PlannedVm, PlanView
 from controlplane.services.scope import find_node, needs
 from shared.model import Node
 

@@ -15,7 +15,7 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
 from controlplane.services.placement.plans import plan_view, planned_vm
 from controlplane.services.revisions import cluster_revision
-from controlplane.services.schemas.views import PlannedVm, PlanView, ReasonView
+from controlplane.services.schemas.plan_views import PlannedVm, PlanView, ReasonView
 from controlplane.services.scope import find_node, needs
 from shared.derived.standby_rules import standby_of
 from shared.model import Node, Vm

@@ -17,7 +17,7 @@ from controlplane.scheduler.balance.plans import Situation, StayReason
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.reserved_capacity import reserved_capacity, waits_for_capacity
 from controlplane.services.context import Context, Permission, Principal
-from controlplane.services.schemas.views import RoomMovesView
+from controlplane.services.schemas.plan_views import RoomMovesView
 from controlplane.services.ttl_cache import TtlCache
 from controlplane.state import ClusterState
 from shared.derived.busy_moments import BusyMoments

@@ -9,10 +9,11 @@ from controlplane.commands.upgrade import check_spec
 from controlplane.scheduler.evacuation import restarting
 from controlplane.scheduler.fit import after_worst_loss, how_many
 from controlplane.scheduler.moves import loss_blocker
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.place import plan
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import PlacementRequest, Ruled, request_of
-from controlplane.scheduler.snapshot import NodeView, Snapshot
+from controlplane.scheduler.snapshot import Snapshot
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.placement.headroom import ruled_now
 from controlplane.services.placement.placement import hypothetical_vm, snapshot_now

@@ -17,8 +17,8 @@ from controlplane.scheduler.snapshot import Snapshot
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.placement.capacity_moves import room_moves
 from controlplane.services.revisions import cluster_revision
+from controlplane.services.schemas.plan_views import CandidateView, PlacementView, ReasonView
 from controlplane.services.schemas.requests import NewVm
-from controlplane.services.schemas.views import CandidateView, PlacementView, ReasonView
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import check_new_vm
 from shared.derived.unpinned_vms import is_at_rest, is_proven_stopped, tie_to_node

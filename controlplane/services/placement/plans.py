@@ -17,14 +17,14 @@ from controlplane.services.operation_starts import check_capacity
 from controlplane.services.placement.placement import hypothetical_vm, planned
 from controlplane.services.pricing import Pricing
 from controlplane.services.revisions import cluster_revision
-from controlplane.services.schemas.requests import NewVm
-from controlplane.services.schemas.views import (
+from controlplane.services.schemas.plan_views import (
     PlacementView,
     PlannedSpec,
     PlannedVm,
     PlanView,
     ReasonView,
 )
+from controlplane.services.schemas.requests import NewVm
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import check_new_vm
 from controlplane.services.spec.vm_changes import check_change

@@ -7,8 +7,9 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from controlplane.services.schemas.plan_views import PlannedVm
 from controlplane.services.schemas.requests import ShutdownDeadline
-from controlplane.services.schemas.views import OperationView, PlannedVm
+from controlplane.services.schemas.views import OperationView
 from shared.model import Problem
 from shared.records.spec_patch import LabelChanges
 from shared.text.names import Reference

@@ -8,9 +8,9 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from controlplane.services.schemas.plan_views import RoomMovesView
 from controlplane.services.schemas.requests import VmOrder
 from controlplane.services.schemas.summary_views import LargestVmView, RoomView
-from controlplane.services.schemas.views import RoomMovesView
 from shared.text.names import Name
 
 

@@ -10,7 +10,7 @@ from controlplane.commands.restored import RECOVERED
 from controlplane.services.revisions import object_revision
 from controlplane.services.schemas.node_loss import node_loss
 from controlplane.services.schemas.node_views import Allocated
-from controlplane.services.schemas.views import ReasonView
+from controlplane.services.schemas.plan_views import ReasonView
 from controlplane.state import Versioned
 from shared.derived.states import vm_phase
 from shared.derived.vm_properties import (

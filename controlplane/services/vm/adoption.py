@@ -12,15 +12,16 @@ from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.placement.plans import plan_view, planned_vm
 from controlplane.services.revisions import cluster_revision
+from controlplane.services.schemas.plan_views import PlanView
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import AdoptOrder
-from controlplane.services.schemas.views import OperationView, PlanView
+from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_node, find_vm, needs, shown
 from shared.derived.adoption_ties import data_ties
 from shared.derived.standby_rules import usable_copies
 from shared.errors import NotFound
 from shared.messages.foreign_domains import ForeignDomain, ForeignDomains
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.model import ObservedPower, Vm, VmSpec
 from shared.records.networks import Network
 from shared.records.standbys import Standby

@@ -16,7 +16,7 @@ from controlplane.commands.clone.clones import (
     origins_of_clone,
 )
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
-from controlplane.commands.vm.disks import snapshot_of
+from controlplane.commands.vm.snapshots import snapshot_of
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.sagas.clone import CLONING
 from controlplane.services.context import Context, Permission, Principal, Scope
@@ -25,8 +25,9 @@ from controlplane.services.operation_starts import check_capacity, start_operati
 from controlplane.services.placement.placement import hypothetical_vm, planned
 from controlplane.services.placement.plans import plan_view, planned_vm
 from controlplane.services.revisions import cluster_revision
+from controlplane.services.schemas.plan_views import PlannedSpec, PlannedVm, PlanView
 from controlplane.services.schemas.requests import CloudInit, NewVm
-from controlplane.services.schemas.views import OperationView, PlannedSpec, PlannedVm, PlanView
+from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_node, find_vm, needs
 from controlplane.services.spec.cloud_init import sealed_seed
 from controlplane.services.spec.validation import new_vm_faults

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.drain_action import can_move
 from controlplane.scheduler.companions import companions, place_companions

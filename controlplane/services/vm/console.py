@@ -11,7 +11,7 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.schemas.requests import ConsoleQuery
 from controlplane.services.scope import find_vm, needs
 from shared.errors import NovacronError, StateConflict
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.model import Vm
 
 

@@ -19,17 +19,13 @@ from controlplane.services.operation_starts import start_operation
 from controlplane.services.placement.placement import snapshot_now
 from controlplane.services.placement.plans import plan_view, planned_vm
 from controlplane.services.revisions import cluster_revision
-from controlplane.services.schemas.views import (
-    OperationView,
-    PlannedDiskMove,
-    PlanView,
-    ReasonView,
-)
+from controlplane.services.schemas.plan_views import PlannedDiskMove, PlanView, ReasonView
+from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs
 from shared.derived.vm_properties import files_with_snapshots
 from shared.errors import FieldError, MoveRefused, NovacronError
 from shared.messages.disk_move_queries import AskFileSizes
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.model import DiskSpec, Node, Vm
 from shared.parts.attachments import PoolFile
 from shared.runtime.codec import pack, unpack

@@ -7,15 +7,8 @@ from datetime import datetime
 from msgspec import Struct
 
 from controlplane.commands.vm.disk_removal import RemoveDisk
-from controlplane.commands.vm.disks import (
-    DeleteSnapshot,
-    EjectCd,
-    GrowDisk,
-    InsertCd,
-    RevertVm,
-    TakeSnapshot,
-    snapshot_of,
-)
+from controlplane.commands.vm.disks import EjectCd, GrowDisk, InsertCd
+from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot, snapshot_of
 from controlplane.scheduler.reserved_capacity import reserved_capacity
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.context import Context, Permission, Principal

@@ -6,7 +6,7 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.scope import find_vm, needs
 from shared.derived.states import RUNNING_POWERS, check_managed
 from shared.errors import GuestSilent, StateConflict
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.parts.guests import GuestAnswer, GuestFacts
 from shared.runtime.codec import unpack
 

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.settings import migration_limits
 from controlplane.commands.vm.migration_queue import MigrationQueue
-from controlplane.commands.vm.migrations import MIGRATE, RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
+from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.migration_refusals import with_group_hint
@@ -27,14 +28,10 @@ from controlplane.services.placement.placement import only_node, placement_view,
 from controlplane.services.placement.plans import MOVE, plan_view, planned_vm, with_copy_note
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.migration_views import MigrationList, MigrationView
+from controlplane.services.schemas.plan_views import PlannedVm, PlanView, ReasonView
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import MigrateOrder, MigrationQuery, OperationQuery
-from controlplane.services.schemas.views import (
-    OperationView,
-    PlannedVm,
-    PlanView,
-    ReasonView,
-)
+from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_node, find_vm, needs, shown
 from controlplane.services.vm.companions import with_companions
 from controlplane.state import ClusterState

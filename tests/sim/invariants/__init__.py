@@ -53,6 +53,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
+from tests.sim.events import Committed, SimEvent
 from tests.sim.invariants import (
     backups,
     clones,
@@ -70,7 +71,7 @@ from tests.sim.invariants import (
     teams,
 )
 from tests.sim.invariants.settled import Found, everything_settles, replicas_agree
-from tests.sim.replay import Committed, Replay, SimEvent
+from tests.sim.replay import Replay
 
 __all__ = ["INVARIANTS", "Found", "Judge", "Violation", "everything_settles", "replicas_agree"]
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shared.model import Vm
-from tests.sim.replay import Committed, Replay, SimEvent, WrongBackup
+from tests.sim.events import Committed, SimEvent, WrongBackup
+from tests.sim.replay import Replay
 
 
 def backup_is_the_disk(before: Replay, event: SimEvent) -> Iterator[str]:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.sim.replay import Replay, SimEvent, WrongClone
+from tests.sim.events import SimEvent, WrongClone
+from tests.sim.replay import Replay
 
 
 def clone_is_its_original(before: Replay, event: SimEvent) -> Iterator[str]:

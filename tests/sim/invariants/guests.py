@@ -9,19 +9,19 @@ from msgspec.structs import replace
 from agent.hypervisor.standbys import CAPTURE_PREFIX
 from shared.derived.vm_properties import all_files, may_have_disks, names_volume, switches_pool
 from shared.model import Vm
-from tests.sim.replay import (
+from tests.sim.events import (
     Committed,
     Ended,
     Erased,
     Left,
     Pausing,
-    Replay,
     Restarting,
     Resumed,
     SimEvent,
     Started,
     StillRuns,
 )
+from tests.sim.replay import Replay
 
 # An agent that sees a guest come back holds it at once; a call to libvirt may take 8 s.
 HELD_WITHIN_S = 10.0

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 from controlplane.store.freshness import LIMIT_S
 from tests.sim.clocks import RATES
-from tests.sim.replay import Admitted, Committed, Counted, Replay, Shown, SimEvent, Viewed
+from tests.sim.events import Admitted, Committed, Counted, Shown, SimEvent, Viewed
+from tests.sim.replay import Replay
 from tests.sim.team_replay import Right
 
 # A replica measures the limit by its own clock, which may be slow.

@@ -15,8 +15,9 @@ from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.operations import put_vm
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.transaction import Author, SealedTransaction, Transaction
-from controlplane.commands.vm import migrations
-from controlplane.commands.vm.attempts import ObserveVm, PermitStart
+from controlplane.commands.vm import migration_requests
+from controlplane.commands.vm.attempts import PermitStart
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
 from controlplane.services import preconditions
 from controlplane.services.context import Context
@@ -28,6 +29,7 @@ from controlplane.store.etcd_pool import EtcdStore
 from controlplane.store.etcd_rpc import Txn, TxnDone
 from controlplane.store.informer import Informer
 from controlplane.store.port import CommitGuard, Committed, NotCommitted, WatchBatch, Write
+from controlplane.vm_index import VmIndex
 from shared.derived.vm_properties import attempt_generation
 from shared.errors import OutcomeUnknown
 from shared.model import AttemptState, NodeState, Vm
@@ -154,19 +156,19 @@ def refused_change_uses_a_number() -> AbstractContextManager[Any]:
 @contextmanager
 def leftovers_are_no_rivals() -> Iterator[None]:
     """A VM is restarted although its former node may still run it."""
-    decide, index = PermitStart.decide, ClusterState._index_vm
+    decide, index = PermitStart.decide, VmIndex._add_status
 
     def careless(self: PermitStart, transaction: Transaction) -> int:
         transaction.put(_without_leftovers(transaction.vm(self.vm_id)))
         return decide(self, transaction)
 
-    def as_if_free(self: ClusterState, vm: Vm) -> None:
+    def as_if_free(self: VmIndex, vm: Vm) -> None:
         index(self, vm)
         index(self, _without_leftovers(vm))
 
     with (
         patch.object(PermitStart, "decide", careless),
-        patch.object(ClusterState, "_index_vm", as_if_free),
+        patch.object(VmIndex, "_add_status", as_if_free),
     ):
         yield
 
@@ -291,4 +293,4 @@ def old_memory_says_what_is_there() -> AbstractContextManager[Any]:
 
 def backups_are_no_claims() -> AbstractContextManager[Any]:
     """Migrations begin although a backup has the VM."""
-    return patch.object(migrations, "backup_tie", lambda vm: "")
+    return patch.object(migration_requests, "backup_tie", lambda vm: "")

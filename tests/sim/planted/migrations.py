@@ -13,7 +13,7 @@ from agent.fence import Fence, OutgoingMigration
 from agent.migration import destination
 from controlplane.sagas import migrate, migration_outcome
 from controlplane.sagas.context import StepContext
-from controlplane.sessions import agent_sessions
+from controlplane.sessions import desired_sender
 from controlplane.sessions.desired import desired_of
 from shared.journals.migration import EndState, MigrationClaim, MigrationStage
 from shared.messages.protocol import Desired, Intent, MigrationReport, MigrationRole
@@ -35,7 +35,7 @@ def switched_source_is_resumed() -> AbstractContextManager[Any]:
         order = replace(desired.migration, stage=MigrationStage.RESUME)
         return replace(desired, intent=Intent.RUN, migration=order)
 
-    return patch.object(agent_sessions, "desired_of", mixed_up)
+    return patch.object(desired_sender, "desired_of", mixed_up)
 
 
 def return_codes_decide() -> AbstractContextManager[Any]:
@@ -127,4 +127,4 @@ def failed_source_is_swept() -> AbstractContextManager[Any]:
         swept = replace(order, stage=MigrationStage.FINALIZE)
         return replace(desired, intent=Intent.LEAVE, migration=swept)
 
-    return patch.object(agent_sessions, "desired_of", mixed_up)
+    return patch.object(desired_sender, "desired_of", mixed_up)

@@ -12,7 +12,7 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import SCHEMA_LEVEL_MIN
 from controlplane.store import keys
 from shared.errors import LeadershipLost, NoLeader, NovacronError, ReleaseTooNew, ReleaseTooOld
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.model import SCHEMA_LEVEL, Cluster
 from tests.worlds.core.leader import FOUNDING, LIMIT_S, replica
 

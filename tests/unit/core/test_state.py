@@ -43,7 +43,9 @@ def indexes(state: ClusterState, world: CoreWorld) -> list[object]:
         state.vm_ids_to_place(),
         state.vm_ids_to_start(),
         state.lost_attempts(),
-        sorted((node, boot, sorted(ids)) for (node, boot), ids in state._open_attempts.items()),
+        sorted(
+            (node, boot, sorted(ids)) for (node, boot), ids in state._vm_index.open_attempts.items()
+        ),
         sorted(state.vm_ids_on(world.node_id)),
         sorted(state.vm_ids_of("default")),
         state.node_id_by_name("n1"),

@@ -14,7 +14,7 @@ from msgspec.structs import fields
 from controlplane.record_kinds import OTHERS, RESOURCES
 from controlplane.sessions import peer_messages
 from shared import model
-from shared.messages import consoles, protocol
+from shared.messages import consoles, protocol, queries, telemetry
 from shared.parts import guests
 from shared.records import (
     coordination,
@@ -50,7 +50,8 @@ INSIDE_OTHERS = frozenset(
 )
 MODULES = (
     history_entries,
-    *(model, idempotency, coordination, protocol, consoles, guests, peer_messages),
+    *(model, idempotency, coordination, guests),
+    *(protocol, queries, telemetry, consoles, peer_messages),
     *(ledger, ledger_head, recommendations),
     *{sys.modules[kind.__module__] for kind in RESOURCES},
 )

@@ -8,7 +8,7 @@ import httpx2
 import pytest
 
 from shared.errors import FieldError
-from shared.messages.protocol import DestinationCheck, Query, QueryKind, SourceCheck
+from shared.messages.queries import DestinationCheck, Query, QueryKind, SourceCheck
 from shared.parts.inventory import MigrationFacts
 from shared.runtime.codec import pack
 from tests.worlds.api.world import World, new_vm

@@ -23,7 +23,7 @@ from controlplane.commands.resources.ssh_keys import AddSshKey
 from controlplane.commands.resources.templates import CreateTemplate
 from controlplane.commands.resources.volumes import CreateVolume
 from controlplane.commands.transaction import Author, Command
-from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.alerts.commands.alert_routes import CreateAlertRoute
 from controlplane.features.alerts.commands.alerts import FireAlerts

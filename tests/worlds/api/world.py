@@ -20,8 +20,9 @@ from controlplane.api.app import build_app
 from controlplane.commands.cluster.cluster import BootstrapCluster
 from controlplane.commands.node.nodes import JoinNode, SetNodeState
 from controlplane.commands.transaction import Author, Command, Transaction
-from controlplane.commands.vm.attempts import BindVm, ObserveVm, PermitStart
+from controlplane.commands.vm.attempts import BindVm, PermitStart
 from controlplane.commands.vm.migrations import MigrationLimits
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.features.backups.simulated import SimulatedVaults
 from controlplane.features.sign_on.providers import Providers
@@ -51,7 +52,8 @@ from controlplane.telemetry.windows import Windows
 from controlplane.tokens import Token, digest
 from shared.errors import NodeUnreachable
 from shared.messages.foreign_domains import ForeignDomain, ForeignDomains
-from shared.messages.protocol import Query, QueryKind, VmReport
+from shared.messages.protocol import VmReport
+from shared.messages.queries import Query, QueryKind
 from shared.model import ApiKey, Cluster, NodeState, ObservedPower
 from shared.parts.audit import ChainEnd
 from shared.parts.cluster_settings import RequestLimits

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from controlplane.commands.resources.volumes import CreateVolume
-from controlplane.commands.vm.disks import AttachVolume, TakeSnapshot
+from controlplane.commands.vm.disks import AttachVolume
+from controlplane.commands.vm.snapshots import TakeSnapshot
 from shared.derived.problems import problem
 from shared.derived.vm_properties import files_of
 from shared.model import DiskSpec, Problem

@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
-from controlplane.commands.vm.attempts import ObserveVm, PermitStart
+from controlplane.commands.vm.attempts import PermitStart
 from controlplane.commands.vm.next_size import NextSizePatch
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import ActOnVm
 from controlplane.reconcilers.placement.capacity import Capacity

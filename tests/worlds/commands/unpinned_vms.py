@@ -17,7 +17,7 @@ from controlplane.scheduler.request import SchedulerSettings
 from shared.derived.problems import problem
 from shared.derived.states import VmAction
 from shared.errors import FieldError
-from shared.messages.protocol import DestinationCheck, Query
+from shared.messages.queries import DestinationCheck, Query
 from shared.model import NodeState, ObservedPower
 from shared.parts.inventory import MigrationFacts
 from shared.runtime.codec import pack

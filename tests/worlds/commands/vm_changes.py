@@ -8,7 +8,7 @@ import httpx2
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.vm.attempts import ObserveVm
+from controlplane.commands.vm.reports import ObserveVm
 from shared.messages.protocol import VmReport
 from shared.model import ObservedPower, Vm
 from tests.worlds.api.world import SYSTEM, World, new_vm

@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 
 from controlplane.store import keys
 from controlplane.store.etcd_members import Limits
 from controlplane.store.etcd_pool import EtcdStore
-from controlplane.store.port import CommitGuard, Committed, Put
+from controlplane.store.port import (
+    CommitGuard,
+    Committed,
+    Put,
+    WatchBatch,
+)
 from shared.errors import OutcomeUnknown, StoreUnavailable
-from tests.contract.store_worlds import CALL_S, POLL_S
+from tests.contract.store_worlds import (
+    CALL_S,
+    POLL_S,
+)
 
 VMS = f"{keys.STATE}vms/"
 BRIEF = Limits(attempt_s=0.3, total_s=0.8)
@@ -42,3 +50,11 @@ async def until(holds: Callable[[], bool]) -> None:
             if holds():
                 return
             await asyncio.sleep(POLL_S)
+
+
+async def next_change(watching: AsyncIterator[WatchBatch]) -> WatchBatch:
+    async with asyncio.timeout(CALL_S):
+        while True:
+            batch = await anext(watching)
+            if batch.puts or batch.deletes:
+                return batch

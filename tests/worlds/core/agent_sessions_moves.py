@@ -6,13 +6,8 @@ import asyncio
 
 from controlplane.commands.sagas import Effect, FinishStep, UpdateJournal, unchanged
 from controlplane.commands.vm.migration_queue import admit
-from controlplane.commands.vm.migrations import (
-    MigrationLimits,
-    RequestMigration,
-    claim_destination,
-    switch,
-    to_stage,
-)
+from controlplane.commands.vm.migration_requests import RequestMigration
+from controlplane.commands.vm.migrations import MigrationLimits, claim_destination, switch, to_stage
 from controlplane.sagas.migrate import MIGRATION
 from shared.journals.migration import EndState, Leftover, MigrationStage
 from shared.messages.protocol import (

@@ -27,7 +27,7 @@ from controlplane.store.applier import take_writes
 from controlplane.store.port import MemberStatus
 from shared.errors import LeadershipLost, NodeUnreachable, NovacronError
 from shared.journals.fencing import FenceJournal, Reached, RelayProbed
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.model import Node, NodeState, Operation, Term
 from shared.parts.inventory import MigrationFacts
 from shared.parts.node_power import NodePower, PowerDevice

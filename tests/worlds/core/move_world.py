@@ -16,9 +16,9 @@ from controlplane.commands.sagas import (
 from controlplane.commands.sagas import unchanged as nothing
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.migration_queue import admit
+from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.migrations import (
     MigrationLimits,
-    RequestMigration,
     claim_destination,
     close_claim,
     switch,

@@ -23,7 +23,7 @@ from controlplane.telemetry.point_files import PointMemory
 from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.windows import Windows
 from shared.errors import Disconnected, NoLeader
-from shared.messages.protocol import Query
+from shared.messages.queries import Query
 from shared.records.history_entries import Event
 from shared.runtime.executor import inline
 from shared.transport.tls import Identity, ProcessRole

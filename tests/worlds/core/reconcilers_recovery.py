@@ -12,7 +12,7 @@ from controlplane.reconcilers.cluster.recovery import WAIT_MIN_S, Recover
 from shared.derived.states import vm_phase
 from shared.errors import NodeUnreachable
 from shared.journals.migration import EndState
-from shared.messages.protocol import OtherDomain, Query, QueryKind, Sighting, Survey
+from shared.messages.queries import OtherDomain, Query, QueryKind, Sighting, Survey
 from shared.model import ObservedPower, VmPhase
 from shared.runtime.codec import pack
 from tests.sim.virtual_loop import run_virtual

@@ -10,7 +10,7 @@ from controlplane.commands.cluster.recovery import SettleVm
 from controlplane.commands.vm.locate_vm import ReportedDomain
 from shared.derived.vm_properties import nodes_of
 from shared.journals.migration import EndState
-from shared.messages.protocol import Sighting
+from shared.messages.queries import Sighting
 from shared.model import Cluster, ObservedPower, Vm
 from shared.parts.restores import Restored, Unproven
 from tests.worlds.core.world import BORN, CELL, LEADER, CoreWorld

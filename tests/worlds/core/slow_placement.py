@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections import Counter
 
 from controlplane.scheduler.filters import filters_for
+from controlplane.scheduler.node_view import DeviceView, NodeView
 from controlplane.scheduler.planner import Placement, ordered
 from controlplane.scheduler.policies import policy_of
 from controlplane.scheduler.reasons import PlacementContext, ReasonCode, context_of
 from controlplane.scheduler.request import PlacementRequest, memory_needed_mib
-from controlplane.scheduler.snapshot import DeviceView, NodeView, Snapshot
+from controlplane.scheduler.snapshot import Snapshot
 from shared.parts.placement_policies import PlacementPolicy
 from shared.parts.spec_parts import GroupRule
 from shared.parts.taints import TaintEffect

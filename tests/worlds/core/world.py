@@ -8,7 +8,8 @@ from typing import Any, TypeVar
 
 from controlplane.commands.node.nodes import JoinNode, SetNodeState
 from controlplane.commands.transaction import Author, Command, Transaction
-from controlplane.commands.vm.attempts import BindVm, ObserveVm, PermitStart
+from controlplane.commands.vm.attempts import BindVm, PermitStart
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vms import ActOnVm, CreateVm
 from controlplane.state import ClusterState
 from controlplane.store.applier import take_writes

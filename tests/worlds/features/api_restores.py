@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from controlplane.commands.vm.attempts import ObserveVm
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vms import ActOnVm
 from shared.derived.states import VmAction
 from shared.messages.protocol import VmReport

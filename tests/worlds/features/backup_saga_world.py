@@ -10,7 +10,7 @@ from controlplane.features.backups.simulated import SimulatedLink, SimulatedVaul
 from shared.derived.problems import problem, problem_of
 from shared.errors import NodeUnreachable, NovacronError
 from shared.messages.backup_orders import BackupOrder, BackupWork, EndSending, SendDisks
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import Stage
 from shared.model import DiskSpec, Operation
 from shared.records.backups import Backup, BackupSeries, BackupTarget, Vault, series_id

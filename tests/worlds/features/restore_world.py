@@ -38,7 +38,7 @@ from shared.messages.backup_orders import (
     FetchDisks,
     FollowDisks,
 )
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import (
     OfferDisks,
     Stage,

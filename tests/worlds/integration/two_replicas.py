@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from controlplane.services.schemas.views import ClusterView
+from controlplane.services.schemas.cluster_views import ClusterView
 from tests.integration.replica_api import Api, until
 from tests.integration.replica_process import ReplicaProcess
 from tests.integration.world import SHORT_LEASE, World

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec import Struct
 
 from shared.errors import FieldError
-from shared.messages.protocol import FilesKept, FilesToDelete
+from shared.messages.queries import FilesKept, FilesToDelete
 from shared.model import ApiKey, Cluster, Problem
 from shared.parts import node_power, spec_parts
 from shared.parts.adoption import Adoption, AdoptionStage

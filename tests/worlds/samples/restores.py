@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from shared import model
 from shared.journals import migration
-from shared.messages import protocol
+from shared.messages import queries
 from tests.worlds.samples.history import VM_ID
 
-SURVEY = protocol.Survey(
+SURVEY = queries.Survey(
     boot_id="boot-1",
     epoch=2,
     domains=(
-        protocol.Sighting(
+        queries.Sighting(
             vm_id=VM_ID,
             generation=7,
             end=migration.EndState.HELD,
@@ -21,5 +21,5 @@ SURVEY = protocol.Survey(
             disks=(("vm-1-root.qcow2", "vm-1-root+1.qcow2"),),
         ),
     ),
-    others=(protocol.OtherDomain(uuid="uuid-1", power=model.ObservedPower.RUNNING),),
+    others=(queries.OtherDomain(uuid="uuid-1", power=model.ObservedPower.RUNNING),),
 )

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from controlplane.commands.transaction import Author
-from controlplane.commands.vm.disks import AttachVolume, DetachVolume, RevertVm, TakeSnapshot
+from controlplane.commands.vm.disks import AttachVolume, DetachVolume
+from controlplane.commands.vm.snapshots import RevertVm, TakeSnapshot
 from controlplane.services.operation_starts import start_operation
-from controlplane.services.schemas.views import OperationView, PlannedVm
+from controlplane.services.schemas.plan_views import PlannedVm
+from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk, plan_disk_move
 from controlplane.services.vm.vms import act_on_vm
 from shared.derived.states import VmAction

@@ -25,7 +25,7 @@ from shared.model import (
 from shared.parts.inventory import CpuFacts, Inventory, VersionFacts
 from shared.records.coordination import LeaderKey
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation
-from tests.sim.replay import Committed, SimEvent
+from tests.sim.events import Committed, SimEvent
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 ATTEMPT = Attempt(

@@ -16,8 +16,8 @@ from tests.sim.bench import ADMIN, Bench
 from tests.sim.books import audit, days_at
 from tests.sim.clocks import BIRTH
 from tests.sim.disaster import Disaster
+from tests.sim.events import Committed, SimEvent
 from tests.sim.process import adopt_by_context
-from tests.sim.replay import Committed, SimEvent
 from tests.sim.replica import SimReplica
 from tests.sim.simulation import ELECTION, SESSIONS, STORE
 from tests.sim.virtual_loop import run_virtual

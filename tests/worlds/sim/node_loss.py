@@ -5,8 +5,8 @@ from __future__ import annotations
 from controlplane.services.node.nodes import confirm_off
 from shared.model import DiskSpec, NodeState
 from tests.sim.bench import ADMIN, Bench
+from tests.sim.events import SaidOff
 from tests.sim.node import SHARED_POOL, SimNode
-from tests.sim.replay import SaidOff
 
 # From a person's word until a VM runs elsewhere.
 RESTART_LIMIT_S = 10.0

@@ -14,8 +14,8 @@ from shared.model import DiskSpec, OperationState, Vm, VmPhase
 from shared.parts.spec_parts import HaSpec
 from shared.records.history_entries import Event
 from tests.sim.bench import ADMIN, Bench, run
+from tests.sim.events import Committed, SimEvent
 from tests.sim.node import SHARED_POOL, SimNode
-from tests.sim.replay import Committed, SimEvent
 
 OLD_MIB, NEW_MIB = 512, 768
 SOON_S = 5.0

@@ -15,10 +15,10 @@ from tests.sim.bench import Bench
 from tests.sim.books import audit
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.disaster import Disaster
+from tests.sim.events import SimEvent
 from tests.sim.invariants import Violation, everything_settles
 from tests.sim.node import SimNode
 from tests.sim.process import adopt_by_context
-from tests.sim.replay import SimEvent
 from tests.sim.virtual_loop import run_virtual
 from tests.sim.workload import Workload
 

@@ -45,7 +45,7 @@ from controlplane.sagas.vault_jobs import ask_vault, poll_again, vault_of
 from shared.derived.problems import problem
 from shared.errors import BackupDamaged, NovacronError, Unavailable
 from shared.journals.backups import VerifyJournal
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import (
     Accepted,
     EndWork,

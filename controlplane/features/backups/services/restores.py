@@ -33,14 +33,9 @@ from controlplane.services.operation_starts import start_operation
 from controlplane.services.placement.placement import hypothetical_vm, planned, snapshot_now
 from controlplane.services.placement.plans import plan_view, planned_vm
 from controlplane.services.revisions import cluster_revision
+from controlplane.services.schemas.plan_views import PlannedSpec, PlannedVm, PlanView, ReasonView
 from controlplane.services.schemas.requests import CloudInit, NewVm
-from controlplane.services.schemas.views import (
-    OperationView,
-    PlannedSpec,
-    PlannedVm,
-    PlanView,
-    ReasonView,
-)
+from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_vm, needs
 from controlplane.services.spec.cloud_init import sealed_seed
 from controlplane.services.spec.validation import name_faults, new_vm_faults, pool_faults

@@ -18,7 +18,8 @@ from controlplane.commands.rebalance_journal import (
 from controlplane.commands.sagas import CancelOperation, Effect, is_past_return
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.migration_queue import why_balancer_waits
-from controlplane.commands.vm.migrations import MigrationLimits, NodeCheck, RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
+from controlplane.commands.vm.migrations import MigrationLimits, NodeCheck
 from controlplane.features.rebalance.commands.holds import why_over, why_paused
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import is_deleted

@@ -11,8 +11,8 @@ from controlplane.commands.sagas import Effect
 from controlplane.commands.selftest_journal import CurrentCheck, describe, journal_of
 from controlplane.commands.transaction import Command, Transaction
 from controlplane.commands.vm.disk_moves import MoveDisk
-from controlplane.commands.vm.disks import DeleteSnapshot, TakeSnapshot
-from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
+from controlplane.commands.vm.snapshots import DeleteSnapshot, TakeSnapshot
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.backups.commands.backup_index import Source
 from controlplane.features.backups.commands.backups import RequestBackup
@@ -28,7 +28,7 @@ from shared.derived.vm_properties import files_of
 from shared.errors import NovacronError
 from shared.firmware import selftest_guest
 from shared.journals.selftests import TEST_DISK, CheckKind, CheckState, SelftestCase
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.model import AttemptState, DiskSpec, Node, NodeState, Operation, Vm, VmSpec
 from shared.parts.spec_parts import DiskSource, HaSpec, MigrationSpec, PlacementSpec
 from shared.parts.taints import TAINTS_MAX, Toleration

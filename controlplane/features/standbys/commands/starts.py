@@ -24,7 +24,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import without_backup_claim
 from controlplane.commands.vm.conditions import without_condition
-from controlplane.commands.vm.disks import with_new_overlays
+from controlplane.commands.vm.snapshots import with_new_overlays
 from controlplane.features.standbys.commands.salvage import salvage_disks
 from shared.derived.standby_rules import (
     REWOUND,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 
 from controlplane.sagas.preflight import Ask
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.messages.standby_orders import StandbyOrder, StandbyWork
 from shared.records.standbys import StandbySeries
 from shared.runtime.codec import pack, unpack

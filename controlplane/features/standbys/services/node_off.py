@@ -9,7 +9,7 @@ from controlplane.features.standbys.services.copies import standby_for
 from controlplane.features.standbys.services.start_checks import check_nodes, why_refused
 from controlplane.services.context import Context
 from controlplane.services.placement.plans import planned_vm
-from controlplane.services.schemas.views import PlannedVm
+from controlplane.services.schemas.plan_views import PlannedVm
 from shared.derived.standby_rules import (
     StandbyCopyRef,
     copies_elsewhere,

@@ -18,7 +18,8 @@ from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import start_operation
 from controlplane.services.placement.plans import plan_view
 from controlplane.services.revisions import cluster_revision
-from controlplane.services.schemas.views import OperationView, PlanView, ReasonView
+from controlplane.services.schemas.plan_views import PlanView, ReasonView
+from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs, shown
 from controlplane.state import ClusterState
 from shared.derived.standby_rules import usable_copies

@@ -20,7 +20,7 @@ from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
 from agent.workqueue import WorkQueue
 from shared.errors import HypervisorUnavailable, PoolAtWork, Unavailable
 from shared.messages.backup_orders import BackupWork, EndSending, SendDisks
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import Stage, VaultPlace
 from shared.model import DiskSpec, ObservedPower, VmSpec
 from shared.parts.attachments import DiskState, PoolFile

@@ -18,7 +18,7 @@ from shared.messages.file_orders import (
     WithdrawFiles,
     same_copies,
 )
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import Stage
 from shared.parts.attachments import PoolFile
 from shared.runtime.codec import pack, unpack

@@ -14,7 +14,8 @@ from shared.messages.consoles import (
     ConsoleOrder,
     ConsoleOver,
 )
-from shared.messages.protocol import Answer, Query, QueryKind, VmReport
+from shared.messages.protocol import VmReport
+from shared.messages.queries import Answer, Query, QueryKind
 from shared.parts.guests import GuestAnswer, GuestFacts
 from shared.runtime.codec import pack, unpack
 from tests.sim.virtual_loop import run_virtual

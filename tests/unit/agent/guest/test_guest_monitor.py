@@ -15,7 +15,8 @@ from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.guest_agents import SimulatedGuestAgents
 from agent.simulated.node import SimulatedNodeState
 from shared.errors import DomainNotFound, HypervisorError
-from shared.messages.protocol import Query, QueryKind, VmReport
+from shared.messages.protocol import VmReport
+from shared.messages.queries import Query, QueryKind
 from shared.model import ObservedPower
 from shared.parts.guests import GuestAnswer
 from shared.runtime.codec import unpack

@@ -10,7 +10,7 @@ from agent.relay import reach as module
 from agent.relay.reach import answer_probe, cannot_reach, reach
 from shared.errors import NodeUnreachable
 from shared.journals.fencing import Reached, RelayProbe, RelayProbed
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.runtime.codec import pack, unpack
 from tests.closed_port import closed_port as closed_port
 

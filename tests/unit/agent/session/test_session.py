@@ -17,24 +17,26 @@ from agent.session.session import (
 from shared.derived.problems import problem_of
 from shared.errors import NodeUnreachable
 from shared.messages.protocol import (
-    Answer,
     DesiredTogether,
-    DestinationCheck,
-    DestinationQuestion,
     Heartbeat,
     HeartbeatSeen,
     Hello,
     InSync,
     InventoryReport,
     NotLeader,
-    Query,
-    QueryKind,
     Rejected,
     ReportsTogether,
-    SourceCheck,
     Stopping,
     VmReport,
     Welcome,
+)
+from shared.messages.queries import (
+    Answer,
+    DestinationCheck,
+    DestinationQuestion,
+    Query,
+    QueryKind,
+    SourceCheck,
 )
 from shared.model import DiskSpec, ObservedPower, Term
 from shared.parts.node_faults import NodeFaultKind

@@ -11,8 +11,8 @@ from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.uploader import RECONNECT_BACKOFF, SampleUploader
 from shared.derived.problems import problem_of
 from shared.errors import Disconnected, Forbidden
-from shared.messages.protocol import Batch, BatchSeen, TelemetryHello, TelemetryRefused
 from shared.messages.samples import Sample
+from shared.messages.telemetry import Batch, BatchSeen, TelemetryHello, TelemetryRefused
 from shared.runtime.rendezvous import in_order
 from tests.worlds.agent.agent_world import StillClock
 from tests.worlds.agent.pipes import PipeEnd, pipe

@@ -11,7 +11,8 @@ from agent.vm.reconciler import DOMAIN_REPORT_LIMIT_S
 from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorUnavailable
 from shared.journals.migration import EndState, MigrationStage
-from shared.messages.protocol import Intent, Sighting
+from shared.messages.protocol import Intent
+from shared.messages.queries import Sighting
 from shared.model import ObservedPower, Term
 from tests.worlds.agent.agent_world import VM, Node, node
 from tests.worlds.agent.migration_pair import (

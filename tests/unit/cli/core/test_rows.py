@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.node.nodes import SetCordon, SetNodeState
-from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.sagas.migrate import MIGRATION
 from shared.model import Node, NodeState, Vm
 from shared.parts.adoption import Adoption, AdoptionStage

@@ -14,7 +14,7 @@ from controlplane.cluster_backup.restoration import (
 )
 from controlplane.commands.audit_chain import end_at
 from controlplane.commands.node.drains import RequestDrain
-from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.store import keys
 from shared.derived.states import VmAction

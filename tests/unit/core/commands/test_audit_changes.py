@@ -31,7 +31,8 @@ from shared.records.history_entries import AuditRecord
 from shared.records.identity import LoginLink, ServiceAccount, Session, SigningKey, User
 from shared.runtime.codec import to_json
 from tests.worlds.core.world import BORN, CELL, CoreWorld, spec
-from tests.worlds.samples.records import SAMPLES, VM
+from tests.worlds.samples.records import SAMPLES
+from tests.worlds.samples.vm import VM
 
 SUSPICIOUS = re.compile("pass|secret|sha|token|private|key|hash|digest|sealed|recovery|salt")
 # Names that look like secrets and are none.

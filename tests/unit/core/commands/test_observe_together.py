@@ -9,7 +9,7 @@ from unittest.mock import patch
 from msgspec import to_builtins
 
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.attempts import (
+from controlplane.commands.vm.reports import (
     TOGETHER_WRITES_MAX,
     ObserveVm,
     ObserveVms,

@@ -7,11 +7,12 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.recovery import DeclareGone, EndRecovery, RecordNodeReport
 from controlplane.commands.transaction import Author
-from controlplane.commands.vm.attempts import BindVm, EndAttempt, ObserveVm, PermitStart
-from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.attempts import BindVm, EndAttempt, PermitStart
+from controlplane.commands.vm.migration_requests import RequestMigration
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import DeleteVm
-from controlplane.scheduler.snapshot import loads_of
+from controlplane.scheduler.vm_loads import loads_of
 from controlplane.sessions.desired import desired_of
 from shared.derived.states import VmAction, vm_phase
 from shared.derived.vm_properties import condition, volume_name

@@ -17,7 +17,7 @@ from shared.derived.states import VmAction, vm_phase
 from shared.derived.vm_properties import attempt_generation, written_files
 from shared.journals.backups import RestoreJournal
 from shared.journals.migration import EndState
-from shared.messages.protocol import Sighting
+from shared.messages.queries import Sighting
 from shared.model import NodeState, ObservedPower, OperationState, Term, VmPhase
 from shared.parts.attachments import DiskFiles, DiskState
 from shared.records.backups import BackupSeries

@@ -13,7 +13,7 @@ from controlplane.reconcilers.node.lost_vms import RestartLostVms
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.scheduler.request import SchedulerSettings
 from shared.errors import FieldError
-from shared.messages.protocol import DestinationCheck, Query
+from shared.messages.queries import DestinationCheck, Query
 from shared.model import Cluster
 from shared.parts.node_power import NodeLossSettings
 from shared.runtime.codec import pack

@@ -17,7 +17,7 @@ from controlplane.power.port import NoPowerDevices, PowerFailed
 from controlplane.reconcilers.node import power_checks
 from controlplane.reconcilers.node.power_checks import CheckPowerDevices
 from shared.errors import HypervisorError, NodeUnreachable
-from shared.messages.protocol import Query
+from shared.messages.queries import Query
 from shared.model import Node, NodeState
 from shared.parts.node_power import NodePower
 from tests.worlds.core.world import LEADER, USER, CoreWorld

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from controlplane.commands.vm.attempts import RESTART_CAP
+from controlplane.commands.vm.crash_backoff import RESTART_CAP
 from controlplane.sagas.drain import (
     CRASHES_MAX,
     REASON_CHARS_MAX,

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.node.fencing import OFF_LIMIT, journal_of
-from controlplane.commands.vm.attempts import ObserveVm
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.sagas.fence_facts import lets_a_vm_run
 from shared.journals.fencing import Reached
 from shared.journals.migration import Leftover, MigrationClaim, MigrationStage

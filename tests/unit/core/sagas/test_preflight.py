@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.sagas.preflight import blockers_of
-from shared.messages.protocol import (
+from shared.messages.queries import (
     DestinationCheck,
     DestinationQuestion,
     Query,

@@ -18,7 +18,8 @@ from controlplane.scheduler.headroom import Loss, Losses, largest_vm
 from controlplane.scheduler.moves import loss_blocker, restart_request
 from controlplane.scheduler.planner import Planner, place
 from controlplane.scheduler.request import PlacementRequest
-from controlplane.scheduler.snapshot import Snapshot, build_snapshot, loads_of
+from controlplane.scheduler.snapshot import Snapshot, build_snapshot
+from controlplane.scheduler.vm_loads import loads_of
 from shared.model import Node, Power, Vm
 from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import HaSpec

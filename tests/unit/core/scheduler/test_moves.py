@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from controlplane.scheduler.moves import copied_disks, move_request, plan_moves
 from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib
-from controlplane.scheduler.snapshot import Snapshot, build_snapshot, loads_of
+from controlplane.scheduler.snapshot import Snapshot, build_snapshot
+from controlplane.scheduler.vm_loads import loads_of
 from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import Node, Vm
 from tests.worlds.scheduler.cluster_text import make_node, make_vm

@@ -6,10 +6,12 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.place import explain, plan
 from controlplane.scheduler.planner import place
 from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib, request_of
-from controlplane.scheduler.snapshot import NodeView, build_snapshot, loads_of
+from controlplane.scheduler.snapshot import build_snapshot
+from controlplane.scheduler.vm_loads import loads_of
 from shared.derived.vm_properties import PLACED
 from shared.model import Condition, Vm
 from shared.parts.adoption import Adoption

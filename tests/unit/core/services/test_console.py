@@ -12,7 +12,7 @@ from controlplane.services.context import Permission, Principal, Scope
 from controlplane.services.schemas.requests import ConsoleQuery
 from controlplane.services.vm.console import console_log
 from shared.errors import NodeUnreachable
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.model import NodeState, ObservedPower, VmStatus
 from tests.worlds.api.world import World
 from tests.worlds.core.world import USER, CoreWorld, spec

@@ -15,7 +15,8 @@ from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.resources.flavors import CreateFlavor, DeleteFlavor
 from controlplane.commands.resources.images import RegisterImage
 from controlplane.commands.resources.shares import SetShare
-from controlplane.commands.vm.attempts import NotePlacement, ObserveVm
+from controlplane.commands.vm.attempts import NotePlacement
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.services import revisions
 from shared.messages.protocol import VmReport

@@ -18,29 +18,27 @@ from controlplane.sessions.agent_sessions import (
     GREETINGS_MAX,
     QUERIES_PER_NODE_MAX,
     QUERY_TIMEOUT_S,
-    STORE_FULL_PAUSE_S,
     AgentSessionSettings,
 )
+from controlplane.sessions.report_writer import STORE_FULL_PAUSE_S
 from shared.derived.problems import problem_of
 from shared.derived.states import VmAction
 from shared.errors import IllegalTransition, LeadershipLost, NodeUnreachable, Overloaded
 from shared.messages.protocol import (
     PROTOCOL_LEVEL,
-    Answer,
     Desired,
     DesiredTogether,
     Heartbeat,
     HeartbeatSeen,
     InSync,
     InventoryReport,
-    Query,
-    QueryKind,
     Rejected,
     ReportsTogether,
     TermAccepted,
     VmReport,
     Welcome,
 )
+from shared.messages.queries import Answer, Query, QueryKind
 from shared.model import Cluster, NodeState, ObservedPower, Term
 from shared.parts.restores import Restored
 from tests.sim.virtual_loop import run_virtual

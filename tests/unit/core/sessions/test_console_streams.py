@@ -15,13 +15,13 @@ from shared.messages.consoles import (
     ConsoleOrder,
     ConsoleOver,
 )
-from shared.messages.protocol import Query
+from shared.messages.queries import Query
 from shared.runtime.codec import unpack
 from shared.transport.tls import Identity, ProcessRole
 from tests.sim.virtual_loop import run_virtual
 from tests.worlds.agent.pipes import PipeEnd, pipe
 from tests.worlds.api.world import CELL, World
-from tests.worlds.samples.records import VM
+from tests.worlds.samples.vm import VM
 
 
 class Meeting:

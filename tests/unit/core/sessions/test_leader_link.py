@@ -37,7 +37,7 @@ from shared.errors import (
     UpgradeBlocked,
     ValidationFailed,
 )
-from shared.messages.protocol import Query, QueryKind
+from shared.messages.queries import Query, QueryKind
 from shared.model import ApiKey
 from shared.runtime.codec import pack, unpack
 from tests.worlds.core.world import USER, spec

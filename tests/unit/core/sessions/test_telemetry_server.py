@@ -10,8 +10,8 @@ import pytest
 from controlplane.sessions.telemetry import ACKNOWLEDGED_TOGETHER, TelemetryServer
 from controlplane.telemetry.windows import Windows
 from shared.errors import Disconnected, Forbidden
-from shared.messages.protocol import Batch, BatchSeen, TelemetryHello, TelemetryRefused
 from shared.messages.samples import Sample
+from shared.messages.telemetry import Batch, BatchSeen, TelemetryHello, TelemetryRefused
 from shared.transport.tls import Identity, ProcessRole
 from tests.worlds.agent.pipes import PipeEnd, pipe
 from tests.worlds.core.world import CoreWorld

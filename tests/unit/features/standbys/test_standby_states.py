@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.resources.shares import SetShare
-from controlplane.commands.vm.attempts import ObserveVm
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.features.standbys.commands.series import NoteStandbyNode
 from controlplane.features.standbys.services import start_checks
 from controlplane.telemetry.standby_coverage import StandbyWatch

@@ -48,6 +48,8 @@ SAFETY = (
     "controlplane/commands/node/fencing.py",
     "controlplane/commands/stop_proof.py",
     "controlplane/commands/vm/attempts.py",
+    "controlplane/commands/vm/crash_backoff.py",
+    "controlplane/commands/vm/reports.py",
     "controlplane/election.py",
     "controlplane/reconcilers/cluster/recovery.py",
     "controlplane/reconcilers/node/lost_vms.py",

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from controlplane.commands.node.nodes import ReportInventory, SetNodeState
-from controlplane.commands.vm.attempts import ObserveVm
+from controlplane.commands.vm.reports import ObserveVm
 from shared.messages.protocol import VmReport
 from shared.model import DEFAULT_TENANT, NodeState, ObservedPower
 from shared.records.identity import Role

@@ -8,13 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
-from controlplane.commands.vm.attempts import (
-    RESTART_CAP,
-    BindVm,
-    EndAttempt,
-    NotePlacement,
-    PermitStart,
-)
+from controlplane.commands.vm.attempts import BindVm, EndAttempt, NotePlacement, PermitStart
+from controlplane.commands.vm.crash_backoff import RESTART_CAP
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.scheduler.moves import runs_under
 from controlplane.sessions.desired import desired_of

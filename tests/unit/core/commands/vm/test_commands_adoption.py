@@ -9,12 +9,12 @@ from controlplane.commands.resources.networks import CreateNetwork
 from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL
 from controlplane.commands.vm.adoption import ManageVm
 from controlplane.commands.vm.consoles import RecordConsole
-from controlplane.commands.vm.disks import TakeSnapshot
-from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.releases import ReleaseVm
+from controlplane.commands.vm.snapshots import TakeSnapshot
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
-from controlplane.scheduler.snapshot import loads_of
+from controlplane.scheduler.vm_loads import loads_of
 from shared.derived.problems import problem
 from shared.derived.states import VmAction, vm_phase
 from shared.errors import StateConflict

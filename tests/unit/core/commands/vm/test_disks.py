@@ -9,14 +9,8 @@ from controlplane.commands.resources.volumes import (
     NoteVolumeGone,
     ProtectVolume,
 )
-from controlplane.commands.vm.disks import (
-    AttachVolume,
-    DeleteSnapshot,
-    DetachVolume,
-    GrowDisk,
-    RevertVm,
-    TakeSnapshot,
-)
+from controlplane.commands.vm.disks import AttachVolume, DetachVolume, GrowDisk
+from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot
 from controlplane.commands.vm.vms import DeleteVm
 from shared.errors import NameTaken, NotFound, StateConflict, ValidationFailed
 from shared.model import ObservedPower, OperationState

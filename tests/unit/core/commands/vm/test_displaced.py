@@ -6,8 +6,9 @@ from msgspec.structs import replace
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
-from controlplane.commands.vm.attempts import EndAttempt, ObserveVm, PermitStart
+from controlplane.commands.vm.attempts import EndAttempt, PermitStart
 from controlplane.commands.vm.displaced import LocateVm
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.services.checks.vms import check_vm
 from shared.derived.states import vm_phase
 from shared.errors import UpgradeUnfinished

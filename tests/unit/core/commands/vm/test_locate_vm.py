@@ -14,7 +14,7 @@ from controlplane.commands.vm.locate_vm import (
     locate,
 )
 from shared.journals.migration import EndState
-from shared.messages.protocol import Sighting
+from shared.messages.queries import Sighting
 from shared.model import ObservedPower
 
 E = EndState

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.sagas import FinishStep
 from controlplane.commands.transaction import Author, Command, Transaction
-from controlplane.commands.vm.attempts import BindVm, EndAttempt, ObserveVm, PermitStart
+from controlplane.commands.vm.attempts import BindVm, EndAttempt, PermitStart
 from controlplane.commands.vm.migration_queue import admit
 from controlplane.commands.vm.migrations import (
     MigrationLimits,
@@ -20,6 +20,7 @@ from controlplane.commands.vm.migrations import (
     no_slot,
     to_stage,
 )
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from controlplane.sagas.migrate import MIGRATION
 from shared.derived.states import VmAction

@@ -17,7 +17,7 @@ from controlplane.commands.vm.attempts import EndAttempt
 from controlplane.commands.vm.next_size import EARLIER_SIZES_MAX
 from controlplane.commands.vm.releases import release_notes
 from controlplane.reconcilers.placement.capacity import DoesNotFit
-from controlplane.scheduler.snapshot import loads_of
+from controlplane.scheduler.vm_loads import loads_of
 from shared.derived.problems import problem
 from shared.derived.states import VmAction
 from shared.errors import DiskLocked

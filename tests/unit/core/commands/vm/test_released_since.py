@@ -10,7 +10,7 @@ from controlplane.commands.vm.adoption import ManageVm
 from controlplane.commands.vm.locate_vm import ReleasedDomain
 from controlplane.commands.vm.releases import ReleaseVm
 from shared.derived.states import vm_phase
-from shared.messages.protocol import OtherDomain
+from shared.messages.queries import OtherDomain
 from shared.model import ObservedPower, Vm, VmPhase
 from shared.parts.adoption import AdoptionStage
 from shared.parts.next_size import NextSize

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from controlplane.commands.node.node_off import LetVmGo
 from controlplane.commands.vm.attempts import EndAttempt, PermitStart
 from controlplane.commands.vm.disks import GrowDisk
-from controlplane.commands.vm.migrations import RequestMigration
+from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.unpinned_vms import ForgetSilentNode
 from controlplane.reconcilers.placement.unpinned_vms import GIVEN_UP_FOR
 from controlplane.sagas.migrate import MIGRATION

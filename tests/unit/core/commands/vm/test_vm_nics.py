@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.vm.adoption import plugged
-from controlplane.commands.vm.attempts import ObserveVm
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.sessions.desired import desired_of
 from shared.messages.foreign_domains import ForeignNic
 from shared.messages.protocol import VmReport

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from controlplane.commands.operations import ExpireOperation
-from controlplane.commands.vm.attempts import BindVm, ObserveVm
+from controlplane.commands.vm.attempts import BindVm
+from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from shared.derived.problems import problem
 from shared.derived.states import VmAction, vm_phase

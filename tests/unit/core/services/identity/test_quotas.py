@@ -14,13 +14,8 @@ from controlplane.commands.identity.tenants import ChangeTenant
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.resources.volumes import CreateVolume, DeleteVolume, NoteVolumeGone
 from controlplane.commands.transaction import Command, Transaction
-from controlplane.commands.vm.disks import (
-    AttachVolume,
-    DeleteSnapshot,
-    DetachVolume,
-    GrowDisk,
-    TakeSnapshot,
-)
+from controlplane.commands.vm.disks import AttachVolume, DetachVolume, GrowDisk
+from controlplane.commands.vm.snapshots import DeleteSnapshot, TakeSnapshot
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.state import ClusterState
 from shared.derived.quotas import COUNTED, MEASURES, NOTHING, added, amounts_of

@@ -1,0 +1,114 @@
+"""Sends an agent the desired state of its VMs: all of them at first, and then each change."""
+
+from __future__ import annotations
+
+import itertools
+import logging
+from collections.abc import Callable, Iterable, Mapping
+
+from msgspec.structs import replace
+
+from controlplane.encryption import Encryptor
+from controlplane.sessions.cloud_init import with_seed
+from controlplane.sessions.desired import desired_of, is_repeated, task_in
+from controlplane.sessions.image_orders import image_orders
+from controlplane.sessions.migration_secrets import with_secrets
+from controlplane.sessions.session import AgentSession
+from controlplane.state import ClusterState
+from controlplane.store.applier import Applier
+from shared.derived.vm_properties import images_of
+from shared.messages.protocol import (
+    TOGETHER_MAX,
+    Desired,
+    DesiredTogether,
+    InSync,
+    Intent,
+    MigrationReport,
+)
+from shared.model import Vm
+from shared.records.images import Image
+
+log = logging.getLogger("controlplane.sessions.agent_sessions")
+
+
+class DesiredSender:
+    def __init__(
+        self,
+        applier: Applier,
+        state: ClusterState,
+        encryptor: Encryptor | None,
+        replicas: Callable[[], Mapping[str, str]],
+        migration_report: Callable[[str, str], MigrationReport | None],
+        ends_at_reboot: Callable[[Vm], bool],
+    ) -> None:
+        self._applier = applier
+        self._state = state
+        self._encryptor = encryptor
+        self._replicas = replicas
+        self._migration_report = migration_report
+        self._ends_at_reboot = ends_at_reboot
+
+    async def run(self, session: AgentSession) -> None:
+        """Send all of the node's VMs, then InSync, then each VM that changes."""
+        vm_ids = tuple(self._state.vm_ids_on(session.node_id))
+        for start in range(0, len(vm_ids), TOGETHER_MAX):
+            await self._send(session, vm_ids[start : start + TOGETHER_MAX])
+        await session.channel.send(InSync(term=self._applier.term, vm_ids=vm_ids))
+        while True:
+            await session.wake.wait()
+            session.wake.clear()
+            while session.dirty:
+                dirty = list(itertools.islice(session.dirty, TOGETHER_MAX))
+                for vm_id in dirty:
+                    del session.dirty[vm_id]
+                await self._send(session, dirty)
+
+    async def _send(self, session: AgentSession, vm_ids: Iterable[str]) -> None:
+        due = tuple(d for d in (self._due(session, vm_id) for vm_id in vm_ids) if d is not None)
+        if len(due) == 1:
+            await session.channel.send(due[0])
+        elif due:
+            await session.channel.send(DesiredTogether(desired=due))
+
+    def _due(self, session: AgentSession, vm_id: str) -> Desired | None:
+        """Return the message about a VM, and record it as sent; None if nothing has changed."""
+        desired = self._desired(session, vm_id)
+        if desired is None:
+            session.sent.pop(vm_id, None)
+            session.migrations.pop(vm_id, None)
+            return None
+        if is_repeated(session.sent.get(vm_id), desired):
+            return None
+        session.sent[vm_id] = desired
+        if desired.operation:
+            extra = {"vm": vm_id, "operation": desired.operation, "trace": desired.trace}
+            to, task = session.node_name, task_in(desired)
+            log.info("%s: sent to %s: %s", desired.name, to, task, extra=extra)
+        return desired
+
+    def _desired(self, session: AgentSession, vm_id: str) -> Desired | None:
+        stored = self._state.vms.get(vm_id)
+        node = self._state.nodes.get(session.node_id)
+        if stored is None or node is None:
+            return None
+        operation = self._state.newest_operation_on(vm_id)
+        desired = desired_of(stored, node.record, self._applier.term, self._node_name, operation)
+        if desired is not None and images_of(stored.record):
+            orders = image_orders(stored.record, node.record.id, self._image, self._replicas())
+            desired = replace(desired, images=orders)
+        if desired is not None and desired.seeded:
+            desired = with_seed(desired, stored.record, self._state, self._encryptor)
+        if desired is not None and desired.intent is Intent.RUN and stored.record.next_size:
+            desired = replace(desired, ends_at_reboot=self._ends_at_reboot(stored.record))
+        if desired is None or desired.migration is None:
+            return desired
+        order = with_secrets(stored.record, desired.migration, self._migration_report)
+        return replace(desired, migration=order)
+
+    def _image(self, image_id: str) -> Image | None:
+        stored = self._state.images.get(image_id)
+        return None if stored is None else stored.record
+
+    def _node_name(self, node_id: str) -> str:
+        stored = self._state.nodes.get(node_id)
+        return "" if stored is None else stored.record.name

@@ -1,0 +1,116 @@
+"""Maintains the secondary indexes of ``ClusterState`` has_ended VMs."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from shared.derived.vm_properties import (
+    held_addresses,
+    images_of,
+    is_watched,
+    may_run_elsewhere,
+    nodes_of,
+    ovn_nics,
+    ports_of,
+)
+from shared.model import AttemptState, Power, Vm
+
+K = TypeVar("K")
+
+
+class VmIndex:
+    """Maps keys to VM ids. To update a VM, remove its old record and add the new one."""
+
+    def __init__(self) -> None:
+        self.by_image: dict[str, set[str]] = {}
+        self.by_network: dict[str, set[str]] = {}
+        self.ovn_nics = 0
+        self.by_address: dict[tuple[str, str], str] = {}
+        self.by_mac: dict[str, str] = {}
+        self.by_domain: dict[str, str] = {}
+        self.by_node: dict[str, set[str]] = {}
+        self.unbound: set[str] = set()
+        # Counts the changes of VMs that wait for a node.
+        self.unbound_changes = 0
+        self.to_start: set[str] = set()
+        self.open_attempts: dict[tuple[str, str], set[str]] = {}
+        self.claimed: set[str] = set()
+        self.unproven: set[str] = set()
+        self.with_next_size: dict[str, None] = {}
+
+    def add(self, vm: Vm) -> None:
+        self._add_status(vm)
+        self._add_parts(vm)
+
+    def remove(self, vm: Vm) -> None:
+        self.unbound.discard(vm.id)
+        self.to_start.discard(vm.id)
+        self.claimed.discard(vm.id)
+        self.unproven.discard(vm.id)
+        self.with_next_size.pop(vm.id, None)
+        for node_id in nodes_of(vm):
+            discard_member(self.by_node, node_id, vm.id)
+        if vm.status.attempt is not None:
+            attempt = vm.status.attempt
+            discard_member(self.open_attempts, (attempt.node, attempt.boot_id), vm.id)
+        self._remove_parts(vm)
+
+    def _add_status(self, vm: Vm) -> None:
+        attempt = vm.status.attempt
+        has_ended = attempt is None or attempt.state is AttemptState.ENDED
+        unproven = vm.status.unproven is not None
+        if attempt is not None and not has_ended and not unproven:
+            key = (attempt.node, attempt.boot_id)
+            self.open_attempts.setdefault(key, set()).add(vm.id)
+        for node_id in nodes_of(vm):
+            self.by_node.setdefault(node_id, set()).add(vm.id)
+        if vm.status.migration is not None:
+            self.claimed.add(vm.id)
+        if unproven:
+            self.unproven.add(vm.id)
+        if vm.next_size is not None:
+            self.with_next_size[vm.id] = None
+        held = (
+            vm.status.migration is not None or may_run_elsewhere(vm) or unproven or is_watched(vm)
+        )
+        if vm.spec.power is Power.STOPPED or vm.deleting or not has_ended or held:
+            return
+        if vm.status.node is None:
+            self.unbound.add(vm.id)
+            self.unbound_changes += 1
+        elif vm.status.backup is None or not vm.status.backup.restores:
+            self.to_start.add(vm.id)
+
+    def _add_parts(self, vm: Vm) -> None:
+        if vm.adoption is not None:
+            self.by_domain[vm.domain_uuid] = vm.id
+        for image in images_of(vm):
+            self.by_image.setdefault(image, set()).add(vm.id)
+        for port in ports_of(vm.id, vm.spec, vm.ports):
+            self.by_network.setdefault(port.network_key, set()).add(vm.id)
+            self.by_mac[port.mac] = vm.id
+        self.ovn_nics += ovn_nics(vm)
+        for held in held_addresses(vm):
+            self.by_address.setdefault(held, vm.id)
+
+    def _remove_parts(self, vm: Vm) -> None:
+        if self.by_domain.get(vm.domain_uuid) == vm.id:
+            del self.by_domain[vm.domain_uuid]
+        for image in images_of(vm):
+            discard_member(self.by_image, image, vm.id)
+        for port in ports_of(vm.id, vm.spec, vm.ports):
+            discard_member(self.by_network, port.network_key, vm.id)
+            if self.by_mac.get(port.mac) == vm.id:
+                del self.by_mac[port.mac]
+        self.ovn_nics -= ovn_nics(vm)
+        for held in held_addresses(vm):
+            if self.by_address.get(held) == vm.id:
+                del self.by_address[held]
+
+
+def discard_member(index: dict[K, set[str]], key: K, member: str) -> None:
+    if key not in index:
+        return
+    index[key].discard(member)
+    if not index[key]:
+        del index[key]

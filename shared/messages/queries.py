@@ -1,0 +1,135 @@
+"""Defines the queries that the leader sends to an agent over its session, and their payloads."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from shared.errors import FieldError
+from shared.journals.migration import EndState
+from shared.model import ObservedPower, Problem, VmSpec
+from shared.parts.attachments import DiskState, PoolFile
+from shared.text.open_enum import OpenEnum
+
+
+class QueryKind(OpenEnum):
+    CONSOLE_LOG = "console_log"
+    CONSOLE_SIZE = "console_size"
+    MIGRATION_SOURCE = "migration_source"
+    MIGRATION_DESTINATION = "migration_destination"
+    SURVEY = "survey"
+    DELETE_FILES = "delete_files"  # of a detached volume, which no desired state includes
+    CONSOLE_OPEN = "console_open"
+    GUEST = "guest"
+    FOREIGN_DOMAINS = "foreign_domains"
+    RELAY_PORT = "relay_port"  # try to reach another node; agents of 0.4 do not know it
+    BACKUP = "backup"  # an order of ``shared/messages/backup_orders.py``; the same
+    FILES = "files"  # an order of ``shared/messages/file_orders.py``; from schema level 5 on
+    STANDBY = "standby"  # an order of ``shared/messages/standby_orders.py``; the same
+    DISK_MOVE = "disk_move"  # a question of ``shared/messages/disk_move_queries.py``; the same
+    UNKNOWN = "unknown"
+
+
+class Answer(Struct, frozen=True, kw_only=True, tag="answer"):
+    query_id: str
+    data: bytes = b""
+    problem: Problem | None = None
+
+
+class SourceCheck(Struct, frozen=True, kw_only=True):
+    """A source's answer before a migration: blockers, and the requirements of its guest.
+
+    ``virtualization`` is empty from agents before 0.5.
+    """
+
+    blockers: tuple[FieldError, ...] = ()
+    machine: str = ""
+    cpu_xml: str = ""
+    virtualization: str = ""
+
+
+class DestinationQuestion(Struct, frozen=True, kw_only=True):
+    """The question to a node before a VM migrates to it.
+
+    ``machine`` and ``cpu_xml`` are those of the running guest, and empty for a stopped VM.
+    ``virtualization`` is that of the guest, which keeps it.
+    """
+
+    vm_id: str
+    domain_uuid: str
+    spec: VmSpec
+    copied: tuple[str, ...]
+    machine: str
+    cpu_xml: str
+    virtualization: str = ""
+    disks: DiskState = DiskState()
+
+
+class DestinationCheck(Struct, frozen=True, kw_only=True):
+    blockers: tuple[FieldError, ...] = ()
+
+
+class Sighting(Struct, frozen=True, kw_only=True):
+    """One managed domain in a domain report.
+
+    ``departing``: the node or another tool has begun to migrate it away, to an unknown end.
+    ``disks``: the files of each disk of a running guest; it writes to the last one. ``size``: the
+    vCPUs and MiB of memory that NovaCron has started that guest with; None if unknown.
+    """
+
+    vm_id: str
+    generation: int
+    end: EndState
+    power: ObservedPower
+    departing: bool = False
+    disks: tuple[tuple[str, ...], ...] = ()
+    size: tuple[int, int] | None = None
+
+
+class OtherDomain(Struct, frozen=True, kw_only=True):
+    """A domain that libvirt's users have made, or that was released. ``vm_id`` is that of the VM
+    that it was adopted as; empty for none.
+    """
+
+    uuid: str
+    power: ObservedPower
+    vm_id: str = ""
+
+
+class Survey(Struct, frozen=True, kw_only=True):
+    """A domain report: all managed domains of a node, without running work of earlier epochs.
+
+    ``others`` are those that NovaCron has not made, or has released; agents of 0.4 do not tell.
+    """
+
+    boot_id: str
+    epoch: int
+    domains: tuple[Sighting, ...]
+    others: tuple[OtherDomain, ...] = ()
+
+
+class FilesToDelete(Struct, frozen=True, kw_only=True):
+    files: tuple[PoolFile, ...]
+
+
+class FilesKept(Struct, frozen=True, kw_only=True):
+    """The answer: why some files stay, since others on the node need them. Agents of 0.4 give no
+    reasons.
+    """
+
+    kept: tuple[str, ...] = ()
+
+
+class Query(Struct, frozen=True, kw_only=True, tag="query"):
+    """A question with one answer, mostly a read; a negative ``offset`` counts from the end.
+
+    ``trace`` is the trace id of the request that asks, for log lines; agents of 0.4 ignore it.
+    """
+
+    id: str
+    kind: QueryKind
+    vm_id: str
+    domain_name: str
+    offset: int = 0
+    limit_bytes: int = 65536
+    payload: bytes = b""
+    trace: str = ""

@@ -1,0 +1,42 @@
+"""Defines the RPC ``Telemetry``: batches of samples to any replica, acknowledged cumulatively."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from shared.messages.samples import Sample
+from shared.model import Problem
+
+TELEMETRY_METHOD = "/novacron.Agents/Telemetry"
+
+
+class TelemetryHello(Struct, frozen=True, kw_only=True, tag="telemetry_hello"):
+    node_name: str
+    node_id: str
+    incarnation: str
+
+
+class Batch(Struct, frozen=True, kw_only=True, tag="batch"):
+    """Samples in order of time; ``dropped`` counts those that the agent has dropped since its
+    start.
+    """
+
+    number: int
+    samples: tuple[Sample, ...]
+    dropped: int = 0
+
+
+TelemetryMessage = TelemetryHello | Batch
+
+
+class BatchSeen(Struct, frozen=True, kw_only=True, tag="batch_seen"):
+    """The replica has accepted every batch up to ``number``."""
+
+    number: int
+
+
+class TelemetryRefused(Struct, frozen=True, kw_only=True, tag="telemetry_refused"):
+    problem: Problem
+
+
+TelemetryAnswer = BatchSeen | TelemetryRefused
