@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
@@ -16,6 +17,7 @@ from controlplane.features.sign_on import id_tokens
 from controlplane.features.sign_on.commands import people, providers
 from controlplane.features.sign_on.providers import Providers
 from controlplane.features.sign_on.services import directories
+from controlplane.features.sign_on.services import providers as provider_services
 from controlplane.record_kinds import IDENTITY
 from controlplane.services.identity import logins
 from shared.records.identity import Session
@@ -75,6 +77,11 @@ def passwords_wait_for_providers() -> AbstractContextManager[Any]:
     return patch.object(logins, "open_own_session", asking)
 
 
-def providers_come_before_the_upgrade() -> AbstractContextManager[Any]:
+@contextmanager
+def providers_come_before_the_upgrade() -> Iterator[None]:
     """A provider is stored at any schema level."""
-    return patch.object(providers, "require_level", lambda *_: None)
+    with (
+        patch.object(providers, "require_sign_on"),
+        patch.object(provider_services, "require_sign_on"),
+    ):
+        yield
