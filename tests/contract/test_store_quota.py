@@ -38,9 +38,6 @@ QUOTA_BYTES = 2 * 2**20
 MEASURED_S = 0.15
 
 
-# Room
-
-
 @pytest.mark.parametrize("kind", ["model", long_one, real_three, newer_one, newer_three])
 async def test_a_full_store_and_its_repair(kind: str) -> None:
     async with _small_world(kind) as world:

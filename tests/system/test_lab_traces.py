@@ -5,6 +5,7 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
+import tempfile
 
 import pytest
 
@@ -65,7 +66,12 @@ def _traces() -> dict[str, object]:
             for line in run("ip", "-brief", "link", "show").splitlines()
             if not line.startswith(_OTHER_SLOTS)
         ],
-        "mounts": run("findmnt", "--list", "--noheadings"),
+        # Tests in other workers mount file systems in their temporary directories meanwhile.
+        "mounts": [
+            target
+            for target in run("findmnt", "--raw", "--noheadings", "--output=TARGET").splitlines()
+            if not target.startswith(f"{tempfile.gettempdir()}/")
+        ],
         "directory": STATE_DIR.exists(),
         "processes": find_by_environment(MARK) + find_by_mount(f"{STATE_DIR.name}/nodes/"),
     }
