@@ -26,7 +26,7 @@ from tests.contract.store_worlds import (
 )
 
 # Modules whose tests start a libvirtd have one of these, or the fixture of another module.
-_STARTERS = frozenset({"libvirtd", "libvirt_process", "libvirt_pair"})
+_STARTERS = frozenset({"libvirtd", "libvirt_process", "libvirt_pair", "pair"})
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

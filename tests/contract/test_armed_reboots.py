@@ -21,6 +21,7 @@ from tests.worlds.contract.hypervisor import (
     NAME,
     boots,
     definition,
+    libvirtd,  # noqa: F401 (a fixture)
     remove_all,
     run_guest,
     until,
