@@ -1,25 +1,19 @@
 """Implements the hypervisor port over libvirt.
 
-Chooses the connection for each call, keeps calls to one pool apart, and remembers the last state of
-domains. The driver never opens a VM's file, never enables autostart, and never acts on a domain
-whose metadata has another generation than the expected one.
+Builds the parts of this package, chooses the connection for each call, and passes libvirt's events
+to the parts that cache state. The driver never opens a VM's file, never enables autostart, and
+never acts on a domain whose metadata has another generation than the expected one.
 """
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import functools
-import logging
 import random
-from collections import Counter
 from collections.abc import Collection, Mapping
-from typing import Any, TypeVar
 
 import libvirt
 from msgspec.structs import replace
 
-from agent.hypervisor.disk_plan import PoolVolumes
 from agent.hypervisor.port import (
     Caution,
     DomainDefinition,
@@ -30,10 +24,10 @@ from agent.hypervisor.port import (
     MigrationParameters,
     Transfer,
     UefiVariables,
-    deletion_order,
 )
 from agent.libvirt.adoption import foreign
 from agent.libvirt.adoption.adopted import AdoptedDomains
+from agent.libvirt.adoption.discovery import discover_domains
 from agent.libvirt.adoption.releases import LibvirtReleases
 from agent.libvirt.connection import REBOOTED, LibvirtLink
 from agent.libvirt.definitions.layouts import DomainLayouts, LayOut
@@ -49,9 +43,11 @@ from agent.libvirt.domains import reboot_ends
 from agent.libvirt.domains.autostarts import forbid_autostart
 from agent.libvirt.domains.consoles import LibvirtConsoles
 from agent.libvirt.domains.guest_agents import LibvirtGuestAgents
-from agent.libvirt.domains.samples import SampleReader
+from agent.libvirt.domains.samples import SampleReader, read_samples
 from agent.libvirt.domains.slow_starts import SlowStarts
-from agent.libvirt.migration import live
+from agent.libvirt.domains.states import DomainStates
+from agent.libvirt.migration import destination, live
+from agent.libvirt.migration.figures import FiguresCache
 from agent.libvirt.migration.incoming import IncomingDomains
 from agent.libvirt.migration.migrated_domains import MigratedDomains
 from agent.libvirt.node import networks
@@ -62,45 +58,25 @@ from agent.libvirt.own_guests import OwnGuests
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes as storage
 from agent.libvirt.storage.disk_domains import is_internal
-from agent.libvirt.storage.file_claims import Use
 from agent.libvirt.storage.file_users import FileUsers
 from agent.libvirt.storage.images import LibvirtImages
 from agent.libvirt.storage.pool_mounts import PoolMounts
 from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.unused_files import delete_unused
 from agent.libvirt.xml.domain import build_domain_xml
-from shared.errors import FieldError, HypervisorError, HypervisorUnavailable, PoolSilent
+from shared.errors import FieldError
 from shared.journals.migration import MigrationFigures
 from shared.messages.foreign_domains import ForeignDomain
 from shared.messages.protocol import DestinationLayout, DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
-from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
 from shared.parts.ovn import OvnFacts
 from shared.parts.virtualization import EMULATION, KvmFinding
 from shared.runtime.clock import Clock
 from shared.runtime.tasks import until_one_ends
-from shared.runtime.timeouts import TIMEOUT_FACTOR
 
-log = logging.getLogger(__name__)
-
-T = TypeVar("T")
-
-# 200 domains take one second; a call that takes longer is blocked by a hung QEMU.
-SAMPLES_TIMEOUT_S = 2.0 * TIMEOUT_FACTOR
-# A QEMU that has just hung may block the first call; libvirt leaves it out of later ones.
-SAMPLES_ATTEMPTS = 2
-# Statistics are read right after a migration, and a node migrates two guests out at a time.
-FIGURES_CACHED_MAX = 64
-# libvirt sends them on another connection than the call's result: milliseconds before or after it,
-# and later on a busy node.
-FIGURES_WAIT_S = 5.0
 # After these, the reason for a guest's last end no longer counts.
 _BEGINNINGS = (REBOOTED, libvirt.VIR_DOMAIN_EVENT_STARTED, libvirt.VIR_DOMAIN_EVENT_UNDEFINED)
-_KEPT_FOR = {
-    Caution.KNOWN: Use.CERTAIN,
-    Caution.POSSIBLE: Use.LIKELY,
-    Caution.ALL_POOLS: Use.OPEN,
-}
 
 
 class LibvirtDriver:
@@ -110,10 +86,7 @@ class LibvirtDriver:
         self._settings = settings
         self._clock = clock
         self._listeners: list[DomainListener] = []
-        self._last_seen: dict[str, DomainInfo] = {}
-        self._reboots: Counter[str] = Counter()
-        self._figures: dict[str, MigrationFigures] = {}
-        self._figures_came = asyncio.Event()
+        self._figures = FiguresCache()
         self._incoming = IncomingDomains()
         self._departed = MigratedDomains()
         self._starts = SlowStarts()
@@ -124,10 +97,11 @@ class LibvirtDriver:
             self._prepare,
             self._events_lost,
             self._domain_changed,
-            self._job_completed,
+            self._figures.record_job,
             self._facts_changed,
             self._ends.record,
         )
+        self._states = DomainStates(self._link, self._starts, self._ends)
         self._own_guests = OwnGuests(self._link, settings)
         self._sample_reader = SampleReader()
         self._facts_reader = FactsReader(settings)
@@ -195,30 +169,10 @@ class LibvirtDriver:
         return await self._own_guests.probe_again()
 
     async def domains(self) -> tuple[DomainInfo, ...]:
-        def read(connection: libvirt.virConnect) -> list[tuple[DomainInfo, str]]:
-            found = libvirt_domains.list_domains(connection, self._last_seen, self._starts.describe)
-            ours = (info for info in found if info and not is_internal(info.name))
-            return [(info, reboot_ends.note_at_end(connection, info)) for info in ours]
-
-        judged = [await self._ends.judge(*each) for each in await self._link.read(read)]
-        known = [self._recall(info) for info in judged]
-        self._last_seen = {info.name: info for info in known}
-        return tuple(self._settled(info) for info in known)
+        return await self._states.read_all()
 
     async def domain(self, name: str) -> DomainInfo | None:
-        def read(connection: libvirt.virConnect) -> tuple[DomainInfo, str] | None:
-            domain = libvirt_domains.find_domain(connection, name)
-            if domain is None:
-                return None
-            info = self._starts.describe(domain, self._last_seen.get(name))
-            return None if info is None else (info, reboot_ends.note_at_end(connection, info))
-
-        found = await self._link.read(read)
-        if found is None:
-            self._last_seen.pop(name, None)
-            return None
-        self._last_seen[name] = self._recall(await self._ends.judge(*found))
-        return self._settled(self._last_seen[name])
+        return await self._states.read(name)
 
     def take_migrated(self, name: str) -> bool:
         return self._departed.take(name)
@@ -226,7 +180,7 @@ class LibvirtDriver:
     async def define(self, definition: DomainDefinition) -> None:
         if definition.adopted:
             await self._adopted.renumber(definition)
-            self._last_seen.pop(definition.name, None)
+            self._states.forget(definition.name)
             return
         lay_out = await self._lay_out(definition)
 
@@ -238,7 +192,7 @@ class LibvirtDriver:
                 libvirt_domains.define(connection, definition.name, xml)
 
         await self._link.act(define)
-        self._last_seen.pop(definition.name, None)
+        self._states.forget(definition.name)
 
     async def start(self, name: str, generation: int) -> None:
         def start(domain: libvirt.virDomain) -> None:
@@ -319,21 +273,7 @@ class LibvirtDriver:
     async def delete_unused(
         self, files: Collection[PoolFile], caution: Caution, *, vm_id: str = ""
     ) -> tuple[str, ...]:
-        kept = []
-        # In a fixed order, one file at a time, each checked right before its deletion.
-        left = deletion_order(files)
-        while left:
-            keep_reasons = await self._file_users.find(
-                left, vm_id, all_pools=caution is Caution.ALL_POOLS
-            )
-            file = left.pop(0)
-            keep_reason = keep_reasons.get(file)
-            if keep_reason is None or keep_reason.use < _KEPT_FOR[caution]:
-                await self.delete_volume(file.pool, file.name)
-                continue
-            kept.append(f"volume {file.name!r} in pool {file.pool!r} stays: {keep_reason.reason}")
-            log.warning("%s", kept[-1])
-        return tuple(kept)
+        return await delete_unused(self._file_users, self.delete_volume, files, caution, vm_id)
 
     async def volumes(self, pool: str) -> tuple[str, ...]:
         return await self._pools.call(pool, functools.partial(storage.list_volumes, pool=pool))
@@ -379,34 +319,10 @@ class LibvirtDriver:
 
     async def samples(self) -> tuple[Sample, ...]:
         at = self._clock.now().timestamp()
-        read = functools.partial(self._sample_reader.read, at=at)
-        for _ in range(SAMPLES_ATTEMPTS - 1):
-            try:
-                return await self._link.statistics(read, SAMPLES_TIMEOUT_S)
-            except HypervisorUnavailable:
-                continue
-        return await self._link.statistics(read, SAMPLES_TIMEOUT_S)
+        return await read_samples(self._link, self._sample_reader, at)
 
     async def foreign_domains(self) -> tuple[ForeignDomain, ...]:
-        contents: dict[str, PoolVolumes] = {}
-        for pool in self._settings.pools:
-            try:
-                contents[pool] = await self.disks.content(pool)
-            except PoolSilent:
-                continue  # its disks are reported as unknown files
-            except HypervisorUnavailable:
-                raise
-            except HypervisorError:
-                continue  # a missing pool has no disks
-        domains, uses = await self._file_users.shared()
-        read = functools.partial(
-            foreign.read_foreign,
-            settings=self._settings,
-            contents=contents,
-            domains=domains,
-            uses=uses,
-        )
-        return await self._link.read(read)
+        return await discover_domains(self._link, self._settings, self.disks, self._file_users)
 
     async def mark(self, definition: DomainDefinition) -> None:
         await self._link.act(functools.partial(foreign.mark, definition=definition))
@@ -422,7 +338,7 @@ class LibvirtDriver:
 
     async def release(self, definition: DomainDefinition, *, autostart: bool) -> None:
         await self._releases.release(definition, autostart=autostart)
-        self._last_seen.pop(definition.name, None)
+        self._states.forget(definition.name)
 
     async def migration_end(self, name: str) -> MigrationEnd | None:
         end = await self._link.read_job(functools.partial(live.migration_end, name=name))
@@ -441,42 +357,19 @@ class LibvirtDriver:
         self, name: str, question: DestinationQuestion
     ) -> tuple[FieldError, ...]:
         facts = await self.facts()
-
-        check = functools.partial(live.check_destination, name=name, question=question, facts=facts)
-        blockers = await self._link.read(check)
-        for pool in sorted({disk.pool for disk in question.spec.disks}):
-            blockers += await self._check_arrival(pool, question)
-        return tuple(blockers)
+        return await destination.find_blockers(self._link, self._pools, name, question, facts)
 
     async def layout(self, definition: DomainDefinition) -> DestinationLayout:
         lay_out = await self._layouts.plan(definition, EMULATION)
-
-        def read(connection: libvirt.virConnect) -> DestinationLayout:
-            layout = lay_out(connection)
-            return DestinationLayout(
-                kernel_path=layout.kernel_path,
-                initrd_path=layout.initrd_path,
-                disk_paths=layout.disk_paths,
-                bridges=layout.bridges,
-                console_log_path=layout.console_log_path,
-                seed_path=layout.seed_path,
-                cdrom_paths=layout.cdrom_paths,
-                direct_disks=layout.direct_disks,
-            )
-
-        return await self._link.read(read)
+        return await self._link.read(functools.partial(destination.read_layout, lay_out=lay_out))
 
     async def migrate(self, name: str, generation: int, outgoing: MigrationParameters) -> None:
-        self._figures.pop(name, None)
+        self._figures.forget(name)
         await self._link.run_long(
             functools.partial(live.migrate, name=name, generation=generation, outgoing=outgoing)
         )
         self._adopted.forget(name)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(FIGURES_WAIT_S):
-                while name not in self._figures:
-                    self._figures_came.clear()
-                    await self._figures_came.wait()
+        await self._figures.wait_for(name)
 
     async def abort_migration(self, name: str, generation: int) -> None:
         await self._link.act(functools.partial(live.abort, name=name, generation=generation))
@@ -520,10 +413,7 @@ class LibvirtDriver:
         if event in _BEGINNINGS:
             self._ends.forget(name)
         if not is_internal(name):
-            if event == REBOOTED:
-                self._reboots[name] += 1
-            elif event == libvirt.VIR_DOMAIN_EVENT_UNDEFINED:
-                del self._reboots[name]
+            self._states.record_event(name, event)
             self._incoming.record_event(name, event, detail)
             self._departed.record_event(name, event, detail)
             self._notify(name)
@@ -536,50 +426,10 @@ class LibvirtDriver:
         for listener in self._listeners:
             listener(name)
 
-    def _job_completed(self, name: str, figures: dict[str, Any]) -> None:
-        if not live.has_left(figures):
-            return
-        self._figures.pop(name, None)
-        self._figures[name] = live.figures_of(figures)
-        while len(self._figures) > FIGURES_CACHED_MAX:
-            self._figures.pop(next(iter(self._figures)))
-        self._figures_came.set()
-
     async def _act(self, name: str, generation: int, act: libvirt_domains.DomainAct) -> None:
         await self._link.act(
             functools.partial(libvirt_domains.act_on, name=name, generation=generation, act=act)
         )
-
-    def _recall(self, info: DomainInfo) -> DomainInfo:
-        """Return ``info`` with its reboots, and the reason for its stop if libvirtd has forgotten
-        it.
-
-        A restart of libvirtd loses the reason for domains that stopped before it, but not for those
-        that stopped while it was away.
-        """
-        info = replace(info, reboots=self._reboots[info.name])
-        before = self._last_seen.get(info.name)
-        if info.power is not ObservedPower.UNKNOWN or before is None:
-            return info
-        if (before.uuid, before.generation) != (info.uuid, info.generation):
-            return info
-        if before.power in (ObservedPower.RUNNING, ObservedPower.PAUSED):
-            return info
-        return before
-
-    def _settled(self, info: DomainInfo) -> DomainInfo:
-        """Return ``info`` with STOPPED instead of UNKNOWN."""
-        if info.power is not ObservedPower.UNKNOWN:
-            return info
-        return replace(info, power=ObservedPower.STOPPED, reboots=0)
-
-    async def _check_arrival(self, pool: str, question: DestinationQuestion) -> list[FieldError]:
-        try:
-            return await self._pools.call(
-                pool, functools.partial(storage.check_arrival, pool=pool, question=question)
-            )
-        except PoolSilent as error:
-            return [FieldError("", "pool_silent", str(error))]
 
     async def _lay_out(self, definition: DomainDefinition) -> LayOut:
         return await self._layouts.plan(definition, (await self.kvm()).virtualization)

@@ -1,14 +1,18 @@
-"""Measures this node's running VMs in one bulk call. Blocks; runs in a driver's thread."""
+"""Measures this node's running VMs in one bulk call, which blocks a thread of the driver."""
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Mapping
 from typing import Any
 
 import libvirt
 
+from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.domains.lifecycle import metadata_of
+from shared.errors import HypervisorUnavailable
 from shared.messages.samples import Sample
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.units import KIB
 
 _GROUPS = (
@@ -23,6 +27,10 @@ _FLAGS = (
     | libvirt.VIR_CONNECT_GET_ALL_DOMAINS_STATS_NOWAIT
 )
 _NANOSECONDS = 1e9
+# 200 domains take one second; a call that takes longer is blocked by a hung QEMU.
+SAMPLES_TIMEOUT_S = 2.0 * TIMEOUT_FACTOR
+# A QEMU that has just hung may block the first call; libvirt leaves it out of later ones.
+SAMPLES_ATTEMPTS = 2
 # QEMU repeats a guest's last figures for ever, and recommendations would take memory away by them.
 GUEST_FIGURES_OLD_S = 600
 
@@ -57,6 +65,17 @@ class SampleReader:
         if self._vm_ids is known:
             self._vm_ids = seen
         return tuple(sorted(samples, key=lambda sample: sample.object))
+
+
+async def read_samples(link: LibvirtLink, reader: SampleReader, at: float) -> tuple[Sample, ...]:
+    """Run ``reader`` in a thread. Raises HypervisorUnavailable if its last attempt fails."""
+    read = functools.partial(reader.read, at=at)
+    for _ in range(SAMPLES_ATTEMPTS - 1):
+        try:
+            return await link.statistics(read, SAMPLES_TIMEOUT_S)
+        except HypervisorUnavailable:
+            continue
+    return await link.statistics(read, SAMPLES_TIMEOUT_S)
 
 
 def _vm_of(domain: libvirt.virDomain) -> str | None:
