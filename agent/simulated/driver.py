@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import Protocol, TypeVar
 
 import msgspec
@@ -23,7 +24,7 @@ from agent.hypervisor.port import (
     UefiVariables,
     deletion_order,
 )
-from agent.simulated import foreign
+from agent.simulated import foreign, lifecycle, migration_checks
 from agent.simulated.backups import SimulatedBackups
 from agent.simulated.disks import SimulatedDisks
 from agent.simulated.facts import simulated_facts as simulated_facts
@@ -34,7 +35,6 @@ from agent.simulated.node import SimulatedNodeState
 from agent.simulated.restores import SimulatedRestores
 from agent.simulated.standbys import SimulatedStandbys
 from shared.errors import (
-    ArtefactMissing,
     DomainNotFound,
     FieldError,
     HypervisorError,
@@ -44,10 +44,8 @@ from shared.journals.migration import MigrationFigures
 from shared.messages.foreign_domains import ForeignDomain
 from shared.messages.protocol import DestinationLayout, DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
-from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
 from shared.parts.ovn import OvnFacts
-from shared.parts.spec_parts import Firmware
 from shared.runtime.clock import Clock
 
 T = TypeVar("T")
@@ -142,16 +140,18 @@ class SimulatedDriver:
         return self._state.migrated_away.pop(name, False)
 
     async def define(self, definition: DomainDefinition) -> None:
-        await self._call("define", definition.name, lambda: self._define(definition))
+        await self._call(
+            "define", definition.name, lambda: lifecycle.define(self._state, definition)
+        )
 
     async def start(self, name: str, generation: int) -> None:
-        await self._act("start", name, generation, self._start)
+        await self._act("start", name, generation, partial(lifecycle.start, self._state))
 
     async def shutdown(self, name: str, generation: int, *, insist: bool = False) -> None:
         await self._act("shutdown", name, generation, lambda d: active(d).shut_down(insist))
 
     async def stop(self, name: str, generation: int) -> None:
-        await self._act("stop", name, generation, _stop)
+        await self._act("stop", name, generation, lifecycle.stop)
 
     async def pause(self, name: str, generation: int) -> None:
         await self._act("pause", name, generation, lambda d: active(d).pause())
@@ -184,7 +184,7 @@ class SimulatedDriver:
 
     async def undefine(self, name: str, generation: int, *, keep_log: bool = False) -> None:
         def undefine() -> None:
-            self._undefine(name, generation)
+            lifecycle.undefine(self._state, name, generation)
             self._state.seeds.pop(name, None)
             if not keep_log:
                 self._state.storage.consoles.pop(name, None)
@@ -298,7 +298,7 @@ class SimulatedDriver:
         def release() -> None:
             domains, name = self._state.domains, definition.name
             if name not in domains:
-                self._define(definition)
+                lifecycle.define(self._state, definition)
             foreign.released(domains[name], definition, autostart=autostart)
 
         await self._call("release", definition.name, release)
@@ -317,53 +317,17 @@ class SimulatedDriver:
         return await self._call("migration_end", name, look)
 
     async def check_source(self, name: str, generation: int) -> SourceCheck:
-        def check() -> SourceCheck:
-            domain = self._state.domains[name]
-            blockers = []
-            if not domain.is_active():
-                blockers.append(FieldError("", "not_running", "its domain is not running"))
-            elif domain.migration is not None:
-                blockers.append(FieldError("", "job_active", "libvirt runs a job on its domain"))
-            return SourceCheck(
-                blockers=tuple(blockers),
-                machine=self._state.facts.machine_types[0],
-                virtualization=domain.virtualization,
-            )
-
+        check = partial(migration_checks.check_source, self._state, name)
         return await self._act_on("check_source", name, generation, check)
 
     async def check_destination(
         self, name: str, question: DestinationQuestion
     ) -> tuple[FieldError, ...]:
-        def check() -> tuple[FieldError, ...]:
-            state, blockers = self._state, []
-            if question.machine and question.machine not in state.facts.machine_types:
-                blockers.append(FieldError("", "machine_type", f"no {question.machine!r} here"))
-            here = state.domains.get(name)
-            if here is not None and (here.is_active() or here.vm_id is None):
-                blockers.append(FieldError("", "name_taken", f"a domain {name!r} exists here"))
-            for other in state.domains.values():
-                if other.uuid == question.domain_uuid and other.name != name:
-                    blockers.append(FieldError("", "uuid_taken", f"{other.name!r} has its UUID"))
-            blockers += state.storage.check_arrival(question)
-            return tuple(blockers)
-
+        check = partial(migration_checks.check_destination, self._state, name, question)
         return await self._call("check_destination", name, check)
 
     async def layout(self, definition: DomainDefinition) -> DestinationLayout:
-        def lay_out() -> DestinationLayout:
-            self._check_parts(definition)
-            spec = definition.spec
-            return DestinationLayout(
-                kernel_path=spec.boot.kernel,
-                initrd_path=spec.boot.initrd,
-                disk_paths=tuple(file.name for file in definition.volumes()),
-                bridges=tuple(nic.network for nic in spec.nics),
-                console_log_path=definition.name,
-                seed_path=definition.name if definition.seeded else None,
-                cdrom_paths=tuple(drive.pinned for drive in spec.cdroms),
-            )
-
+        lay_out = partial(migration_checks.layout, self._state, definition)
         return await self._call("layout", definition.name, lay_out)
 
     async def migrate(self, name: str, generation: int, outgoing: MigrationParameters) -> None:
@@ -469,87 +433,3 @@ class SimulatedDriver:
 
     def _domains(self) -> tuple[DomainInfo, ...]:
         return tuple(domain.info() for _, domain in sorted(self._state.domains.items()))
-
-    def _define(self, definition: DomainDefinition) -> None:
-        state = self._state
-        if definition.adopted:
-            foreign.renumbered(state.domains.get(definition.name), definition)
-            return
-        self._check_parts(definition)
-        state.end_backup(definition.name)
-        if not state.run_of(definition.name):
-            state.end_capture(definition.name)
-        existing = state.domains.get(definition.name)
-        if existing is not None:
-            _check_redefinable(existing)
-        state.domains[definition.name] = state.make(definition)
-        state.changed(definition.name)
-
-    def _check_parts(self, definition: DomainDefinition) -> None:
-        """Raise ArtefactMissing or HypervisorError for what this node lacks."""
-        state, spec = self._state, definition.spec
-        for artefact in (spec.boot.kernel, spec.boot.initrd):
-            if artefact is not None and artefact not in state.facts.artefacts:
-                raise ArtefactMissing(f"this node has no artefact {artefact!r}")
-        for disk in spec.disks:
-            state.storage.pool(disk.pool)
-        bridges = {bridge.name for bridge in state.facts.bridges}
-        for port in definition.ports:
-            if port.ovn is not None:
-                if state.facts.ovn is None:
-                    raise HypervisorError(f"this node has no OVN for network {port.network!r}")
-                continue
-            there = port.bridge in bridges if port.bridge else port.network in state.facts.networks
-            if not there and port.nat is None:
-                raise HypervisorError(f"this node has no bridge for network {port.network!r}")
-            if port.nat is not None:
-                state.nat_networks.add(port.network)
-        state.check_devices(definition)
-
-    def _start(self, domain: SimulatedDomain) -> None:
-        if domain.is_active():
-            raise HypervisorError(f"domain {domain.name!r} is already running")
-        assert domain.spec is not None, "its generation was checked, so it is ours"
-        for file in domain.disks.values():
-            try:
-                self._state.check_readable(file)
-            except HypervisorError:
-                domain.end(ObservedPower.CRASHED)
-                raise
-        for image in domain.cdroms:
-            if image is not None and image not in self._state.storage.copies:
-                domain.end(ObservedPower.CRASHED)
-                raise HypervisorError(f"this node has no copy of {image}")
-        if any(nic.ovn_port for nic in domain.nics):
-            try:
-                self._state.check_switch()
-            except HypervisorError:
-                domain.end(ObservedPower.CRASHED)
-                raise
-        domain.start()
-        if domain.spec.boot.firmware is Firmware.UEFI:
-            variables = self._state.uefi_variables
-            variables[domain.name] = variables.get(domain.name, b"") + b"boot "
-
-    def _undefine(self, name: str, generation: int) -> None:
-        domain = self._state.domains.get(name)
-        if domain is None:
-            return
-        check_generation(domain, generation)
-        if domain.is_active():
-            raise HypervisorError(f"domain {name!r} is running and cannot be undefined")
-        del self._state.domains[name]
-        self._state.uefi_variables.pop(name, None)
-        self._state.changed(name)
-
-
-def _check_redefinable(domain: SimulatedDomain) -> None:
-    if domain.vm_id is None:
-        raise HypervisorError(f"domain {domain.name!r} is not managed by NovaCron")
-    if domain.is_active():
-        raise HypervisorError(f"domain {domain.name!r} is running and cannot be redefined")
-
-
-def _stop(domain: SimulatedDomain) -> None:
-    if domain.is_active():
-        domain.end(ObservedPower.STOPPED)
