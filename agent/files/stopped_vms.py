@@ -92,7 +92,7 @@ class StoppedVmFiles:
         await self._guard.check_start(desired, self._fence.facts(desired.vm_id).foreign_files)
         if files := await self._guard.merged(desired):
             raise DiskElsewhere(merged_by_others(files))
-        await self._changes.check_newest(desired)
+        await self._changes.drift.check_newest(desired)
 
     async def _uefi_variables(self, desired: Desired) -> bytes:
         """Return the guest's variables, compressed; empty if the record has the right ones."""

@@ -312,7 +312,7 @@ class DiskMoves:
         check(desired, await self._guard.foreign_files(desired, runs=False), runs=False)
         if files := await self._guard.merged(desired):
             raise DiskElsewhere(merged_by_others(files))
-        await self._changes.check_newest(desired)
+        await self._changes.drift.check_newest(desired)
 
     async def _stop_failed(self, desired: Desired, copying: MoveCopying, *, runs: bool) -> None:
         """End QEMU's copy without waiting for the leader: it may be filling the pool."""

@@ -92,7 +92,7 @@ class Disks:
             return False
         await self.changes.prepare(desired)
         if desired.has_run or any(disk.volume is not None for disk in desired.spec.disks):
-            await self.changes.check_newest(desired)
+            await self.changes.drift.check_newest(desired)
         for disk in wanted_disks(desired.vm_id, desired.spec, desired.disks):
             await self._ensure(desired, disk)
         return True

@@ -130,7 +130,7 @@ class StoppedMerges:
         check(desired, await self._guard.foreign_files(desired, runs=False), runs=False)
         if await self._guard.merged(desired):
             return False  # by another tool: the comparison reports it
-        await self._changes.check_newest(desired)
+        await self._changes.drift.check_newest(desired)
         pools = await read_pools(self._disks, desired)
         disks = {
             disk.name: replace(disk, files=chain_of(disk.files[-1], pools[disk.pool]))

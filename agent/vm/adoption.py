@@ -85,7 +85,7 @@ class Adoptions:
         log.info("%s: released", desired.name)
         definition = replace(
             definition_of(desired, desired.generation),
-            elsewhere=self._changes.elsewhere(desired.vm_id),
+            elsewhere=self._changes.drift.elsewhere(desired.vm_id),
         )
         await self._hypervisor.release(definition, autostart=desired.autostart)
         return await self._find(desired)
@@ -113,7 +113,7 @@ class Adoptions:
         self._fence.check(desired.term, desired.vm_id, desired.revision)
         if await self._hypervisor.preserve(domain.name, domain.generation):
             log.warning("%s: was undefined while it runs, and is defined again", desired.name)
-            self._changes.record_redefinition(desired.vm_id)
+            self._changes.drift.record_redefinition(desired.vm_id)
 
     async def _mark_again(self, desired: Desired, domain: DomainInfo) -> bool:
         """Mark a managed domain again after another tool has redefined it without our mark; return

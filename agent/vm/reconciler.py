@@ -23,6 +23,7 @@ from agent.migration_order import may_have_written
 from agent.node_health import NodeHealth
 from agent.storage.disk_changes import DISKS_PERIOD_S
 from agent.storage.disks import Disks
+from agent.vm.actions import VmActions
 from agent.vm.adoption import ADOPTION_INTENTS, Adoptions
 from agent.vm.adoption_reports import AdoptionReports
 from agent.vm.domain_report import describe_domains
@@ -31,6 +32,7 @@ from agent.vm.next_action import Action, next_action
 from agent.vm.outside_migrations import OutsideMigrations
 from agent.vm.own_reboots import OwnReboots
 from agent.vm.power_requests import PowerRequests
+from agent.vm.reporter import VmReporter
 from agent.vm.restarts import Restarts
 from agent.vm.starts import START_POLL_S, Starts
 from agent.vm.strays import Strays
@@ -43,7 +45,6 @@ from shared.derived.states import RUNNING_POWERS
 from shared.errors import (
     DiskElsewhere,
     FieldError,
-    GenerationMismatch,
     HypervisorError,
     HypervisorUnavailable,
     PoolSilent,
@@ -58,8 +59,6 @@ log = logging.getLogger(__name__)
 
 # From absent to running takes one action, from running to removed four; more means a loop.
 STEPS_MAX = 8
-# A guest that pauses again right after each resume (its pool is full) is not resumed more often.
-RESUME_PERIOD_S = 10.0
 # Events can be lost, so every VM is looked at this often anyway.
 RESYNC_PERIOD_S = 30.0
 # A look takes a few milliseconds; all at once would take a thread and a connection for each worker.
@@ -75,16 +74,13 @@ class KnownVm(Struct, frozen=True):
     power: ObservedPower
 
 
-Reporter = Callable[[VmReport], None]
-
-
 class VmReconciler:
     def __init__(
         self,
         hypervisor: Hypervisor,
         fence: Fence,
         node: NodeFacts,
-        report: Reporter,
+        report: Callable[[VmReport], None],
         migrations: Migrations,
         disks: Disks,
         queue: WorkQueue,
@@ -95,7 +91,6 @@ class VmReconciler:
         self._starts = Starts(hypervisor, fence, disks, health)
         self._fence = fence
         self._node = node
-        self._send = report
         self.leader = LeaderProbe()
         self._restarts = Restarts(fence, self.leader)
         self._migrations = migrations
@@ -104,20 +99,24 @@ class VmReconciler:
         self.own_reboots = OwnReboots(hypervisor)
         self._disks = disks
         self._reports = VmReports(fence, disks, self._power_requests)
+        self._reporter = VmReporter(
+            hypervisor, fence, disks.changes, self._starts, self._restarts, self._reports, report
+        )
+        self._actions = VmActions(
+            hypervisor, fence, disks, self._starts, self._power_requests, self._reporter
+        )
         self._queue = queue
         self._desired: dict[str, Desired] = {}
         self._vm_of_domain: dict[str, str] = {}
-        self._powers: dict[str, ObservedPower] = {}
-        self._resumed_s: dict[str, float] = {}
         # Log fields of the operation that works on a VM, until its desired state is reached.
         self._operations: dict[str, dict[str, str]] = {}
         self._workers = VmWorkers(queue, self._desired, self._operations, self._reconcile, rng)
         self._adoption_reports = AdoptionReports(
-            hypervisor, self._adoptions, self._reports, self._report
+            hypervisor, self._adoptions, self._reports, self._reporter.send
         )
         self._outside = OutsideMigrations(hypervisor, fence)
         self._strays = Strays(
-            hypervisor, fence, self._outside, self._reports, self._report, self._desired
+            hypervisor, fence, self._outside, self._reports, self._reporter.send, self._desired
         )
         self._networks = UnusedNetworks(hypervisor, self._desired.values)
         # Set when a domain of others, watched or not, was started or stopped, or was adopted or
@@ -156,7 +155,7 @@ class VmReconciler:
         """Return the VMs with a desired state whose domain was looked at."""
         return tuple(
             KnownVm(self._desired[vm_id], power)
-            for vm_id, power in self._powers.items()
+            for vm_id, power in self._reporter.powers.items()
             if vm_id in self._desired
         )
 
@@ -176,7 +175,7 @@ class VmReconciler:
 
     def is_paused(self, vm_id: str) -> bool:
         """Return whether a VM's guest was paused when it was looked at last."""
-        return self._powers.get(vm_id) is ObservedPower.PAUSED
+        return self._reporter.powers.get(vm_id) is ObservedPower.PAUSED
 
     def may_use(self, vm_id: str, file: PoolFile) -> bool:
         """Return whether a VM's guest may have written to a volume."""
@@ -186,38 +185,11 @@ class VmReconciler:
     async def check_move(self, vm_id: str) -> tuple[FieldError, ...]:
         """Return the changes that others made to a VM's domain and that keep it from moving."""
         desired = self._desired.get(vm_id)
-        return () if desired is None else await self._disks.changes.check_move(desired)
+        return () if desired is None else await self._disks.changes.drift.check_move(desired)
 
     async def list_domains(self) -> tuple[tuple[VmReport, ...], tuple[DomainInfo, ...]]:
-        """Return reports on the managed domains, and the foreign ones.
-
-        A VM that was worked on while libvirt was asked is left out: it may have been started
-        meanwhile. So is one whose guest may be restarted after its reboot, and one whose start
-        has no result yet: its own work reports that.
-        """
-        epoch = self._fence.term.epoch
-        with self._queue.touched() as touched:
-            domains = await self._hypervisor.domains()
-            for domain in domains:
-                if domain.vm_id not in touched:
-                    await self._outside.note(domain)
-        listed = {domain.vm_id for domain in domains} | touched
-        reports = [
-            replace(self._reports.describe(facts.vm_id, facts.departed, None, 0), epoch=epoch)
-            for facts in self._fence.departed_vms()
-            if facts.vm_id not in listed
-        ]
-        foreign: list[DomainInfo] = []
-        for domain in domains:
-            if domain.vm_id is None:
-                foreign.append(domain)
-            elif not (
-                domain.vm_id in touched or domain.starting or self._restarts.is_withheld(domain)
-            ):
-                report = self._reports.describe(domain.vm_id, domain.generation, domain, 0)
-                self._restarts.note_report(report)
-                reports.append(replace(report, epoch=epoch))
-        return tuple(reports), tuple(foreign)
+        """Return reports on the managed domains, and the foreign domains."""
+        return await self._reporter.list_domains(self._queue, self._outside)
 
     async def report_domains(self) -> Survey:
         """Return a report on every managed domain, once no work of an earlier epoch is running.
@@ -296,12 +268,12 @@ class VmReconciler:
         try:
             await self._settle(desired)
         except (PoolSilent, DiskElsewhere) as error:
-            await self._report_wait(desired, error)
+            await self._reporter.report_wait(desired, error)
             raise
         except HypervisorUnavailable:
             raise
         except HypervisorError as error:
-            await self._report_refusal(desired, error)
+            await self._reporter.report_refusal(desired, error)
             raise
 
     async def _adopt(self, desired: Desired) -> None:
@@ -316,9 +288,9 @@ class VmReconciler:
         """Carry out one action after another. Raises HypervisorError for one that fails."""
         for _ in range(STEPS_MAX):
             domain = await self._hypervisor.domain(desired.domain_name)
-            ran = self._powers.get(desired.vm_id) in RUNNING_POWERS
+            ran = self._reporter.powers.get(desired.vm_id) in RUNNING_POWERS
             if await self._outside.has_departed(desired, domain, ran=ran):
-                self._report_state(desired, domain, Action.SETTLED)
+                self._reporter.report_state(desired, domain, Action.SETTLED)
                 return
             if self._starts.follow(desired, domain):
                 self._queue.add_after(desired.vm_id, START_POLL_S)
@@ -344,20 +316,21 @@ class VmReconciler:
                 if action is Action.SETTLED:
                     await self._power_requests.follow(desired, domain)
                     await self._change_disks(desired, domain)
-                    await self._disks.changes.compare(desired)
-                self._report_state(desired, domain, action)
+                    await self._disks.changes.drift.compare(desired)
+                self._reporter.report_state(desired, domain, action)
                 if action is Action.SETTLED:
                     self._end_operation(desired)
                 return
-            if action is Action.MERGE and not await self._merge(desired):
-                self._report_state(desired, domain, action)
+            if action is Action.MERGE and not await self._actions.merge(desired):
+                self._reporter.report_state(desired, domain, action)
                 self._queue.add_after(desired.vm_id, DISKS_PERIOD_S)
                 return
             log.info("%s: %s", desired.name, action.value)
             if action is Action.REMOVE:
-                await self._remove(desired, domain)
+                kept_files = await self._actions.remove(desired, domain)
+                await self._forget(desired, kept_files)
                 return
-            if not await self._carry_out(action, desired, domain):
+            if not await self._actions.execute(action, desired, domain):
                 return
             if self._desired.get(desired.vm_id) is not desired:
                 self._queue.add(desired.vm_id)  # a newer desired state arrived meanwhile
@@ -378,21 +351,6 @@ class VmReconciler:
             self.own_reboots.note_restart(desired.domain_name)
             await self._starts.start(desired, is_new=False, has_seed=True)
         return True
-
-    async def _merge(self, desired: Desired) -> bool:
-        """Merge files that other tools have put over a guest's disks.
-
-        Returns False until that is done or has failed.
-        """
-        assert desired.request is not None, "only a request merges them"
-        self._fence.check(desired.term, desired.vm_id, desired.revision)
-        try:
-            return await self._disks.changes.merge_others(desired)
-        except HypervisorUnavailable:
-            raise
-        except HypervisorError as error:
-            self._power_requests.fail(desired, problem_of(error))
-            return True
 
     def _end_operation(self, desired: Desired) -> None:
         """Log later work on a VM without the operation that has brought it to its desired state."""
@@ -430,88 +388,20 @@ class VmReconciler:
             except HypervisorError as error:
                 # Only files are left, so the VM may start elsewhere.
                 part = replace(part, settled=False, fault=problem_of(error))
-                self._report(replace(report, migration=part))
+                self._reporter.send(replace(report, migration=part))
                 raise
         if left and self._desired.get(desired.vm_id) is desired:
             # The report must outlive the VM's facts: this node does not work on the VM any more.
             self._drop(desired.vm_id)
             await self._fence.forget(desired.vm_id)
-        self._report(replace(report, migration=part))
-
-    async def _carry_out(self, action: Action, desired: Desired, domain: DomainInfo | None) -> bool:
-        """Return whether the action was carried out; otherwise it is tried again when the VM is
-        woken.
-        """
-        self._fence.check(desired.term, desired.vm_id, desired.revision)
-        name, generation = desired.domain_name, desired.generation
-        is_paused = domain is not None and domain.power is ObservedPower.PAUSED
-        if is_paused and action in (Action.RESUME, Action.ASK_TO_SHUT_DOWN):
-            await self._disks.before_resume(desired)
-        if action is Action.START:
-            return await self._start(desired, is_new=domain is None)
-        if action is Action.PAUSE:
-            self._resumed_s.pop(desired.vm_id, None)
-            await self._hypervisor.pause(name, generation)
-        elif action is Action.RESUME:
-            await self._resume(desired)
-        elif action is Action.REBOOT and domain is not None:
-            await self._power_requests.ask_to_reboot(desired, domain)
-        elif action is Action.RESET:
-            await self._answer(desired)
-            await self._hypervisor.reset(name, generation)
-        elif action is Action.ASK_TO_SHUT_DOWN:
-            await self._power_requests.ask_to_shut_down(desired)
-        elif action is Action.STOP:
-            await self._disks.moves.before_stop(desired.vm_id)
-            await self._hypervisor.stop(name, generation)
-        elif action is Action.REVOKE:
-            await self._fence.use_generation(desired.vm_id, generation)
-        elif action in (Action.ANSWER, Action.MERGE):
-            await self._answer(desired)
-        return True
-
-    async def _start(self, desired: Desired, *, is_new: bool) -> bool:
-        is_done = await self._starts.start(desired, is_new=is_new)
-        changes = self._disks.changes
-        # In both cases the start waits for an update of the record.
-        if not is_done and (changes.is_refused(desired) or changes.outcome(desired.vm_id).merged):
-            await self._report_wait(desired, None)
-        return is_done
-
-    async def _resume(self, desired: Desired) -> None:
-        now_s = asyncio.get_running_loop().time()
-        resumed_s = self._resumed_s.get(desired.vm_id)
-        if resumed_s is not None and now_s - resumed_s < RESUME_PERIOD_S:
-            raise HypervisorError(
-                "the guest pauses again as soon as it is resumed: check whether its pools are "
-                "full, and the vault of a VM that was started from its backup; read QEMU's log"
-            )
-        await self._hypervisor.resume(desired.domain_name, desired.generation)
-        self._resumed_s[desired.vm_id] = now_s
-
-    async def _answer(self, desired: Desired) -> None:
-        assert desired.request is not None, "only a request is answered"
-        await self._fence.answer_request(desired.vm_id, desired.request.number)
-
-    async def _remove(self, desired: Desired, domain: DomainInfo | None) -> None:
-        """Delete the VM's domain, console log and disks; then forget its facts."""
-        self._fence.check(desired.term, desired.vm_id, desired.revision)
-        # A later start may have been prepared, and revoked, while an earlier one went on.
-        newest = max(desired.generation, self._fence.facts(desired.vm_id).used_generation)
-        generation = newest if domain is None else domain.generation
-        if generation > newest:
-            raise GenerationMismatch(f"the domain has generation {generation}, above {newest}")
-        # Also without a domain: an agent that was killed in this call has left its seed or log.
-        await self._hypervisor.undefine(desired.domain_name, generation)
-        kept = await self._disks.remove(desired)
-        await self._forget(desired, kept)
+        self._reporter.send(replace(report, migration=part))
 
     async def _forget(self, desired: Desired, kept_files: tuple[str, ...] = ()) -> None:
         """Forget a VM that has nothing left on this node, and report it as removed."""
         report = self._reports.removed(desired, kept_files)
         self._drop(desired.vm_id)
         await self._fence.forget(desired.vm_id)
-        self._report(report)
+        self._reporter.send(report)
 
     def _drop(self, vm_id: str) -> None:
         self._disks.forget(vm_id)
@@ -521,49 +411,8 @@ class VmReconciler:
             self.own_reboots.drop(desired.domain_name)
         self._power_requests.forget(vm_id)
         self._restarts.forget(vm_id)
-        for known in (self._starts.faults, self._powers, self._resumed_s, self._operations):
+        self._actions.forget(vm_id)
+        for known in (self._starts.faults, self._reporter.powers, self._operations):
             known.pop(vm_id, None)
         self._adoption_reports.forget(vm_id)
         self._networks.note_vm_removed()
-
-    def _report(self, report: VmReport) -> None:
-        self._restarts.note_report(report)
-        self._send(report)
-
-    def _report_state(self, desired: Desired, domain: DomainInfo | None, action: Action) -> None:
-        if action is not Action.CONFLICT and domain and domain.power in RUNNING_POWERS:
-            # libvirt has carried out a start that it had refused: its end is no failed start.
-            self._starts.faults.pop(desired.vm_id, None)
-            fault = self._disks.changes.live_merges.fault(desired)
-        else:
-            fault = self._starts.faults.get(desired.vm_id)
-        generation = desired.generation
-        if action is Action.CONFLICT and domain is not None:
-            mismatch = GenerationMismatch(
-                f"generation {domain.generation} runs on this node, but {desired.generation} is "
-                "expected"
-            )
-            log.error("%s: %s", desired.name, mismatch)
-            generation, fault = domain.generation, problem_of(mismatch)
-        report = self._reports.answer(desired, generation, domain, fault)
-        self._powers[desired.vm_id] = report.power
-        self._report(report)
-
-    async def _report_refusal(self, desired: Desired, error: HypervisorError) -> None:
-        """Report why a running guest is not in its desired state; the work is tried again."""
-        domain = await self._hypervisor.domain(desired.domain_name)
-        if domain is None or domain.generation != desired.generation:
-            return
-        if domain.power in RUNNING_POWERS:
-            report = self._reports.answer(desired, desired.generation, domain, problem_of(error))
-            self._powers[desired.vm_id] = report.power
-            self._report(report)
-
-    async def _report_wait(self, desired: Desired, error: HypervisorError | None) -> None:
-        """Report why the work on a VM waits; this does not answer its desired state yet."""
-        if isinstance(error, DiskElsewhere):
-            self._disks.changes.record_blocked_start(desired.vm_id, error)
-        domain = await self._hypervisor.domain(desired.domain_name)
-        report = self._reports.describe(desired.vm_id, desired.generation, domain, 0)
-        fault = None if error is None else problem_of(error)
-        self._report(replace(report, epoch=desired.term.epoch, fault=fault))

@@ -51,7 +51,7 @@ class Starts:
             if is_new or desired.uefi_restored:
                 await put_uefi_variables(self._hypervisor, desired)
             definition = definition_of(desired, desired.generation)
-            elsewhere = self._disks.changes.elsewhere(desired.vm_id)
+            elsewhere = self._disks.changes.drift.elsewhere(desired.vm_id)
             await self._hypervisor.define(replace(definition, elsewhere=elsewhere))
             await self._fence.use_generation(desired.vm_id, desired.generation)
             self._fence.check(desired.term, desired.vm_id, desired.revision)

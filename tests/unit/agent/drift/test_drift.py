@@ -22,7 +22,7 @@ from agent.hypervisor.definitions import (
 )
 from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes, WantedDisk, merged_files
 from agent.libvirt.xml.domain import parse_xml
-from agent.storage.disk_changes import DETACH_TIMEOUT_S
+from agent.storage.disk_steps import DETACH_TIMEOUT_S
 from agent.vm.reconciler import RESYNC_PERIOD_S
 from shared.messages.protocol import Intent, VmReport
 from shared.model import DiskSpec, ObservedPower

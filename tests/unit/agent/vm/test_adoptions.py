@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from agent.storage.disk_changes import REDEFINITION_SHOWN_S
+from agent.storage.drift_tracker import REDEFINITION_SHOWN_S
 from agent.vm.reconciler import RESYNC_PERIOD_S
 from shared.errors import HypervisorError
 from shared.messages.protocol import Intent

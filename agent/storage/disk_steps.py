@@ -1,0 +1,220 @@
+"""Executes the steps of a disk change."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from agent.definition import orders_of_cds
+from agent.drift.comparison import without_foreign_files
+from agent.drift.guard import DriftGuard, check
+from agent.fence import Fence
+from agent.hypervisor.disk_plan import (
+    Attach,
+    AttachedDisk,
+    CreateOverlay,
+    Detach,
+    DiskStep,
+    Resize,
+    SwitchToOverlays,
+    followed_disks,
+    is_quiesced_snapshot,
+    new_files,
+    next_step_running,
+    next_step_stopped,
+    wanted_disks,
+)
+from agent.hypervisor.disks import GuestDisks, read_pools
+from agent.hypervisor.port import Hypervisor
+from agent.storage.disk_obstacles import before_clone, check_jobs, merged_by_others
+from agent.storage.drift_tracker import DriftTracker
+from agent.storage.image_cache import ImageCopies
+from agent.storage.unfinished_overlays import unfinished_overlay
+from shared.errors import (
+    DiskElsewhere,
+    HypervisorError,
+    HypervisorUnavailable,
+)
+from shared.messages.protocol import Desired
+from shared.parts.attachments import PoolFile
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+
+log = logging.getLogger("agent.storage.disk_changes")
+
+# A guest releases a disk within seconds or never: its kernel lacks the driver, or still boots.
+DETACH_TIMEOUT_S = 60.0 * TIMEOUT_FACTOR
+# Each disk needs a step or two.
+_STEPS_MAX = 64
+
+
+class DiskSteps:
+    def __init__(
+        self,
+        hypervisor: Hypervisor,
+        disks: GuestDisks,
+        copies: ImageCopies,
+        fence: Fence,
+        drift: DriftTracker,
+        merged: Callable[[str], tuple[PoolFile, ...]],
+    ) -> None:
+        self._hypervisor = hypervisor
+        self._disks = disks
+        self._copies = copies
+        self._fence = fence
+        self._drift = drift
+        self._merged = merged
+        self._guard = DriftGuard(disks, fence)
+        self._detach_until_s: dict[str, float] = {}
+
+    def clear_detach_deadline(self, vm_id: str) -> None:
+        self._detach_until_s.pop(vm_id, None)
+
+    async def change_running(self, desired: Desired) -> bool:
+        wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
+        for _ in range(_STEPS_MAX):
+            found = await self._guard.foreign_files(desired, runs=True)
+            attached = without_foreign_files(await self._read_disks(desired), wanted, found)
+            step = next_step_running(wanted, attached)
+            if step is None:
+                return True
+            check(desired, found, runs=True)
+            if isinstance(step, SwitchToOverlays | Resize) and any(disk.busy for disk in attached):
+                check_jobs(attached)
+                return False  # libvirt refuses both during a merge
+            try:
+                if not await self._apply(desired, step):
+                    return False
+            except HypervisorUnavailable:
+                raise
+            except HypervisorError as error:
+                # libvirt also reports failure for a completed snapshot if the guest does not thaw.
+                if next_step_running(wanted, await self._read_disks(desired)) == step:
+                    raise
+                log.warning("%s: its disks changed despite an error: %s", desired.name, error)
+        raise HypervisorError(f"the disks are still not as desired after {_STEPS_MAX} steps")
+
+    async def change_stopped(self, desired: Desired) -> bool:
+        found = await self._guard.foreign_files(desired, runs=False)
+        if not desired.disks_final:
+            check(desired, found, runs=False)
+        await self._make_new_volumes(desired)
+        # A revert may name a snapshot's last file, which was merged a moment ago.
+        merged = {file.name for file in self._merged(desired.vm_id)}
+        wanted = tuple(
+            replace(disk, files=(*(n for n in disk.files[:-1] if n not in merged), disk.files[-1]))
+            for disk in wanted_disks(desired.vm_id, desired.spec, desired.disks)
+        )
+        for _ in range(_STEPS_MAX):
+            pools = await read_pools(self._disks, desired)
+            if file := await unfinished_overlay(desired, pools, self._disks):
+                log.warning("%s: %s was never finished, and is made again", desired.name, file.name)
+                await self._hypervisor.delete_volume(file.pool, file.name)
+                continue
+            step = next_step_stopped(wanted, pools)
+            if step is not None:
+                check(desired, found, runs=False)
+                if files := await self._guard.merged(desired):
+                    raise DiskElsewhere(merged_by_others(files))
+            match step:
+                case CreateOverlay(disk):
+                    if before := before_clone(desired):  # the overlay would hide a newer file
+                        await self._drift.check_newest(before)
+                    await self._disks.create_overlay(disk)
+                case Resize(disk):
+                    await self._disks.resize_volume(disk.pool, disk.files[-1], disk.size_gib)
+                case _:
+                    return True
+        raise HypervisorError(f"the disks are still not as desired after {_STEPS_MAX} steps")
+
+    async def change_cds(self, desired: Desired) -> bool:
+        """Insert the recorded CDs into a guest's drives; returns False while an image is
+        downloaded.
+        """
+        if not desired.spec.cdroms:
+            return True
+        name, generation = desired.domain_name, desired.generation
+        there = await self._disks.cdroms(name, generation)
+        for drive, (before, wanted) in enumerate(zip(there, desired.spec.cdroms, strict=False)):
+            if before == wanted.pinned:
+                continue
+            if not await self._copies.have(desired.vm_id, orders_of_cds(desired, wanted)):
+                return False
+            await self._disks.change_cd(name, generation, drive, wanted.pinned)
+        return True
+
+    async def may_be_applied(self, desired: Desired, *, runs: bool) -> bool:
+        """Return whether the files of a failed change exist, or may exist: then it is not
+        refused.
+        """
+        new = {file.name for file in new_files(desired.vm_id, desired.spec, desired.disks)}
+        wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
+        new |= {each.new.name for each in followed_disks(wanted, desired.disks)}
+        if not new or desired.disks.move is not None:
+            return bool(new)  # a disk that moves has switched by now
+        if runs:
+            return any(new.intersection(disk.files) for disk in await self._read_disks(desired))
+        try:
+            pools = await read_pools(self._disks, desired)
+        except HypervisorError:
+            return True
+        return new.issubset(name for pool in pools.values() for name in pool.sizes_bytes)
+
+    async def writes_to_discarded(self, desired: Desired) -> bool:
+        """Return whether a change that was undone in the record had been applied after all."""
+        discarded = {file.name for file in desired.disks.discarded}
+        if not discarded or not desired.disks_final:
+            return False
+        return any(discarded.intersection(disk.files) for disk in await self._read_disks(desired))
+
+    async def _read_disks(self, desired: Desired) -> tuple[AttachedDisk, ...]:
+        """Return a running guest's disks. Raises HypervisorUnavailable when libvirt cannot tell.
+
+        That is no reason to undo a change: it may have been applied.
+        """
+        try:
+            return await self._disks.attached(desired.domain_name, desired.generation)
+        except HypervisorUnavailable:
+            raise
+        except HypervisorError as error:
+            raise HypervisorUnavailable(f"its disks cannot be read: {error}") from error
+
+    async def _apply(self, desired: Desired, step: DiskStep) -> bool:
+        """Take a step; returns False if it has only started."""
+        name, generation = desired.domain_name, desired.generation
+        match step:
+            case Attach(disk):
+                await self._make_new_volumes(desired)
+                await self._drift.check_newest(desired)
+                await self._disks.attach(name, generation, disk)
+            case SwitchToOverlays(files):
+                quiesced = is_quiesced_snapshot(desired.disks)
+                await self._disks.switch_to_overlays(name, generation, files, quiesced=quiesced)
+            case Resize(disk, str(target)):
+                await self._disks.resize(name, generation, target, disk.size_gib)
+            case Detach(target, disk):
+                self._check_detach_timeout(desired.vm_id, target)
+                asked = self._fence.facts(desired.vm_id).asked_for
+                if disk not in asked:
+                    await self._fence.ask_for_disks(desired.vm_id, (*asked, disk))
+                await self._disks.detach(name, generation, target)
+                return False
+        return True
+
+    async def _make_new_volumes(self, desired: Desired) -> None:
+        """Create attached volumes that were never created: the record has no files for them yet."""
+        reported = {each.disk for each in desired.disks.files}
+        for disk in wanted_disks(desired.vm_id, desired.spec, desired.disks):
+            spec = next(each for each in desired.spec.disks if each.name == disk.name)
+            if spec.volume is not None and disk.name not in reported:
+                await self._hypervisor.ensure_volume(disk.pool, disk.files[-1], disk.size_gib)
+
+    def _check_detach_timeout(self, vm_id: str, target: str) -> None:
+        now_s = asyncio.get_running_loop().time()
+        if now_s > self._detach_until_s.setdefault(vm_id, now_s + DETACH_TIMEOUT_S):
+            raise HypervisorError(
+                f"the guest has not released disk {target} in {DETACH_TIMEOUT_S:.0f} s: unmount it "
+                "there, check that the guest has booted, and try again; or stop the VM first"
+            )

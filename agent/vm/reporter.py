@@ -1,0 +1,125 @@
+"""Sends the reconciler's reports on VMs."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from agent.fence import Fence
+from agent.hypervisor.port import DomainInfo, Hypervisor
+from agent.storage.disk_changes import DiskChanges
+from agent.vm.next_action import Action
+from agent.vm.outside_migrations import OutsideMigrations
+from agent.vm.restarts import Restarts
+from agent.vm.starts import Starts
+from agent.vm.vm_reports import VmReports
+from agent.workqueue import WorkQueue
+from shared.derived.problems import problem_of
+from shared.derived.states import RUNNING_POWERS
+from shared.errors import (
+    DiskElsewhere,
+    GenerationMismatch,
+    HypervisorError,
+)
+from shared.messages.protocol import Desired, VmReport
+from shared.model import ObservedPower
+
+log = logging.getLogger("agent.vm.reconciler")
+
+
+class VmReporter:
+    def __init__(
+        self,
+        hypervisor: Hypervisor,
+        fence: Fence,
+        changes: DiskChanges,
+        starts: Starts,
+        restarts: Restarts,
+        reports: VmReports,
+        send: Callable[[VmReport], None],
+    ) -> None:
+        self._hypervisor = hypervisor
+        self._fence = fence
+        self._changes = changes
+        self._starts = starts
+        self._restarts = restarts
+        self._reports = reports
+        self._send = send
+        self.powers: dict[str, ObservedPower] = {}
+
+    def send(self, report: VmReport) -> None:
+        self._restarts.note_report(report)
+        self._send(report)
+
+    def report_state(self, desired: Desired, domain: DomainInfo | None, action: Action) -> None:
+        if action is not Action.CONFLICT and domain and domain.power in RUNNING_POWERS:
+            # libvirt has carried out a start that it had refused: its end is no failed start.
+            self._starts.faults.pop(desired.vm_id, None)
+            fault = self._changes.live_merges.fault(desired)
+        else:
+            fault = self._starts.faults.get(desired.vm_id)
+        generation = desired.generation
+        if action is Action.CONFLICT and domain is not None:
+            mismatch = GenerationMismatch(
+                f"generation {domain.generation} runs on this node, but {desired.generation} is "
+                "expected"
+            )
+            log.error("%s: %s", desired.name, mismatch)
+            generation, fault = domain.generation, problem_of(mismatch)
+        report = self._reports.answer(desired, generation, domain, fault)
+        self.powers[desired.vm_id] = report.power
+        self.send(report)
+
+    async def report_refusal(self, desired: Desired, error: HypervisorError) -> None:
+        """Report why a running guest is not in its desired state; the work is tried again."""
+        domain = await self._hypervisor.domain(desired.domain_name)
+        if domain is None or domain.generation != desired.generation:
+            return
+        if domain.power in RUNNING_POWERS:
+            report = self._reports.answer(desired, desired.generation, domain, problem_of(error))
+            self.powers[desired.vm_id] = report.power
+            self.send(report)
+
+    async def report_wait(self, desired: Desired, error: HypervisorError | None) -> None:
+        """Report why the work on a VM waits; this does not answer its desired state yet."""
+        if isinstance(error, DiskElsewhere):
+            self._changes.drift.record_blocked_start(desired.vm_id, error)
+        domain = await self._hypervisor.domain(desired.domain_name)
+        report = self._reports.describe(desired.vm_id, desired.generation, domain, 0)
+        fault = None if error is None else problem_of(error)
+        self.send(replace(report, epoch=desired.term.epoch, fault=fault))
+
+    async def list_domains(
+        self, queue: WorkQueue, outside: OutsideMigrations
+    ) -> tuple[tuple[VmReport, ...], tuple[DomainInfo, ...]]:
+        """Return reports on the managed domains, and the foreign ones.
+
+        A VM that was worked on while libvirt was asked is left out: it may have been started
+        meanwhile. So is one whose guest may be restarted after its reboot, and one whose start
+        has no result yet: its own work reports that.
+        """
+        epoch = self._fence.term.epoch
+        with queue.touched() as touched:
+            domains = await self._hypervisor.domains()
+            for domain in domains:
+                if domain.vm_id not in touched:
+                    await outside.note(domain)
+        listed = {domain.vm_id for domain in domains} | touched
+        reports = [
+            replace(self._reports.describe(facts.vm_id, facts.departed, None, 0), epoch=epoch)
+            for facts in self._fence.departed_vms()
+            if facts.vm_id not in listed
+        ]
+        foreign: list[DomainInfo] = []
+        for domain in domains:
+            if domain.vm_id is None:
+                foreign.append(domain)
+            elif not (
+                domain.vm_id in touched or domain.starting or self._restarts.is_withheld(domain)
+            ):
+                report = self._reports.describe(domain.vm_id, domain.generation, domain, 0)
+                self._restarts.note_report(report)
+                reports.append(replace(report, epoch=epoch))
+        return tuple(reports), tuple(foreign)
