@@ -31,7 +31,7 @@ class AgentMetrics:
             samples_taken=self._sampler.taken,
             sample_failures=self._sampler.failures,
             missed_rounds=self._sampler.missed_rounds,
-            last_report_at=self._telemetry.last_taken_at,
+            last_report_at=self._telemetry.last_acknowledged_at,
         )
 
     def domains(self) -> Iterator[DomainFigures]:

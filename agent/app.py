@@ -21,7 +21,7 @@ from agent.files.orders import FileOrders
 from agent.files.stopped_vms import StoppedVmFiles
 from agent.guest.console_streams import ConsoleStreams, DialConsole
 from agent.guest.monitor import GuestMonitor
-from agent.guest.uefi_variables import UefiKeeper
+from agent.guest.uefi_variables import UefiVariableWatcher
 from agent.hypervisor.backups import GuestBackups
 from agent.hypervisor.consoles import Consoles
 from agent.hypervisor.disks import GuestDisks
@@ -40,7 +40,7 @@ from agent.session.session import Answering, Dial, Joined, ReportQueue, Session
 from agent.standby.captures import Captures
 from agent.standby.orders import StandbyOrders
 from agent.standby.salvage import Salvages
-from agent.standby.series import SeriesKeeper
+from agent.standby.series import SeriesStore
 from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_following import DiskFollowing
 from agent.storage.disk_moves import DiskMoves
@@ -137,7 +137,7 @@ def build_vm_management(
     files = FileFetches(ports.hypervisor, ports.disks, copies, fetcher, queue.add, report_progress)
     offers = FileOffers(ports.relays, node.relay_address)
     # The reconciler is built last, since it needs the migrations.
-    resting = StoppedVmFiles(
+    stopped_files = StoppedVmFiles(
         ports.hypervisor,
         ports.disks,
         changes,
@@ -151,7 +151,7 @@ def build_vm_management(
         offers,
         fetcher,
         copies,
-        resting,
+        stopped_files,
         lambda vm_id, file: reconciler.may_use(vm_id, file),  # noqa: PLW0108
         changes.precedence,
     )
@@ -196,7 +196,7 @@ def build_standbys(
         Captures(
             node.name, hypervisor, port, disks, vms.fence, offers, precedence, desired, ports.rng
         ),
-        SeriesKeeper(hypervisor, port, disks, vms.fetcher, vms.fence, desired),
+        SeriesStore(hypervisor, port, disks, vms.fetcher, vms.fence, desired),
         Salvages(hypervisor, disks, vms.fetcher),
     )
 
@@ -209,7 +209,7 @@ class Agent:
         self._vms = build_vm_management(node, ports, self._report, self._outgoing.put_progress)
         self.fence = self._vms.fence
         self.reconciler = self._vms.reconciler
-        self._uefi = UefiKeeper(
+        self._uefi = UefiVariableWatcher(
             ports.hypervisor,
             self.reconciler.desired,
             self.reconciler.is_paused,
@@ -255,7 +255,7 @@ class Agent:
             handlers[EndSending] = self._sendings.end
         others[QueryKind.BACKUP] = BackupOrders(handlers).answer
         others[QueryKind.DISK_MOVE] = self._vms.disks.moves.answer
-        self._build_file_work(node, ports, others)
+        self._build_file_jobs(node, ports, others)
         self.session = Session(
             replicas,
             ports.dial,
@@ -270,7 +270,7 @@ class Agent:
             others,
         )
 
-    def _build_file_work(
+    def _build_file_jobs(
         self, node: NodeFacts, ports: AgentPorts, others: dict[QueryKind, Answering]
     ) -> None:
         """Build the parts that send files to other nodes and fetch theirs; add their answers."""

@@ -52,13 +52,13 @@ class FileLog:
         # Unbuffered: what an append could not write must not follow later.
         self._file = path.open("ab", buffering=0)
         self._whole_bytes = path.stat().st_size
-        self._has_lasting_name = True
+        self._has_durable_name = True
 
     def read(self) -> list[bytes]:
         return read_records(self._path)
 
     def append(self, record: bytes) -> None:
-        if not self._has_lasting_name:
+        if not self._has_durable_name:
             self._make_name_last()
         if os.fstat(self._file.fileno()).st_size > self._whole_bytes:
             self._file.truncate(self._whole_bytes)  # the append before failed
@@ -81,7 +81,7 @@ class FileLog:
             raise
         # From here on the old file is gone, whatever fails.
         self._file.close()
-        self._file, self._whole_bytes, self._has_lasting_name = file, len(data), False
+        self._file, self._whole_bytes, self._has_durable_name = file, len(data), False
         self._make_name_last()
 
     def close(self) -> None:
@@ -89,7 +89,7 @@ class FileLog:
 
     def _make_name_last(self) -> None:
         sync_directory(self._path.parent)
-        self._has_lasting_name = True
+        self._has_durable_name = True
 
     def _cut_torn_end(self) -> None:
         """Drop a record that a crash cut short, so that the next append follows a whole one."""

@@ -158,9 +158,9 @@ def _tunnel_fault(address: str) -> str | None:
 
 def check_pools(config: HypervisorConfig) -> None:
     """Raise ConfigInvalid if ``shared_pools`` names a pool that is not among ``pools``."""
-    strangers = sorted(set(config.shared_pools) - set(config.pools))
-    if strangers:
-        message = f"{', '.join(strangers)}: not among pools"
+    unknown_pools = sorted(set(config.shared_pools) - set(config.pools))
+    if unknown_pools:
+        message = f"{', '.join(unknown_pools)}: not among pools"
         fault = FieldError("/hypervisor/shared_pools", "unknown_pool", message)
         raise ConfigInvalid("of the agent", (fault,))
 

@@ -3,7 +3,7 @@ standby, or a merge of its files while it is stopped.
 
 libvirt runs one job on a guest at a time, and a helper that has a stopped VM's files open locks and
 changes them. So other work calls ``interrupt`` first. A capture begins only while the reconciler
-does not work on the VM, and no part of the agent that ``add_rival`` has named does.
+does not work on the VM, and no part of the agent that ``add_competitor`` has named does.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Precedence:
         self._queue = queue
         self._uses: dict[str, _Use] = {}
         self._leftovers: _Use | None = None
-        self._rivals: dict[str, Callable[[str], bool]] = {}
+        self._competitors: dict[str, Callable[[str], bool]] = {}
         self.on_vm_gone: Callable[[str], None] = lambda vm_id: None
 
     async def interrupt(self, vm_id: str, why: str) -> None:
@@ -71,7 +71,7 @@ class Precedence:
             use.end(why)
             await use.wait()
 
-    async def give_way(self, desired: Desired) -> None:
+    async def interrupt_conflicting(self, desired: Desired) -> None:
         """Interrupt background work that does not go with a VM's desired state."""
         use = self._uses.get(desired.vm_id)
         if why := obstacle(desired, None if use is None else use.order):
@@ -81,32 +81,32 @@ class Precedence:
         """Return whether a VM has background work."""
         return vm_id in self._uses
 
-    def add_rival(self, what: str, has_vm: Callable[[str], bool]) -> None:
+    def add_competitor(self, what: str, has_vm: Callable[[str], bool]) -> None:
         """Begin no capture of a VM while ``has_vm(vm_id)``; ``what`` says what happens then."""
-        self._rivals[what] = has_vm
+        self._competitors[what] = has_vm
 
-    def rival(self, vm_id: str) -> str:
+    def busy_reason(self, vm_id: str) -> str:
         """Return what else works on a VM's disks at this moment; empty if nothing does."""
-        if self._queue.is_taken(vm_id) or vm_id in self._uses:
+        if self._queue.is_processing(vm_id) or vm_id in self._uses:
             return "its node's agent works on it"
-        return self.other_work(vm_id)
+        return self.other_activity(vm_id)
 
-    def other_work(self, vm_id: str) -> str:
-        """Return what a part that ``add_rival`` has named does with a VM; empty if nothing."""
-        return next((what for what, has_vm in self._rivals.items() if has_vm(vm_id)), "")
+    def other_activity(self, vm_id: str) -> str:
+        """Return what a part that ``add_competitor`` has named does with a VM; empty if nothing."""
+        return next((what for what, has_vm in self._competitors.items() if has_vm(vm_id)), "")
 
     async def until_reconciled(self, vm_id: str) -> None:
         """Wait a moment for the reconciler, if it works on a VM."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(RECONCILED_LIMIT_S):
-                while self._queue.is_taken(vm_id):  # noqa: ASYNC110 - rare, and short
+                while self._queue.is_processing(vm_id):  # noqa: ASYNC110 - rare, and short
                     await asyncio.sleep(_RECONCILED_PERIOD_S)
 
     @contextlib.contextmanager
     def using(
         self, vm_id: str, end: Callable[[str], None], order: CaptureDisks | None = None
     ) -> Iterator[None]:
-        """Let QEMU do background work, right after ``rival`` has found nothing.
+        """Let QEMU do background work, right after ``busy_reason`` has found nothing.
 
         ``end(why)`` makes the block end soon.
         """

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from agent.config import AgentConfig, OvnConfig, TlsConfig
 from agent.enrolment.identity_files import QEMU_KEYS, QEMU_TLS_FILES, IdentityFiles, Validity
-from agent.enrolment.renewal import WORRY_AT
+from agent.enrolment.renewal import LOG_ERROR_AT
 from agent.enrolment.tls_diagnosis import diagnose_connection
 from agent.hugepages import mounted_sizes_mib, read_hugepages
 from agent.hypervisor.ovn_faults import OvnFault
@@ -138,7 +138,7 @@ def certificate(validity: Validity, now: datetime, *, renews: bool) -> Finding:
     if now >= validity.ends_at:
         detail = f"it ended at {ends}, and this node's clock says {now:%Y-%m-%d %H:%M} UTC"
         return failed("certificate", detail, f"if the clock is right, {JOIN}")
-    if now >= validity.begins_at + WORRY_AT * (validity.ends_at - validity.begins_at):
+    if now >= validity.begins_at + LOG_ERROR_AT * (validity.ends_at - validity.begins_at):
         remedy = (
             "see the agent's log for the reason why the renewal fails"
             if renews

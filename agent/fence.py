@@ -57,7 +57,7 @@ class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     A generation is used once a start under it was begun, or it was revoked. ``arrival`` is the last
     one for which disks were made here: files that are older do not belong to that claim, and it may
     not delete them. ``epoch`` is the revision's; 0 in files of agents that did not write it (see
-    ``Fence._take``). ``asked_for`` are disks that the guest was asked to release, and may still
+    ``Fence._apply``). ``asked_for`` are disks that the guest was asked to release, and may still
     release. ``foreign_files`` are disks that were in files of other tools when last compared.
     ``ran_change`` is the last change of its disks with which the guest ran here. ``complete_files``
     have replaced files that lacked data of a backup (see ``agent/storage/disk_following.py``).
@@ -120,7 +120,7 @@ class Fence:
         self._writing = asyncio.Lock()
         self.term = Term(0, 0)
         for data in log.read():
-            self._take(unpack(data, FenceRecord))  # type: ignore[arg-type]
+            self._apply(unpack(data, FenceRecord))  # type: ignore[arg-type]
 
     def facts(self, vm_id: str) -> VmFacts:
         return self._vms.get(vm_id) or VmFacts(vm_id=vm_id)
@@ -261,7 +261,7 @@ class Fence:
         """Persist that a stopped VM has come with its files: no domain tells that."""
         await self._change(vm_id, lambda facts: replace(facts, rests=max(generation, facts.rests)))
 
-    def has_begun_fetch(self, work: str) -> bool:
+    def has_started_fetch(self, work: str) -> bool:
         return work in self._fetches
 
     async def begin_fetch(self, work: str) -> None:
@@ -308,20 +308,20 @@ class Fence:
     async def _write(self, record: FenceRecord) -> None:
         with writing_state():
             await self._offload(lambda: self._log.append(pack(record)))
-        self._take(record)
+        self._apply(record)
         if self._records > max(REWRITE_RECORDS_MIN, REWRITE_FACTOR * len(self._vms)):
             await self._rewrite()
 
     async def _rewrite(self) -> None:
-        kept: list[FenceRecord] = [TermSeen(self.term), *self._vms.values()]
-        kept += self._fetches.values()
+        records: list[FenceRecord] = [TermSeen(self.term), *self._vms.values()]
+        records += self._fetches.values()
         try:
-            await self._offload(lambda: self._log.rewrite([pack(entry) for entry in kept]))
+            await self._offload(lambda: self._log.rewrite([pack(entry) for entry in records]))
         except OSError as error:
             log.warning("the agent's state cannot be shortened now: %s", error)
-        self._records = len(kept)  # a rewrite that failed is tried again after as many records
+        self._records = len(records)  # a rewrite that failed is tried again after as many records
 
-    def _take(self, record: FenceRecord) -> None:
+    def _apply(self, record: FenceRecord) -> None:
         self._records += 1
         if isinstance(record, TermSeen):
             self.term = max(self.term, record.term)

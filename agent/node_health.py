@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 # A restart of libvirtd takes 2 to 5 s, and the agent connects again within 5 s of that. So an
 # update, which restarts it, is no fault of the node. A libvirtd that hangs counts as silent only
 # after another 20 s, by the connection's keepalive.
-SILENT_AFTER_S = 15.0 * TIMEOUT_FACTOR
+UNRESPONSIVE_AFTER_S = 15.0 * TIMEOUT_FACTOR
 POLL_PERIOD_S = 1.0
 # A test takes a third of a second of one CPU. VMs that fail again and again cause no more of them,
 # and a node that was mended gets VMs again within this time.
@@ -37,19 +37,19 @@ class NodeHealth:
         self._hypervisor = hypervisor
         self.faults: tuple[ReportedFault, ...] = ()
         self.changed = asyncio.Event()
-        self._is_silent = False
+        self._is_unresponsive = False
         self._refusal = ""
         self._ovn: OvnFacts | None = None
-        self._in_doubt = asyncio.Event()
+        self._needs_test = asyncio.Event()
 
     def note_refused_start(self, error: HypervisorError) -> None:
         """Have the test guest tell whether the node is at fault."""
         if not isinstance(error, SwitchUnavailable):
-            self._in_doubt.set()
+            self._needs_test.set()
 
     def note_start(self) -> None:
         """Take a VM that has started as proof that the node starts guests."""
-        self._in_doubt.clear()
+        self._needs_test.clear()
         self._refusal = ""
         self._update()
 
@@ -79,30 +79,30 @@ class NodeHealth:
 
     async def _listen(self) -> None:
         loop = asyncio.get_running_loop()
-        heard_s = loop.time()
+        answered_s = loop.time()
         while True:
             if self._hypervisor.answers():
-                heard_s = loop.time()
-            self._is_silent = loop.time() - heard_s >= SILENT_AFTER_S
+                answered_s = loop.time()
+            self._is_unresponsive = loop.time() - answered_s >= UNRESPONSIVE_AFTER_S
             self._update()
             await asyncio.sleep(POLL_PERIOD_S)
 
     async def _test(self) -> None:
         while True:
-            await self._in_doubt.wait()
-            self._in_doubt.clear()
+            await self._needs_test.wait()
+            self._needs_test.clear()
             try:
                 self._refusal = await self._hypervisor.try_guest()
             except HypervisorError as error:
                 log.warning("the test guest could not be tried: %s", error)
             if self._refusal:
-                self._in_doubt.set()
+                self._needs_test.set()
             self._update()
             await asyncio.sleep(TEST_PERIOD_S)
 
     def _update(self) -> None:
         faults = []
-        if self._is_silent:
+        if self._is_unresponsive:
             why = "libvirt on the node does not answer"
             faults.append(ReportedFault(kind=NodeFaultKind.LIBVIRT_SILENT, why=why))
         if self._refusal:

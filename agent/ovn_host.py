@@ -99,9 +99,9 @@ class OvnHost:
 
     def settled_faults(self) -> frozenset[OvnFault]:
         """Return the faults once it is known whether a daemon hangs, after up to HANGS_AFTER_S."""
-        in_doubt = set(self._progress.values())
+        undecided = set(self._progress.values())
         faults = self.faults()
-        while in_doubt := {each for each in in_doubt if each.is_in_doubt}:
+        while undecided := {each for each in undecided if each.is_undecided}:
             time.sleep(_WATCH_PERIOD_S)
             faults = self.faults()
         return faults
@@ -138,7 +138,7 @@ class _Progress:
         self._checked_s = 0.0
         self._idle_s = 0.0
         # It has not been seen to run at the last look, nor to hang.
-        self.is_in_doubt = False
+        self.is_undecided = False
 
     def has_stopped(self, pid: int) -> bool:
         now_s, used = time.monotonic(), _cpu_time(pid)
@@ -146,7 +146,7 @@ class _Progress:
         # A longer gap between two looks counts no more: the whole machine may have been frozen.
         self._idle_s = self._idle_s + min(now_s - self._checked_s, _GAP_MAX_S) if is_idle else 0.0
         hangs, is_first = self._idle_s >= HANGS_AFTER_S, used is not None and self._used is None
-        self.is_in_doubt = (is_idle or is_first) and not hangs
+        self.is_undecided = (is_idle or is_first) and not hangs
         self._used, self._checked_s = used, now_s
         return hangs
 

@@ -75,7 +75,7 @@ class WorkQueue:
             self._again.discard(key)
             self.add(key)
 
-    def is_taken(self, key: str) -> bool:
+    def is_processing(self, key: str) -> bool:
         """Return whether a worker has a key at this moment."""
         return key in self._working
 
@@ -107,8 +107,8 @@ class WorkQueue:
         self._timers.clear()
 
     def _next(self) -> str | None:
-        has_room = len(self._slow) < self._slow_max
-        return next((key for key in self._waiting if has_room or not self._is_slow(key)), None)
+        has_slot = len(self._slow) < self._slow_max
+        return next((key for key in self._waiting if has_slot or not self._is_slow(key)), None)
 
     def _due(self, key: str) -> None:
         self._timers.pop(key, None)

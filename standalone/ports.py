@@ -18,7 +18,7 @@ def free_ports(count: int) -> list[int]:
         return [probe.getsockname()[1] for probe in probes]
 
 
-def taken(ports: Iterable[int]) -> list[int]:
+def in_use(ports: Iterable[int]) -> list[int]:
     """Return the ports that are in use on any address of this machine."""
     return [port for port in ports if not _is_free(port)]
 

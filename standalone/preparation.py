@@ -22,7 +22,7 @@ from standalone.cell import PortNumbers, Record, make_cell, read_record
 from standalone.cpu import cpu
 from standalone.layout import SERVICES, Layout, is_installed, unit_file
 from standalone.machine import node_name, own_address
-from standalone.ports import taken
+from standalone.ports import in_use
 
 UNITS = Path(standalone.__file__).parent / "units"
 # A new cell adds one of these to a default port that is in use. This is common: Debian starts etcd
@@ -37,12 +37,12 @@ class CellOptions(Struct, frozen=True, kw_only=True):
     api_port: int = 0
 
 
-def prepare(layout: Layout, wishes: CellOptions, warn: Callable[[str], None]) -> Record:
+def prepare(layout: Layout, options: CellOptions, warn: Callable[[str], None]) -> Record:
     """Create or update the cell's files. Raises CliError with all problems."""
     before = read_record(layout)
     _refuse_others(layout, before)
     _refuse_newer(before)
-    record = _new_record(before, wishes)
+    record = _new_record(before, options)
     findings = list(_examine(layout, record))
     report = "\n".join(lines(findings))
     if worst(findings) is Verdict.FAILED:
@@ -78,7 +78,7 @@ def _examine(layout: Layout, record: Record) -> Iterator[Finding]:
             "etcd's peers": ports.member + 1,
         }
     )
-    yield from requirements.room((layout.data_dir, layout.member_dir, layout.log_dir))
+    yield from requirements.free_space((layout.data_dir, layout.member_dir, layout.log_dir))
 
 
 def _refuse_others(layout: Layout, before: Record | None) -> None:
@@ -103,14 +103,14 @@ def _refuse_newer(before: Record | None) -> None:
         )
 
 
-def _new_record(before: Record | None, wishes: CellOptions) -> Record:
+def _new_record(before: Record | None, options: CellOptions) -> Record:
     """Return the cell's new record: the previous one, updated for the machine and the options."""
-    address = wishes.address
+    address = options.address
     if not address and before is not None and before.address in _addresses():
         address = before.address
     ports = free_numbers() if before is None else before.ports
-    if wishes.api_port:
-        ports = replace(ports, api=wishes.api_port)
+    if options.api_port:
+        ports = replace(ports, api=options.api_port)
     return Record(
         name=node_name() if before is None else before.name,
         address=address or own_address(),
@@ -124,7 +124,7 @@ def free_numbers() -> PortNumbers:
 
     def free(port: int, count: int = 1) -> int:
         choices = [port + more for more in PORT_OFFSETS]
-        return next((each for each in choices if not taken(range(each, each + count))), port)
+        return next((each for each in choices if not in_use(range(each, each + count))), port)
 
     return PortNumbers(
         api=free(usual.api),

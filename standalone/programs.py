@@ -21,7 +21,7 @@ from msgspec import Struct
 from controlplane.cli.core.errors import CliError
 from shared.text.units import MIB
 
-Say = Callable[[str], None]
+Notify = Callable[[str], None]
 
 POLL_S = 0.05
 # A program that died is restarted after this time, without limit, like its systemd unit.
@@ -64,9 +64,9 @@ def as_user(user: str, *options: str) -> tuple[str, ...]:
 class Programs:
     """Runs programs and restarts them; keeps them in start order."""
 
-    def __init__(self, log_dir: Path, say: Say) -> None:
+    def __init__(self, log_dir: Path, notify: Notify) -> None:
         self._log_dir = log_dir
-        self._say = say
+        self._notify = notify
         self._running: dict[str, tuple[Program, subprocess.Popen[bytes]]] = {}
         self._ended_at_s: dict[str, float] = {}
 
@@ -109,7 +109,7 @@ class Programs:
                 if name not in self._ended_at_s:
                     self._ended_at_s[name] = now_s
                     failure = self._failure(f"{name} has ended and will be restarted", name)
-                    self._say("\n".join(failure.lines()))
+                    self._notify("\n".join(failure.lines()))
                 elif now_s - self._ended_at_s[name] >= RESTART_S:
                     del self._ended_at_s[name]
                     self.start(program)

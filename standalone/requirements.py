@@ -20,7 +20,7 @@ import psutil
 from shared.derived.findings import Finding, failed, warning
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.units import MIB
-from standalone.ports import taken
+from standalone.ports import in_use
 
 LIBVIRT_GROUP = "libvirt"
 LIBVIRT_SOCKET = Path("/run/libvirt/libvirt-sock")
@@ -118,13 +118,13 @@ def libvirt(path: Path) -> Iterator[Finding]:
 
 def ports(wanted: Mapping[str, int]) -> Iterator[Finding]:
     """Report ports that other programs use; ``wanted`` maps a port's purpose to its number."""
-    busy = set(taken(wanted.values()))
+    busy = set(in_use(wanted.values()))
     for use, port in wanted.items():
         if port in busy:
             yield failed("port", f"{port} ({use}) is in use{_by(port)}", _remedy(use))
 
 
-def room(directories: Iterable[Path]) -> Iterator[Finding]:
+def free_space(directories: Iterable[Path]) -> Iterator[Finding]:
     """Report file systems without enough free space."""
     for directory in dict.fromkeys(map(_existing, directories)):
         free_mib = shutil.disk_usage(directory).free // MIB

@@ -33,7 +33,7 @@ SETTINGS = SYSTEM.member_tls_dir / "settings"
 START_LIMIT_S = 300
 
 
-def install(terminal: Terminal, environ: Mapping[str, str], wishes: CellOptions) -> None:
+def install(terminal: Terminal, environ: Mapping[str, str], options: CellOptions) -> None:
     """Install and start the cell's services with this version. Raises CliError."""
     _require_systemd()
     refuse_proxmox(SYSTEM)
@@ -42,7 +42,7 @@ def install(terminal: Terminal, environ: Mapping[str, str], wishes: CellOptions)
         # The running services occupy the ports. Guests keep running.
         _systemctl("stop", *reversed(SERVICES))
     try:
-        record = prepare(SYSTEM, wishes, terminal.tell)
+        record = prepare(SYSTEM, options, terminal.tell)
         _place(SYSTEM, record)
     except BaseException:
         if was_installed:

@@ -217,12 +217,12 @@ class _Replica:
         await self._api.started()
         while not self._is_ready():  # noqa: ASYNC110 - no single event covers all nodes
             await asyncio.sleep(READY_POLL_S)
-        await self._let_vault_in()
+        await self._enrol_vault()
         login = Login(self._url, self._files.ca_file, self._files.token_file)
         await asyncio.to_thread(ready, login)
         await asyncio.Event().wait()
 
-    async def _let_vault_in(self) -> None:
+    async def _enrol_vault(self) -> None:
         """Let the simulated vault join, as a machine with a token does."""
         context = self._control_plane.context()
         token = MakeJoinToken(

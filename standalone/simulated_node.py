@@ -170,8 +170,8 @@ async def _run_agent(
     figures = AgentMetrics(agent, sampler, buffer, telemetry)
     try:
         async with asyncio.TaskGroup() as tasks:
-            for work in (driver.run(), agent.run(), sampler.run(), telemetry.run()):
-                tasks.create_task(work)
+            for coroutine in (driver.run(), agent.run(), sampler.run(), telemetry.run()):
+                tasks.create_task(coroutine)
     finally:
         await metrics.close()
         await dialler.close()

@@ -21,7 +21,7 @@ from standalone import parts
 from standalone.cell import Record, read_record
 from standalone.joining import admit
 from standalone.layout import Layout, is_installed, layout_for
-from standalone.ports import taken
+from standalone.ports import in_use
 from standalone.preparation import CellOptions, prepare, refuse_proxmox
 from standalone.programs import Programs
 from standalone.python_env import readable_environment
@@ -30,7 +30,7 @@ from standalone.welcome import READY_LIMIT_S, connected, greet, is_connected
 POLL_S = 1.0
 
 
-def run(terminal: Terminal, environ: Mapping[str, str], wishes: CellOptions) -> None:
+def run(terminal: Terminal, environ: Mapping[str, str], options: CellOptions) -> None:
     """Run the cell until it is asked to stop. Raises CliError with all problems found."""
     layout = layout_for(environ)
     refuse_proxmox(layout)
@@ -48,7 +48,7 @@ def run(terminal: Terminal, environ: Mapping[str, str], wishes: CellOptions) -> 
             where = "" if record is None else f": {record.url}"
             terminal.print(f"NovaCron is already running here{where}")
             return
-        record = prepare(layout, wishes, terminal.tell)
+        record = prepare(layout, options, terminal.tell)
         python = readable_environment() / "bin" / "python" if layout.is_system else sys.executable
         programs = Programs(layout.log_dir, terminal.tell)
         try:
@@ -77,7 +77,7 @@ def _start(
     """Start etcd, replica and agent, each after the previous one is ready."""
     terminal.tell("starting etcd, the control plane and this machine's agent")
     programs.start(parts.member(layout, record))
-    programs.wait_until(parts.MEMBER, lambda: bool(taken([record.ports.member])), READY_LIMIT_S)
+    programs.wait_until(parts.MEMBER, lambda: bool(in_use([record.ports.member])), READY_LIMIT_S)
     programs.start(parts.replica(layout, python))
     with connected(layout, record, terminal) as client:
         programs.wait_until(parts.REPLICA, lambda: _answers(client), READY_LIMIT_S)

@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 DEFAULT_CONFIG = Path("/etc/novacron/vault.toml")
 CHANGEABLE = {"log_level": lambda config: set_log_level(config.log_level)}
 # Targets and work under way have limits of minutes.
-TIDY_PERIOD_S = 10.0
+CLEANUP_PERIOD_S = 10.0
 
 
 def _join() -> VerbFunctions[VaultConfig]:
@@ -101,7 +101,7 @@ async def serve(config: VaultConfig, load: Callable[[], VaultConfig]) -> None:
         systemd.serving("keeps backups")
         try:
             await run_until_asked_to_stop(
-                systemd.stay_alive(), _tidy(vault), on_hangup=Reload(config, load, CHANGEABLE)
+                systemd.stay_alive(), _clean_up(vault), on_hangup=Reload(config, load, CHANGEABLE)
             )
         finally:
             systemd.ending()
@@ -110,11 +110,11 @@ async def serve(config: VaultConfig, load: Callable[[], VaultConfig]) -> None:
             engines.stop()
 
 
-async def _tidy(vault: VaultService) -> None:
+async def _clean_up(vault: VaultService) -> None:
     while True:
         vault.watch.check_due()
-        await asyncio.to_thread(vault.tidy)
-        await asyncio.sleep(TIDY_PERIOD_S)
+        await asyncio.to_thread(vault.clean_up)
+        await asyncio.sleep(CLEANUP_PERIOD_S)
 
 
 @contextlib.contextmanager

@@ -60,7 +60,7 @@ class Engine:
         self.repository = _repository(order)
         self.saves = order["do"] in ("save", "copy")
         # It frees room, which can wait.
-        self.gives_way = order["do"] == "free"
+        self.is_preemptible = order["do"] == "free"
         self.order = order
         self.result: Future[Mapping[str, Any]] = Future()
         self._report = report
@@ -155,7 +155,7 @@ class Engines:
             tidying = [
                 each
                 for each in self._running
-                if each.repository == repository and (each.result.done() or each.gives_way)
+                if each.repository == repository and (each.result.done() or each.is_preemptible)
             ]
         for each in tidying:
             each.kill()
@@ -197,15 +197,15 @@ class Engines:
         that cannot be used now is tried again after a while.
         """
         with self._lock:
-            at_work = {each.repository for each in self._running}
-            busy = {each.repository[0] for each in self._running if each.gives_way}
+            in_use = {each.repository for each in self._running}
+            busy = {each.repository[0] for each in self._running if each.is_preemptible}
             failed, self._failed = self._failed, set()
         self._free_again_s |= dict.fromkeys(failed, now_s + FREE_PERIOD_S)
         for left in unfinished.marked(self._home):
             passphrase = passphrase_of(left.url)
             if passphrase is None:
                 unfinished.clear(self._home, left)
-            elif left in at_work or left.url in busy:
+            elif left in in_use or left.url in busy:
                 continue
             elif now_s >= self._free_again_s.get(left.url, 0.0):
                 busy.add(left.url)
@@ -265,8 +265,8 @@ def make_missing_key(path: Path) -> None:
         if path.exists():
             return
         path.parent.mkdir(mode=0o700, exist_ok=True)
-        words = ("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "novacron-vault", "-f", path)
-        subprocess.run(words, check=True, stdin=subprocess.DEVNULL, timeout=KEY_LIMIT_S)
+        argv = ("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "novacron-vault", "-f", path)
+        subprocess.run(argv, check=True, stdin=subprocess.DEVNULL, timeout=KEY_LIMIT_S)
 
 
 def _ignore(_: Mapping[str, Any]) -> None:

@@ -39,7 +39,7 @@ class EngineFault(Exception):
         self.detail = detail
 
 
-def error_of_work(fault: EngineFault) -> NovacronError:
+def error_of_job(fault: EngineFault) -> NovacronError:
     """Return the error for work in a target that exists."""
     kind = _KINDS.get(fault.code)
     if kind is None and fault.code in _FIELDS:
@@ -50,6 +50,6 @@ def error_of_work(fault: EngineFault) -> NovacronError:
 def error_of_input(fault: EngineFault) -> NovacronError:
     """Return the error for a target that is being made or adopted: the URL or passphrase is bad."""
     if fault.code in ("disk_full", "backup_damaged", "internal"):
-        return error_of_work(fault)
+        return error_of_job(fault)
     pointer = _FIELDS.get(fault.code, "/url")
     return ValidationFailed((FieldError(pointer, fault.code, fault.detail),))

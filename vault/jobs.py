@@ -29,9 +29,9 @@ from shared.relay.credentials import TOKEN_BYTES
 from shared.runtime import durable_files
 from shared.runtime.clock import Clock
 from shared.runtime.timeouts import TIMEOUT_FACTOR
-from vault.engine.order_types import WorkOrder
+from vault.engine.order_types import JobOrder
 from vault.engines import ANSWER_LIMIT_S, Engine, Engines
-from vault.faults import EngineFault, error_of_work
+from vault.faults import EngineFault, error_of_job
 from vault.target_files import SECRET_MODE
 
 log = logging.getLogger("vault.works")
@@ -45,14 +45,14 @@ FINISHED_TTL_S = 3600.0
 UNUSED_LIMIT_S = 7 * 86400.0
 _SUFFIX = ".json"
 
-WorkRequest = SaveDisks | CopyDisks | OfferDisks | VerifyBackup
+EngineRequest = SaveDisks | CopyDisks | OfferDisks | VerifyBackup
 
 
-class _Kept(Struct, frozen=True, kw_only=True):
-    """What is stored of work under way, for the next process of the vault.
+class _StoredJob(Struct, frozen=True, kw_only=True):
+    """The stored form of a running job, for the vault's next process.
 
-    ``was_open``: nodes may have read from the offered disks. It is None in files of vaults that
-    offered damaged disks without a question.
+    ``was_open``: nodes may have read from the offered disks. It is None in files of older vaults,
+    which offered damaged disks without a confirmation.
     """
 
     request: SaveDisks | OfferDisks
@@ -60,10 +60,10 @@ class _Kept(Struct, frozen=True, kw_only=True):
     was_open: bool | None = None
 
 
-class _Work:
-    """One piece of work. ``opened`` is set once there is more to say than that it begins."""
+class _Job:
+    """One job. ``opened`` is set once its state is more than "waiting"."""
 
-    def __init__(self, request: WorkRequest, tokens: dict[str, str]) -> None:
+    def __init__(self, request: EngineRequest, tokens: dict[str, str]) -> None:
         self.request = request
         self.tokens = tokens
         disks = request.disks if isinstance(request, CopyDisks) else ()
@@ -80,14 +80,14 @@ class _Work:
 
 
 class Jobs:
-    """All work of a vault, by id; safe to use from several threads."""
+    """All jobs of a vault, by id; thread-safe."""
 
     def __init__(
         self,
         engines: Engines,
         directory: Path,
         clock: Clock,
-        order_of: Callable[[WorkRequest, bool], WorkOrder],
+        order_of: Callable[[EngineRequest, bool], JobOrder],
     ) -> None:
         """``order_of`` adds to a request what an engine needs to know of the target.
 
@@ -99,47 +99,47 @@ class Jobs:
         self._order_of = order_of
         # Engines report from threads of their own, one of which may be starting another engine.
         self._lock = threading.RLock()
-        self._jobs: dict[str, _Work] = {}
+        self._jobs: dict[str, _Job] = {}
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in directory.glob(f"*{_SUFFIX}"):
             self._restore(path)
 
-    def look(self, work_id: str, request: WorkRequest) -> WorkState:
-        """Return the state of the work, and begin it if it is new. Raises NovacronError."""
+    def poll(self, job_id: str, request: EngineRequest) -> WorkState:
+        """Return a job's state, and start the job if it is new. Raises NovacronError."""
         with self._lock:
-            work = self._jobs.get(work_id)
-            if work is None:
-                work = self._jobs[work_id] = _Work(request, _new_tokens(request))
-            problem = work.state.problem
-            if work.is_offer and problem is not None and problem.retryable:
-                work.opened.clear()
-                work.state = WorkState(stage=Stage.WAITING)
-            if work.engine is None and not work.opened.is_set():
-                self._start(work_id, work)
-        work.opened.wait(ANSWER_LIMIT_S)
+            job = self._jobs.get(job_id)
+            if job is None:
+                job = self._jobs[job_id] = _Job(request, _new_tokens(request))
+            problem = job.state.problem
+            if job.is_offer and problem is not None and problem.retryable:
+                job.opened.clear()
+                job.state = WorkState(stage=Stage.WAITING)
+            if job.engine is None and not job.opened.is_set():
+                self._start(job_id, job)
+        job.opened.wait(ANSWER_LIMIT_S)
         with self._lock:
-            if work.state.base_missing:
-                self._forget(work_id)
-            return work.state
+            if job.state.base_missing:
+                self._forget(job_id)
+            return job.state
 
     def read_now(self, target: str, vm: str) -> set[str]:
         """Return the backups of a VM that a restore or a verification reads."""
         with self._lock:
             return {
-                work.request.backup
-                for work in self._jobs.values()
-                if not isinstance(work.request, SaveDisks | CopyDisks)
-                and (work.request.target, work.request.vm) == (target, vm)
-                and work.state.stage is not Stage.DONE
+                job.request.backup
+                for job in self._jobs.values()
+                if not isinstance(job.request, SaveDisks | CopyDisks)
+                and (job.request.target, job.request.vm) == (target, vm)
+                and job.state.stage is not Stage.DONE
             }
 
-    def end(self, work_id: str) -> None:
+    def end(self, job_id: str) -> None:
         """End the work if there is any; an unfinished backup is discarded."""
         with self._lock:
-            work = self._forget(work_id)
-            engine = None if work is None else work.engine
-            if work is not None:
-                work.engine = None  # its end is no failure
+            job = self._forget(job_id)
+            engine = None if job is None else job.engine
+            if job is not None:
+                job.engine = None  # its end is no failure
         if engine is not None:
             engine.kill()
             engine.wait()
@@ -150,162 +150,162 @@ class Jobs:
         Raises PermissionError for any other token, OSError and NovacronError if no engine works.
         """
         with self._lock:
-            work_id, work, disk = self._holder(token.hex())
-            if not work.is_offer:
-                del work.tokens[disk]
+            job_id, job, disk = self._holder(token.hex())
+            if not job.is_offer:
+                del job.tokens[disk]
                 # A node's agent that has restarted must not begin again what is being read.
-                self._update(work, tokens=dict(work.tokens))
-            if work.engine is None:
-                self._start(work_id, work)
-            assert work.engine is not None, "it was started"
-            return work.engine.connect(disk)
+                self._update(job, tokens=dict(job.tokens))
+            if job.engine is None:
+                self._start(job_id, job)
+            assert job.engine is not None, "it was started"
+            return job.engine.connect(disk)
 
-    def tidy(self) -> None:
+    def clean_up(self) -> None:
         """End what nobody comes for, and forget what ended long ago."""
         now_s = self._clock.boottime_s()
         with self._lock:
-            works = tuple(self._jobs.items())
-        for work_id, work in works:
-            idle_s = now_s - work.changed_s
-            stage = work.state.stage
-            if work.is_offer:  # also a failed one: its target may come back, and a guest waits
+            jobs = tuple(self._jobs.items())
+        for job_id, job in jobs:
+            idle_s = now_s - job.changed_s
+            stage = job.state.stage
+            if job.is_offer:  # also a failed one: its target may come back, and a guest waits
                 if idle_s > UNUSED_LIMIT_S:
-                    log.warning("a restore has ended: nobody reads it", extra={"work": work_id})
-                    self.end(work_id)
+                    log.warning("a restore has ended: nobody reads it", extra={"work": job_id})
+                    self.end(job_id)
             elif stage in (Stage.DONE, Stage.FAILED):
                 if idle_s > FINISHED_TTL_S:
-                    self.end(work_id)
-            elif stage is Stage.WAITING and work.state.tokens and idle_s > CONNECT_LIMIT_S:
-                self._fail(work, Disconnected("no node has connected for this backup"))
-                if work.engine is not None:
-                    work.engine.kill()
+                    self.end(job_id)
+            elif stage is Stage.WAITING and job.state.tokens and idle_s > CONNECT_LIMIT_S:
+                self._fail(job, Disconnected("no node has connected for this backup"))
+                if job.engine is not None:
+                    job.engine.kill()
 
-    def _holder(self, token: str) -> tuple[str, _Work, str]:
-        for work_id, work in self._jobs.items():
-            for disk, each in work.tokens.items():
+    def _holder(self, token: str) -> tuple[str, _Job, str]:
+        for job_id, job in self._jobs.items():
+            for disk, each in job.tokens.items():
                 if secrets.compare_digest(each, token):
-                    return work_id, work, disk
+                    return job_id, job, disk
         raise PermissionError("its token is unknown, or was used")
 
-    def _start(self, work_id: str, work: _Work) -> None:
+    def _start(self, job_id: str, job: _Job) -> None:
         """Start an engine for the work. Raises NovacronError, and forgets new work."""
-        path = self._path(work_id)
+        path = self._path(job_id)
         try:
-            is_repeated = work.was_open if work.is_offer else path.exists()
-            order = self._order_of(work.request, is_repeated)
-            self._keep(work_id, work)
-            engine = self._engines.start(order, lambda fields: self._report(work_id, work, fields))
+            is_repeated = job.was_open if job.is_offer else path.exists()
+            order = self._order_of(job.request, is_repeated)
+            self._keep(job_id, job)
+            engine = self._engines.start(order, lambda fields: self._report(job_id, job, fields))
         except OSError as error:
-            self._forget(work_id)
+            self._forget(job_id)
             raise Unavailable(f"the vault cannot write {path}: {error.strerror}") from error
         except NovacronError:
-            if not work.is_offer:
-                self._forget(work_id)
+            if not job.is_offer:
+                self._forget(job_id)
             raise
-        work.engine = engine
-        work.changed_s = self._clock.boottime_s()
-        engine.result.add_done_callback(lambda result: self._finish(work, engine, result))
+        job.engine = engine
+        job.changed_s = self._clock.boottime_s()
+        engine.result.add_done_callback(lambda result: self._finish(job, engine, result))
 
-    def _keep(self, work_id: str, work: _Work) -> None:
+    def _keep(self, job_id: str, job: _Job) -> None:
         """Store what the next process has to know of the work. Raises OSError."""
-        request = work.request
+        request = job.request
         if isinstance(request, VerifyBackup | CopyDisks):
             return
         if isinstance(request, SaveDisks):
             request = replace(request, record=b"")
-        tokens = work.tokens if work.is_offer else {}
-        kept = _Kept(request=request, tokens=tokens, was_open=work.was_open)
-        durable_files.replace(self._path(work_id), msgspec.json.encode(kept), SECRET_MODE)
+        tokens = job.tokens if job.is_offer else {}
+        stored = _StoredJob(request=request, tokens=tokens, was_open=job.was_open)
+        durable_files.replace(self._path(job_id), msgspec.json.encode(stored), SECRET_MODE)
 
-    def _report(self, work_id: str, work: _Work, fields: Mapping[str, Any]) -> None:
+    def _report(self, job_id: str, job: _Job, fields: Mapping[str, Any]) -> None:
         """Take in what an engine reports before its result."""
         if fields["event"] == "damaged":  # the node gets an error that names no disk
-            self._update(work, problem=problem_of(BackupDamaged(fields["detail"])))
+            self._update(job, problem=problem_of(BackupDamaged(fields["detail"])))
             return
-        is_waiting = fields["event"] == "ready" and not isinstance(work.request, VerifyBackup)
-        if work.is_offer and not work.was_open:
+        is_waiting = fields["event"] == "ready" and not isinstance(job.request, VerifyBackup)
+        if job.is_offer and not job.was_open:
             with self._lock:
-                work.was_open = True
-                if self._jobs.get(work_id) is work:
+                job.was_open = True
+                if self._jobs.get(job_id) is job:
                     try:
-                        self._keep(work_id, work)
+                        self._keep(job_id, job)
                     except OSError as error:
                         log.error("a restore may not outlive this process: %s", error)
         self._update(
-            work,
+            job,
             stage=Stage.WAITING if is_waiting else Stage.WORKING,
-            tokens=dict(work.tokens),
-            bytes_done=fields.get("done", work.state.bytes_done),
-            bytes_total=fields.get("total", work.state.bytes_total),
+            tokens=dict(job.tokens),
+            bytes_done=fields.get("done", job.state.bytes_done),
+            bytes_total=fields.get("total", job.state.bytes_total),
         )
 
-    def _finish(self, work: _Work, engine: Engine, result: Future[Mapping[str, Any]]) -> None:
+    def _finish(self, job: _Job, engine: Engine, result: Future[Mapping[str, Any]]) -> None:
         with self._lock:
-            if work.engine is not engine or work.state.stage is Stage.FAILED:
+            if job.engine is not engine or job.state.stage is Stage.FAILED:
                 return
             fault = result.exception()
-            if work.is_offer:
-                work.engine = None  # the next connection, or the next question, starts another
-            if work.is_offer and work.state.tokens:
+            if job.is_offer:
+                job.engine = None  # the next connection, or the next question, starts another
+            if job.is_offer and job.state.tokens:
                 log.warning("a restore was interrupted: %s", fault)
-                self._update(work, stage=Stage.WAITING)
+                self._update(job, stage=Stage.WAITING)
             elif isinstance(fault, EngineFault):
-                self._fail(work, error_of_work(fault))
+                self._fail(job, error_of_job(fault))
             else:
-                self._take_result(work, result.result())
+                self._take_result(job, result.result())
 
-    def _take_result(self, work: _Work, result: Mapping[str, Any]) -> None:
+    def _take_result(self, job: _Job, result: Mapping[str, Any]) -> None:
         if result.get("interrupted"):
-            self._fail(work, Disconnected("the vault was restarted during this backup"))
+            self._fail(job, Disconnected("the vault was restarted during this backup"))
         elif result.get("base_missing"):
-            self._update(work, base_missing=True)
+            self._update(job, base_missing=True)
         else:
             found = result.get("backup")
             self._update(
-                work,
+                job,
                 stage=Stage.DONE,
                 tokens={},
-                bytes_done=work.state.bytes_total,
+                bytes_done=job.state.bytes_total,
                 backup=None if found is None else msgspec.convert(found, Backup),
             )
 
-    def _fail(self, work: _Work, error: NovacronError) -> None:
-        self._update(work, stage=Stage.FAILED, tokens={}, problem=problem_of(error))
+    def _fail(self, job: _Job, error: NovacronError) -> None:
+        self._update(job, stage=Stage.FAILED, tokens={}, problem=problem_of(error))
 
-    def _update(self, work: _Work, **changes: Any) -> None:
+    def _update(self, job: _Job, **changes: Any) -> None:
         with self._lock:
-            work.state = replace(work.state, **changes)
-            work.changed_s = self._clock.boottime_s()
-        work.opened.set()
+            job.state = replace(job.state, **changes)
+            job.changed_s = self._clock.boottime_s()
+        job.opened.set()
 
-    def _forget(self, work_id: str) -> _Work | None:
-        self._path(work_id).unlink(missing_ok=True)
-        return self._jobs.pop(work_id, None)
+    def _forget(self, job_id: str) -> _Job | None:
+        self._path(job_id).unlink(missing_ok=True)
+        return self._jobs.pop(job_id, None)
 
     def _restore(self, path: Path) -> None:
         """Take up the restores of an earlier process; of a backup, only the file tells that it was
         begun.
         """
         try:
-            kept = msgspec.json.decode(path.read_bytes(), type=_Kept)
+            stored = msgspec.json.decode(path.read_bytes(), type=_StoredJob)
         except (OSError, msgspec.DecodeError) as error:
             log.error("the work in %s cannot be read: %s", path, error)
             return
-        if isinstance(kept.request, OfferDisks):
-            request = kept.request
-            if kept.was_open is None:  # a guest may run on these disks
+        if isinstance(stored.request, OfferDisks):
+            request = stored.request
+            if stored.was_open is None:  # a guest may run on these disks
                 request = replace(request, allow_damaged=True)
-            work = self._jobs[path.stem] = _Work(request, kept.tokens)
-            work.was_open = kept.was_open is not False
-            work.changed_s = self._clock.boottime_s()
+            job = self._jobs[path.stem] = _Job(request, stored.tokens)
+            job.was_open = stored.was_open is not False
+            job.changed_s = self._clock.boottime_s()
         elif self._clock.now().timestamp() - path.stat().st_mtime > UNUSED_LIMIT_S:
             path.unlink()
 
-    def _path(self, work_id: str) -> Path:
-        return self._directory / f"{work_id}{_SUFFIX}"
+    def _path(self, job_id: str) -> Path:
+        return self._directory / f"{job_id}{_SUFFIX}"
 
 
-def _new_tokens(request: WorkRequest) -> dict[str, str]:
+def _new_tokens(request: EngineRequest) -> dict[str, str]:
     if isinstance(request, VerifyBackup | CopyDisks):
         return {}
     disks = request.sizes_bytes if isinstance(request, SaveDisks) else request.disks

@@ -28,10 +28,10 @@ def join(config: VaultConfig, arguments: argparse.Namespace) -> None:
     """Join the cell and write the certificates. Raises NovacronError for a lasting fault."""
     joining = Joining(arguments)
     files = tls_files(config)
-    kept = files.key.with_name("joining.key")
+    key_file = files.key.with_name("joining.key")
     try:
         files.key.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        made = _kept_request(config.name, kept)
+        made = _stored_request(config.name, key_file)
         fields = {"name": config.name, "address": advertised(config), "request": made.request}
         issued = joining.ask(
             "/api/v1/vault-enrolments", fields, IssuedToVault, "novacron backup vault join-token"
@@ -43,7 +43,7 @@ def join(config: VaultConfig, arguments: argparse.Namespace) -> None:
         else:
             replace_text(files.key, made.key, KEY_MODE)
             replace_text(files.certificate, issued.certificate, PUBLIC_MODE)
-        kept.unlink(missing_ok=True)
+        key_file.unlink(missing_ok=True)
     except OSError as error:
         detail = f"{error.filename}: {error.strerror}; run this as the vault's user, or as root"
         raise ValidationFailed((FieldError("/tls", "unwritable", detail),)) from error
@@ -53,7 +53,7 @@ def join(config: VaultConfig, arguments: argparse.Namespace) -> None:
     )
 
 
-def _kept_request(name: str, path: Path) -> KeyAndRequest:
+def _stored_request(name: str, path: Path) -> KeyAndRequest:
     """Return a request for this vault's new key, which is written to disk before it is used."""
     if path.exists():
         return make_request(name, path.read_text(encoding="ascii"))

@@ -134,7 +134,7 @@ class Listener:
 
     def _relay(self, link: ssl.SSLSocket, peer: Identity, token: bytes) -> None:
         """Connect a node with the engine that its token is for, until one of them ends."""
-        with self._vault.works.admit(token) as local:
+        with self._vault.jobs.admit(token) as local:
             link.settimeout(GREETING_LIMIT_S)
             link.sendall(relay_link.ACCEPTED)
             log.info("relaying", extra={"peer": str(peer)})

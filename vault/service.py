@@ -60,10 +60,10 @@ from shared.records.backups import Backup
 from shared.runtime.clock import Clock
 from shared.runtime.ids import ALPHABET
 from shared.version import VERSION
-from vault.engine.order_types import Access, CopyOrder, Order, WorkOrder
+from vault.engine.order_types import Access, CopyOrder, JobOrder, Order
 from vault.engines import ANSWER_LIMIT_S, Engines
-from vault.faults import EngineFault, error_of_input, error_of_work
-from vault.jobs import Jobs, WorkRequest
+from vault.faults import EngineFault, error_of_input, error_of_job
+from vault.jobs import EngineRequest, Jobs
 from vault.locations import check_disks, check_file, check_ids, checked_url
 from vault.source_routes import SourceRoutes
 from vault.sources import Sources
@@ -104,7 +104,7 @@ class VaultService:
         self._clock = clock
         self._targets = TargetFiles(state_dir / "targets")
         self.watch = TargetWatch(self._targets, engines, clock)
-        self.works = Jobs(engines, state_dir / "works", clock, self._order_of)
+        self.jobs = Jobs(engines, state_dir / "works", clock, self._order_of)
         self._routes = SourceRoutes(state_dir / ".ssh")
         self.sources = Sources(self._routes, state_dir / "sources", clock)
         # By URL: when a target was searched for leftovers.
@@ -119,7 +119,7 @@ class VaultService:
             SaveDisks: self._save,
             OfferDisks: lambda asked: self._check(asked.work, asked),
             VerifyBackup: lambda asked: self._check(asked.work, asked),
-            EndWork: self._end_work,
+            EndWork: self._end_job,
             ReadRecord: self._read_record,
             DeleteBackups: self._delete,
             KeepFile: self._keep_file,
@@ -131,10 +131,10 @@ class VaultService:
             ),
         }
 
-    def tidy(self) -> None:
+    def clean_up(self) -> None:
         """End and free what nobody comes for."""
-        self.works.tidy()
-        self.sources.tidy()
+        self.jobs.clean_up()
+        self.sources.clean_up()
         self._find_leftovers()
         passphrases = {each.url: each.passphrase for each in self._targets.all()}
         self._engines.free_leftovers(passphrases.get, self._clock.boottime_s())
@@ -250,13 +250,13 @@ class VaultService:
             self._targets.put(replace(known, is_used=True))
         return self._check(asked.backup, asked)
 
-    def _check(self, work: str, asked: WorkRequest) -> VaultAnswer:
-        check_ids(work=work, vm=asked.vm, backup=asked.backup)
-        return self.works.look(work, asked)
+    def _check(self, job_id: str, asked: EngineRequest) -> VaultAnswer:
+        check_ids(work=job_id, vm=asked.vm, backup=asked.backup)
+        return self.jobs.poll(job_id, asked)
 
-    def _end_work(self, asked: EndWork) -> Accepted:
+    def _end_job(self, asked: EndWork) -> Accepted:
         check_ids(work=asked.work)
-        self.works.end(asked.work)
+        self.jobs.end(asked.work)
         return Accepted()
 
     def _read_record(self, asked: ReadRecord) -> RecordRead:
@@ -270,8 +270,8 @@ class VaultService:
         access = self._targets.get(asked.target).access
         if self._engines.is_saving(access["url"], asked.vm):
             raise Unavailable(f"a backup of {asked.vm} is being made: delete others after it")
-        in_use = self.works.read_now(asked.target, asked.vm).intersection(asked.backups)
-        kept = dict.fromkeys(in_use, "a restore or a verification reads it")
+        in_use = self.jobs.read_now(asked.target, asked.vm).intersection(asked.backups)
+        retained = dict.fromkeys(in_use, "a restore or a verification reads it")
         found = self._ask(
             {
                 "do": "delete",
@@ -281,7 +281,7 @@ class VaultService:
                 "min_age_days": self._min_age_days,
             }
         )
-        return BackupsDeleted(deleted=tuple(found["deleted"]), kept=found["kept"] | kept)
+        return BackupsDeleted(deleted=tuple(found["deleted"]), kept=found["kept"] | retained)
 
     def _keep_file(self, asked: KeepFile) -> Accepted:
         check_file(asked.kind, asked.name)
@@ -313,9 +313,9 @@ class VaultService:
         try:
             return self._engines.ask(order, limit_s)
         except EngineFault as fault:
-            raise error_of_work(fault) from fault
+            raise error_of_job(fault) from fault
 
-    def _order_of(self, asked: WorkRequest, is_repeated: bool) -> WorkOrder:
+    def _order_of(self, asked: EngineRequest, is_repeated: bool) -> JobOrder:
         access = self._targets.get(asked.target).access
         if isinstance(asked, SaveDisks):
             about = _about(asked.record)

@@ -1,4 +1,4 @@
-"""Decodes what a visitor answers. A source may be hostile, so types and sizes are checked."""
+"""Decodes what an importer answers. A source may be hostile, so types and sizes are checked."""
 
 from __future__ import annotations
 

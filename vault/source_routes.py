@@ -119,10 +119,10 @@ class SourceRoutes:
 
 
 def _scan(url: SourceUrl, key_type: str) -> str | None:
-    words = ("ssh-keyscan", "-T", str(SCAN_LIMIT_S), "-t", key_type, "-p", str(url.port))
+    argv = ("ssh-keyscan", "-T", str(SCAN_LIMIT_S), "-t", key_type, "-p", str(url.port))
     try:
         done = subprocess.run(
-            (*words, "--", url.address),
+            (*argv, "--", url.address),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             timeout=3 * SCAN_LIMIT_S,

@@ -1,7 +1,7 @@
 """Carries out the requests for import sources, each as a job with an ssh connection of its own.
 
 For one VM, only the newest request acts. The vault stores the highest ``decided``, refuses lower
-ones, and ends the job of an earlier request. The visitor takes the VM's mutex at the source and
+ones, and ends the job of an earlier request. The importer takes the VM's mutex at the source and
 then asks whether it may go on; an ended job never says yes. So when a request is answered, each
 earlier one has been carried out already, or never will be. The vault repeats nothing by itself.
 """
@@ -51,7 +51,7 @@ from vault.source_routes import SourceRoutes
 log = logging.getLogger(__name__)
 
 JOBS_MAX = 64
-# Longer than a visitor waits for its turn, and then for a guest to start.
+# Longer than an importer waits for the VM's lock, and then for a guest to start.
 JOB_LIMIT_S = 180.0
 # A caller asks again at once. An answer that is older says too little about the present.
 RESULT_TTL_S = 15.0
@@ -69,7 +69,7 @@ class _Job:
         self.decided: Decided | None = getattr(request, "decided", None)
         self.keys = _keys(request) if self.decided is not None else ()
         self.result: Future[SourceAnswer] = Future()
-        self.visit: SourceConnection | None = None
+        self.connection: SourceConnection | None = None
         self.ended_s: float | None = None
 
 
@@ -87,7 +87,7 @@ class Sources:
         """Answer a request; a repeated one joins the job of the first. Raises NovacronError."""
         route = None if isinstance(request, ReadHostKey) else self._routes.find(request.place)
         with self._lock:
-            self.tidy()
+            self.clean_up()
             job = self._jobs.get(request) or self._begin(_Job(request), route)
         try:
             job.result.exception(ANSWER_LIMIT_S)
@@ -98,7 +98,7 @@ class Sources:
                 del self._jobs[request]
         return job.result.result()
 
-    def tidy(self) -> None:
+    def clean_up(self) -> None:
         """Drop the results that nobody has fetched."""
         before_s = self._clock.boottime_s() - RESULT_TTL_S
         with self._lock:
@@ -129,13 +129,13 @@ class Sources:
         known = {key: self._files.find(job.source, key) for key in job.keys}
         for key, each in known.items():
             if each is not None and each.decided > job.decided:
-                raise _overtaken(key)
+                raise _superseded(key)
         for other in tuple(self._jobs.values()):
             shared = set(other.keys).intersection(job.keys) if other.source == job.source else ()
             if shared:
                 is_earlier = other.decided != job.decided
                 again = Unavailable("another request for this VM came meanwhile: ask again")
-                self._end(other, _overtaken(min(shared)) if is_earlier else again)
+                self._end(other, _superseded(min(shared)) if is_earlier else again)
                 del self._jobs[other.request]
         for key, each in known.items():
             if each is None or each.decided < job.decided:
@@ -167,27 +167,27 @@ class Sources:
             limit.cancel()
 
     def _connect(self, job: _Job, route: Route) -> None:
-        visit = SourceConnection(route, _order(job.request))
+        connection = SourceConnection(route, _order(job.request))
         try:
             with self._lock:
                 if job.result.done():
                     return
-                job.visit = visit
-            kind, body = visit.receive()
+                job.connection = connection
+            kind, body = connection.receive()
             for _ in job.keys:
                 if kind != frames.MAY_I:
-                    raise visit.nonsense("it has not waited for its turn")
+                    raise connection.protocol_error("it has not waited for its turn")
                 with self._lock:
                     if job.result.done():
                         return
-                    visit.send(frames.GO)
-                kind, body = visit.receive()
-            answer = _decode(visit, job.request, kind, body)
+                    connection.send(frames.GO)
+                kind, body = connection.receive()
+            answer = _decode(connection, job.request, kind, body)
             with self._lock:
                 if not job.result.done():
                     self._end(job, self._with_stamps(job.source, answer))
         finally:
-            visit.close()
+            connection.close()
 
     def _end(self, job: _Job, outcome: SourceAnswer | NovacronError) -> None:
         """End a job and its connection; the first outcome counts."""
@@ -195,8 +195,8 @@ class Sources:
             if job.result.done():
                 return
             job.ended_s = self._clock.boottime_s()
-            if job.visit is not None:
-                job.visit.end()
+            if job.connection is not None:
+                job.connection.end()
             if isinstance(outcome, NovacronError):
                 job.result.set_exception(outcome)
             else:
@@ -230,12 +230,12 @@ def _keys(request: JobRequest) -> tuple[str, ...]:
     return request.keys if isinstance(request, LookAtGuests) else (request.key,)
 
 
-def _overtaken(key: str) -> StateConflict:
+def _superseded(key: str) -> StateConflict:
     return StateConflict(f"the vault has had a later request for the VM {key} of this source")
 
 
 def _order(request: JobRequest) -> dict[str, Any]:
-    """Return the visitor's order for a request."""
+    """Return the importer's order for a request."""
     match request:
         case ListVms():
             return {"do": "list", "wanted": request.wanted}
@@ -245,15 +245,15 @@ def _order(request: JobRequest) -> dict[str, Any]:
             return {"do": "shut_down", "key": request.key}
         case LockGuest():
             return {"do": "lock", "key": request.key}
-    assert isinstance(request, ReleaseGuest), "a host's key needs no visitor"
-    wishes = {"start": request.start, "autostart": request.autostart}
-    return {"do": "release", "key": request.key, **wishes}
+    assert isinstance(request, ReleaseGuest), "a host's key needs no importer"
+    options = {"start": request.start, "autostart": request.autostart}
+    return {"do": "release", "key": request.key, **options}
 
 
 def _decode(
-    visit: SourceConnection, request: JobRequest, kind: bytes, body: bytes
+    connection: SourceConnection, request: JobRequest, kind: bytes, body: bytes
 ) -> VmsFound | GuestsSeen:
-    """Return the answer in a visitor's last frame. Raises Fault."""
+    """Return the answer in an importer's last frame. Raises Fault."""
     try:
         if kind != frames.RESULT:
             raise ValueError("it is no result")
@@ -263,5 +263,5 @@ def _decode(
         if isinstance(request, LockGuest) and any(vm.key != request.key for vm in found.vms):
             raise ValueError("it tells of a VM that nobody has asked for")
     except (ValueError, RecursionError) as error:
-        raise visit.nonsense(printable(str(error).encode())[:200]) from error
+        raise connection.protocol_error(printable(str(error).encode())[:200]) from error
     return found

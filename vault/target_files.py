@@ -99,9 +99,9 @@ class TargetFiles:
         """Raise ValidationFailed for a URL within another target, around one, or among the vault's
         own files.
         """
-        taken = {each.url: f"the target {each.target}" for each in self.all() if each.url != url}
-        taken[str(state_dir)] = "the vault's own files"
-        for other, whose in taken.items():
+        in_use = {each.url: f"the target {each.target}" for each in self.all() if each.url != url}
+        in_use[str(state_dir)] = "the vault's own files"
+        for other, whose in in_use.items():
             if _overlap(url, other):
                 message = f"{url} overlaps with {other}, the place of {whose}"
                 raise ValidationFailed((FieldError("/url", "not_empty", message),))

@@ -18,7 +18,7 @@ from vault.target_files import KnownTarget, TargetFiles
 DIRECTORY_PERIOD_S = 20.0
 SSH_PERIOD_S = 300.0
 # A file server that has gone holds whoever looks at its files.
-SILENCE_LIMIT_S = 30.0
+IDLE_TIMEOUT_S = 30.0
 # borg itself needs room to commit, and to delete.
 FREE_BYTES_MIN = 1024**3
 
@@ -62,7 +62,7 @@ class TargetWatch:
         free_bytes, problem = None, ""
         try:
             if known.url.startswith(SSH):
-                self._engines.ask({"do": "check", **known.access}, limit_s=SILENCE_LIMIT_S)
+                self._engines.ask({"do": "check", **known.access}, limit_s=IDLE_TIMEOUT_S)
             else:
                 free_bytes, problem = _directory(Path(known.url))
         except (EngineFault, NovacronError) as error:
@@ -78,9 +78,9 @@ class TargetWatch:
         with self._lock:
             state = self._states.get(known.target)
             is_checking = known.target in self._checking
-            silent_s = self._clock.boottime_s() - self._began_s.get(known.target, 0.0)
-        if is_checking and silent_s > SILENCE_LIMIT_S:
-            problem = f"{known.url} has not answered for {silent_s:.0f} s"
+            waited_s = self._clock.boottime_s() - self._began_s.get(known.target, 0.0)
+        if is_checking and waited_s > IDLE_TIMEOUT_S:
+            problem = f"{known.url} has not answered for {waited_s:.0f} s"
             return TargetState(target=known.target, url=known.url, problem=problem)
         return state or TargetState(target=known.target, url=known.url)
 

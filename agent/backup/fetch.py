@@ -183,18 +183,18 @@ class DiskFetches:
             raise StateConflict(f"volume {file.name!r} stays: {vm_id} may have written to it")
         await self._exports.close(short_name(file))
         await self._restores.end_leftover(file)
-        kept = await self._hypervisor.delete_unused((file,), Caution.KNOWN)
-        if kept:
-            raise StateConflict(kept[0])
+        retained = await self._hypervisor.delete_unused((file,), Caution.KNOWN)
+        if retained:
+            raise StateConflict(retained[0])
 
     def _forget_oldest(self) -> None:
         ended = [
-            work
-            for work, each in self._fetches.items()
+            job_id
+            for job_id, each in self._fetches.items()
             if each.task is not None and each.task.done()
         ]
-        for work in ended[: max(0, len(self._fetches) - FETCHES_RETAINED_MAX)]:
-            del self._fetches[work]
+        for job_id in ended[: max(0, len(self._fetches) - FETCHES_RETAINED_MAX)]:
+            del self._fetches[job_id]
 
 
 def _file_of(disk: RestoredDisk) -> PoolFile:

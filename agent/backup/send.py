@@ -72,7 +72,7 @@ class DiskSendings:
         precedence: Precedence,
     ) -> None:
         self._precedence = precedence
-        precedence.add_rival("the VM is backed up", self._has_vm)
+        precedence.add_competitor("the VM is backed up", self._has_vm)
         self._is_here = is_here
         self._backups = backups
         self._disks = disks

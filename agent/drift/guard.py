@@ -185,10 +185,10 @@ class DriftGuard:
 
         Overlays created while the VM was stopped are still blank.
         """
-        begun: set[str] = set()
+        new_names: set[str] = set()
         if desired.disks_change and not desired.disks_final:
             new = new_files(desired.vm_id, desired.spec, desired.disks)
-            begun = {file.name for file in new}
+            new_names = {file.name for file in new}
         found = []
         volumes = self._had_volumes(desired)
         below = () if persistent is None else defined_below(wanted, persistent, volumes=volumes)
@@ -200,7 +200,7 @@ class DriftGuard:
                 if disk.files[count - 1] in chain:
                     above = tuple(name for name in above if name in chain)
             for name in above:
-                if name not in begun and not await self._disks.is_blank(disk.pool, name):
+                if name not in new_names and not await self._disks.is_blank(disk.pool, name):
                     found.append(disk.files[:count])
                     break
         return (*found, *_newer_files(desired, wanted, persistent))
@@ -240,10 +240,10 @@ def _newer_files(
     After a restore of the cluster, the record may be from before a restore of the VM.
     """
     recorded = {disk_of_file(disk.files[-1]): change_of_file(disk.files[-1]) for disk in wanted}
-    given_up = {file.name for file in desired.disks.discarded}
+    discarded = {file.name for file in desired.disks.discarded}
     for files in () if persistent is None else other_files(wanted, persistent):
         is_newer = change_of_file(files[-1]) > recorded[disk_of_file(files[-1])]
-        if is_newer and not names_volume(files[-1]) and files[-1] not in given_up:
+        if is_newer and not names_volume(files[-1]) and files[-1] not in discarded:
             yield files
 
 
@@ -279,10 +279,10 @@ def _undefined(
 def check(desired: Desired, found: tuple[ForeignFile, ...], *, runs: bool) -> None:
     """Raise DiskElsewhere for the disks that are in files of other tools."""
     if found:
-        ways = (
+        advice = (
             recovery_advice(foreign_file, desired.domain_name, runs=runs) for foreign_file in found
         )
-        raise DiskElsewhere("; ".join(ways))
+        raise DiskElsewhere("; ".join(advice))
 
 
 async def unrecorded_disks(
@@ -312,5 +312,5 @@ async def check_stopped(
         return
     found = foreign_files(wanted, seen.persistent, seen.directories, runs=False, settled=True)
     if found:
-        ways = (recovery_advice(each, name, runs=False, adopted=adopted) for each in found)
-        raise DiskElsewhere("; ".join(ways))
+        advice = (recovery_advice(each, name, runs=False, adopted=adopted) for each in found)
+        raise DiskElsewhere("; ".join(advice))

@@ -36,7 +36,7 @@ def join(config: AgentConfig, arguments: argparse.Namespace) -> None:
     files.check_own()
     joining = Joining(arguments)
     try:
-        agent = _kept_request(config)
+        agent = _stored_request(config)
     except OSError as error:
         raise _unwritable(error) from error
     try:
@@ -55,7 +55,7 @@ def join(config: AgentConfig, arguments: argparse.Namespace) -> None:
     issued = _enrol(joining, fields, _identity(config))
     try:
         files.replace(agent.key, qemu.key, issued)
-        _kept_key(config).unlink(missing_ok=True)
+        _stored_key(config).unlink(missing_ok=True)
     except OSError as error:
         raise _unwritable(error) from error
     sys.stdout.write(
@@ -90,15 +90,15 @@ def _identity(config: AgentConfig) -> dict[str, object]:
     return {"boot_id": boot_id, "generations": dict(newest)}
 
 
-def _kept_key(config: AgentConfig) -> Path:
+def _stored_key(config: AgentConfig) -> Path:
     return config.tls.key.with_name("joining.key")
 
 
-def _kept_request(config: AgentConfig) -> KeyAndRequest:
+def _stored_request(config: AgentConfig) -> KeyAndRequest:
     """Return a request for this node's new key, which is written to disk before it is used."""
     from shared.transport.certificate_request import make_request
 
-    path = _kept_key(config)
+    path = _stored_key(config)
     if path.exists():
         return make_request(config.node_name, path.read_text(encoding="ascii"))
     made = make_request(config.node_name)

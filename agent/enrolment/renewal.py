@@ -27,9 +27,9 @@ log = logging.getLogger(__name__)
 # together.
 RENEW_AT, RENEW_SPREAD = 0.5, 0.1
 # Share of a certificate's time before the next renewal, whatever the clock says.
-REST = 0.25
+RENEW_COOLDOWN = 0.25
 # Share of a certificate's time after which a failed renewal is logged as an error.
-WORRY_AT = 0.75
+LOG_ERROR_AT = 0.75
 # The clock may be set, so it is read this often. That sends no request.
 POLL_S = 60.0
 # Between attempts, doubling; the last half of a seven-day certificate has room for 80 of the
@@ -86,7 +86,7 @@ class CertificateRenewal:
             await self._until_renewed(validity)
             lifetime_s = (validity.ends_at - validity.begins_at).total_seconds()
             # Without this, a machine whose clock is days ahead would send requests without end.
-            not_before_s = asyncio.get_running_loop().time() + REST * lifetime_s
+            not_before_s = asyncio.get_running_loop().time() + RENEW_COOLDOWN * lifetime_s
 
     async def _validity(self) -> Validity:
         """Return the certificate's period of validity, once it can be read."""
@@ -176,7 +176,7 @@ class CertificateRenewal:
                 ends_at.isoformat(),
                 reason,
             )
-        elif now >= begins_at + WORRY_AT * (ends_at - begins_at):
+        elif now >= begins_at + LOG_ERROR_AT * (ends_at - begins_at):
             log.error("the certificate of this node ends at %s; %s", ends_at.isoformat(), reason)
         elif self._files.are_own:
             log.warning(

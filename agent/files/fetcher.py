@@ -61,7 +61,7 @@ class FileFetcher:
         self._disks = disks
         self._relays = relays
         self._flushing = asyncio.Lock()
-        self._flushes_begun = 0
+        self._flushes_started = 0
         self._last_flush = 0
         self._flushed = asyncio.Event()
 
@@ -107,7 +107,7 @@ class FileFetcher:
         A flush is one of the whole node, and dear: any that begins after this call will do, and
         this call begins its own only after ``within_s``.
         """
-        needed = self._flushes_begun + 1
+        needed = self._flushes_started + 1
         try:
             async with asyncio.timeout(within_s):
                 while self._last_flush < needed:
@@ -115,9 +115,9 @@ class FileFetcher:
         except TimeoutError:
             async with self._flushing:
                 if self._last_flush < needed:
-                    self._flushes_begun += 1
+                    self._flushes_started += 1
                     await self._disks.flush()
-                    self._last_flush = self._flushes_begun
+                    self._last_flush = self._flushes_started
                     self._flushed.set()
                     self._flushed.clear()
 

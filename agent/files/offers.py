@@ -26,7 +26,7 @@ EXPIRY_PERIOD_S = 60.0
 class FileOffers:
     """``relay`` is the address of this node's relays.
 
-    A ``work`` is an id of at most 60 characters, in lower case. It is offered once: each attempt
+    A ``job_id`` is an id of at most 60 characters, in lower case. It is offered once: each attempt
     needs a new one.
     """
 
@@ -41,36 +41,36 @@ class FileOffers:
         loop = asyncio.get_running_loop()
         while True:
             await asyncio.sleep(EXPIRY_PERIOD_S)
-            for work, repeated_s in list(self._repeated_s.items()):
+            for job_id, repeated_s in list(self._repeated_s.items()):
                 if loop.time() - repeated_s < OFFER_LIMIT_S:
                     continue
                 try:
-                    await self.withdraw(work)
+                    await self.withdraw(job_id)
                 except NovacronError as error:
-                    log.warning("the offer of files %s cannot be withdrawn now: %s", work, error)
+                    log.warning("the offer of files %s cannot be withdrawn now: %s", job_id, error)
 
-    def known(self, work: str) -> FilesOffer | None:
+    def known(self, job_id: str) -> FilesOffer | None:
         """Return the offer for a work; None if there is none."""
-        return self._offers.get(work)
+        return self._offers.get(job_id)
 
-    async def offer(self, work: str, peer: str) -> FilesOffer:
+    async def offer(self, job_id: str, peer: str) -> FilesOffer:
         """Admit the node named ``peer``, unless it is admitted already. Raises Overloaded."""
-        self._repeated_s[work] = asyncio.get_running_loop().time()
-        if work not in self._offers:
+        self._repeated_s[job_id] = asyncio.get_running_loop().time()
+        if job_id not in self._offers:
             tokens = {}
-            for name in _relay_names(work):
+            for name in _relay_names(job_id):
                 with contextlib.suppress(StateConflict):  # an earlier agent's token was used
                     tokens[name] = await self._relays.admit(name, peer)
-            self._offers[work] = FilesOffer(relay=self._relay, tokens=tokens)
-        return self._offers[work]
+            self._offers[job_id] = FilesOffer(relay=self._relay, tokens=tokens)
+        return self._offers[job_id]
 
-    async def withdraw(self, work: str) -> None:
+    async def withdraw(self, job_id: str) -> None:
         """End an offer and its connections, also an earlier agent's. Raises OutcomeUnknown."""
-        for name in _relay_names(work):
+        for name in _relay_names(job_id):
             await self._relays.revoke(name)
-        self._offers.pop(work, None)
-        self._repeated_s.pop(work, None)
+        self._offers.pop(job_id, None)
+        self._repeated_s.pop(job_id, None)
 
 
-def _relay_names(work: str) -> list[str]:
-    return [f"{work}.{number}" for number in range(CONNECTIONS_MAX)]
+def _relay_names(job_id: str) -> list[str]:
+    return [f"{job_id}.{number}" for number in range(CONNECTIONS_MAX)]

@@ -57,7 +57,7 @@ PREPARE_PAUSE_S = 5.0
 _COPIED = "files of its disks are copied"
 
 
-class _Work:
+class _FetchJob:
     task: asyncio.Task[None]
 
     def __init__(self, fetch: FileFetch) -> None:
@@ -86,12 +86,12 @@ class FileOrders:
         offers: FileOffers,
         fetcher: FileFetcher,
         images: ImageCopies,
-        resting: StoppedVmFiles,
+        stopped_files: StoppedVmFiles,
         may_use: Callable[[str, PoolFile], bool],
         precedence: Precedence,
     ) -> None:
         self._precedence = precedence
-        precedence.add_rival(_COPIED, self._reads_files_of)
+        precedence.add_competitor(_COPIED, self._reads_files_of)
         self._offered: dict[str, str] = {}  # the VM, by work
         self._hypervisor = hypervisor
         self._restores = restores
@@ -99,9 +99,9 @@ class FileOrders:
         self._offers = offers
         self._fetcher = fetcher
         self._images = images
-        self._stopped = resting
+        self._stopped = stopped_files
         self._may_use = may_use
-        self._jobs: dict[str, _Work] = {}
+        self._jobs: dict[str, _FetchJob] = {}
         self._ended: dict[str, None] = {}
 
     async def answer(self, query: Query) -> bytes:
@@ -135,30 +135,30 @@ class FileOrders:
         """Return whether this node or another may be reading files of a VM here."""
         orders = (each.fetch.order for each in self._jobs.values() if not each.task.done())
         return any(order.vm == vm_id and order.offer is None for order in orders) or any(
-            vm == vm_id and self._offers.known(work) for work, vm in self._offered.items()
+            vm == vm_id and self._offers.known(job_id) for job_id, vm in self._offered.items()
         )
 
     async def _fetch(self, order: FetchFiles) -> FileWork:
         if order.work in self._ended:
             ended = StateConflict("the copying of these files was ended")
             return FileWork(stage=Stage.FAILED, problem=problem_of(ended))
-        work = self._jobs.get(order.work)
-        if work is None:
+        job = self._jobs.get(order.work)
+        if job is None:
             clear = partial(self._delete, order.vm, [each.copy for each in order.files])
-            work = self._jobs[order.work] = _Work(FileFetch(order, clear))
-            work.task = asyncio.create_task(self._run(work))
-        work.fetch.order = order
-        await asyncio.wait({work.task}, timeout=ANSWER_WITHIN_S)
-        if work.has_stalled():
+            job = self._jobs[order.work] = _FetchJob(FileFetch(order, clear))
+            job.task = asyncio.create_task(self._run(job))
+        job.fetch.order = order
+        await asyncio.wait({job.task}, timeout=ANSWER_WITHIN_S)
+        if job.has_stalled():
             stalled = HypervisorError(
                 f"nothing was copied for {STALL_LIMIT_S:.0f} s: check whether the pools answer"
             )
             return FileWork(stage=Stage.FAILED, problem=problem_of(stalled))
         return FileWork(
-            stage=work.stage,
-            bytes_done=work.fetch.bytes_done,
-            bytes_total=work.fetch.bytes_total,
-            problem=work.problem,
+            stage=job.stage,
+            bytes_done=job.fetch.bytes_done,
+            bytes_total=job.fetch.bytes_total,
+            problem=job.problem,
         )
 
     async def _inspect(self, order: InspectFiles) -> FileWork:
@@ -176,15 +176,15 @@ class FileOrders:
         self._ended[order.work] = None
         if len(self._ended) > ENDED_RETAINED_MAX:
             del self._ended[next(iter(self._ended))]
-        work = self._jobs.get(order.work)
-        if work is not None:
-            if not work.task.cancelling():  # a second time would end its wait for the last write
-                work.task.cancel()
-            await asyncio.wait({work.task}, timeout=ANSWER_WITHIN_S)
-            if not work.task.done():
+        job = self._jobs.get(order.work)
+        if job is not None:
+            if not job.task.cancelling():  # a second time would end its wait for the last write
+                job.task.cancel()
+            await asyncio.wait({job.task}, timeout=ANSWER_WITHIN_S)
+            if not job.task.done():
                 return FileWork(stage=Stage.WORKING)
             self._jobs.pop(order.work, None)
-        if self._fence.has_begun_fetch(order.work):
+        if self._fence.has_started_fetch(order.work):
             try:
                 await self._delete(order.vm, order.delete)
             except StateConflict as error:
@@ -194,22 +194,22 @@ class FileOrders:
             await self._fence.end_fetch(order.work)
         return FileWork(stage=Stage.DONE)
 
-    async def _run(self, work: _Work) -> None:
-        order = work.fetch.order
+    async def _run(self, job: _FetchJob) -> None:
+        order = job.fetch.order
         bind(vm=order.vm)
         keeping = None
         try:
             if order.offer is None:
                 await self._precedence.interrupt(order.vm, _COPIED)
-            await self._prepare(work.fetch)
-            work.stage = Stage.WORKING
-            keeping = asyncio.create_task(self._keep_images(work.fetch))
-            await self._fetcher.run(work.fetch)
+            await self._prepare(job.fetch)
+            job.stage = Stage.WORKING
+            keeping = asyncio.create_task(self._keep_images(job.fetch))
+            await self._fetcher.run(job.fetch)
         except NovacronError as error:
             log.warning("%s: %s", order.vm, error)
-            work.problem, work.stage = problem_of(error), Stage.FAILED
+            job.problem, job.stage = problem_of(error), Stage.FAILED
         else:
-            work.stage = Stage.DONE
+            job.stage = Stage.DONE
         finally:
             if keeping is not None:
                 keeping.cancel()
@@ -230,7 +230,7 @@ class FileOrders:
 
     async def _take_names(self, order: FetchFiles) -> None:
         """Raise StateConflict if a file of somebody else has the name of a copy."""
-        if self._fence.has_begun_fetch(order.work):
+        if self._fence.has_started_fetch(order.work):
             return
         copies = {each.copy for each in order.files}
         for pool in sorted({each.pool for each in copies}):
@@ -267,6 +267,6 @@ class FileOrders:
         here = [file for file in files if file.name in pools[file.pool]]
         for file in here:
             await self._restores.end_leftover(file)
-        kept = await self._hypervisor.delete_unused(here, Caution.KNOWN)
-        if kept:
-            raise StateConflict(kept[0])
+        retained = await self._hypervisor.delete_unused(here, Caution.KNOWN)
+        if retained:
+            raise StateConflict(retained[0])

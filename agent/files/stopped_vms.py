@@ -74,7 +74,7 @@ class StoppedVmFiles:
         return RestingFiles(
             files=files,
             stamp=hashlib.sha256(pack((files, stamps))).hexdigest(),
-            size_bytes=sum(pools[file.pool].taken_bytes[file.name] for file in files),
+            size_bytes=sum(pools[file.pool].allocated_bytes[file.name] for file in files),
             uefi_variables=variables,
         )
 

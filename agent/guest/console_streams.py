@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 # Each holds a connection to libvirt or a socket of a QEMU.
 CONSOLES_MAX = 64
 # The replica sends a sign of life far more often.
-SILENCE_LIMIT_S = 60.0
+IDLE_TIMEOUT_S = 60.0
 
 ConsoleChannel = Channel[FromGuest, ConsoleData]
 
@@ -137,12 +137,12 @@ class _Stream:
 class _Screenshot:
     """A screenshot as a console that shows it once; implements ``ConsoleEnd``."""
 
-    def __init__(self, picture: bytes) -> None:
-        self._left = picture
+    def __init__(self, screenshot: bytes) -> None:
+        self._left = screenshot
 
     async def read(self) -> bytes:
-        picture, self._left = self._left, b""
-        return picture
+        screenshot, self._left = self._left, b""
+        return screenshot
 
     async def write(self, data: bytes) -> None:
         """Ignore input: a screenshot takes none."""
@@ -160,7 +160,7 @@ async def _send_output(stream: _Stream, channel: ConsoleChannel) -> None:
 
 async def _write_input(end: ConsoleEnd, channel: ConsoleChannel) -> None:
     while True:
-        async with asyncio.timeout(SILENCE_LIMIT_S):
+        async with asyncio.timeout(IDLE_TIMEOUT_S):
             message = await channel.receive()
         if message.data:
             await end.write(message.data)

@@ -43,7 +43,7 @@ class _Guest(Struct):
 
     generation: int
     power: ObservedPower
-    stood_still: bool = False
+    was_paused: bool = False
     times_asked: int = 0
     addresses: tuple[str, ...] | None = None
 
@@ -70,7 +70,7 @@ class GuestMonitor:
         try:
             async with asyncio.TaskGroup() as tasks:
                 for _ in range(WORKERS):
-                    tasks.create_task(self._work())
+                    tasks.create_task(self._run_worker())
         finally:
             self._queue.close()
 
@@ -85,11 +85,11 @@ class GuestMonitor:
         if known is None or known.generation != report.generation:
             # The guest was just started, arrived from another node, or was known to an earlier
             # agent.
-            known = _Guest(report.generation, report.power, stood_still=True)
+            known = _Guest(report.generation, report.power, was_paused=True)
             self._guests[report.vm_id] = known
             self._queue.add(report.vm_id)
         elif known.power is ObservedPower.PAUSED and report.power is ObservedPower.RUNNING:
-            known.stood_still = True
+            known.was_paused = True
             self._queue.add(report.vm_id)
         known.power = report.power
         return replace(report, addresses=known.addresses)
@@ -115,13 +115,13 @@ class GuestMonitor:
             self._asking -= 1
         return pack(GuestAnswer(facts=facts))
 
-    async def _work(self) -> None:
+    async def _run_worker(self) -> None:
         while True:
             vm_id = await self._queue.take()
             with bound(vm=vm_id):
-                await self._work_on(vm_id)
+                await self._process(vm_id)
 
-    async def _work_on(self, vm_id: str) -> None:
+    async def _process(self, vm_id: str) -> None:
         try:
             guest, name = self._guests.get(vm_id), self._domain_of(vm_id)
             if guest is not None and name and guest.power is ObservedPower.RUNNING:
@@ -136,9 +136,9 @@ class GuestMonitor:
     async def _ask(self, vm_id: str, name: str, guest: _Guest) -> None:
         guest.times_asked += 1
         self._queue.add_after(vm_id, SOON_S if guest.times_asked < SOON_TIMES else PERIOD_S)
-        if guest.stood_still:
+        if guest.was_paused:
             await self._thaw_and_set_clock(name, guest)
-            guest.stood_still = False
+            guest.was_paused = False
         addresses = await self._agents.addresses(name, guest.generation)
         if addresses != guest.addresses:
             guest.addresses = addresses

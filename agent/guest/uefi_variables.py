@@ -29,7 +29,7 @@ PACKED_BYTES_MAX = 16 * KIB
 BYTES_MAX = 4 * MIB
 
 
-class UefiKeeper:
+class UefiVariableWatcher:
     def __init__(
         self,
         hypervisor: Hypervisor,

@@ -19,7 +19,9 @@ def backing_files(desired: Desired, copied: Collection[str]) -> tuple[FileCopy, 
     images = {each.disk: each.image for each in desired.origins if not each.copied}
     now = files_of(desired.vm_id, desired.spec, desired.disks)
     chains = [(each.disk, each.files[:-1]) for each in now]
-    chains += [(each.disk, each.files) for kept in desired.disks.snapshots for each in kept.files]
+    chains += [
+        (each.disk, each.files) for snapshot in desired.disks.snapshots for each in snapshot.files
+    ]
     found = (
         file
         for disk, files in chains

@@ -130,7 +130,7 @@ class PoolVolumes(Struct, frozen=True, kw_only=True):
     """The volumes of a pool by name: their sizes, their allocated space and their backing files."""
 
     sizes_bytes: Mapping[str, int]
-    taken_bytes: Mapping[str, int]
+    allocated_bytes: Mapping[str, int]
     below: Mapping[str, str]
 
 
@@ -160,8 +160,8 @@ def followed_disks(wanted: tuple[WantedDisk, ...], state: DiskState) -> tuple[Fo
 
 def wanted_disks(vm_id: str, spec: VmSpec, state: DiskState) -> tuple[WantedDisk, ...]:
     return tuple(
-        _wanted(disk, made_of)
-        for disk, made_of in zip(spec.disks, files_of(vm_id, spec, state), strict=True)
+        _wanted(disk, chain)
+        for disk, chain in zip(spec.disks, files_of(vm_id, spec, state), strict=True)
     )
 
 
@@ -181,13 +181,13 @@ def chain_of_disk(disk: WantedDisk, chains: Collection[tuple[str, ...]]) -> tupl
     very disk has files with like names below its own.
     """
     own = disk_of_file(disk.files[-1])
-    alike = (
+    similar = (
         chain
         for chain in chains
         if any(disk_of_file(name) == own for name in chain)
         and not any(names_volume(name) and disk_of_file(name) != own for name in chain)
     )
-    return next((chain for chain in chains if disk.files[-1] in chain), None) or next(alike, ())
+    return next((chain for chain in chains if disk.files[-1] in chain), None) or next(similar, ())
 
 
 def next_step_running(
@@ -197,28 +197,28 @@ def next_step_running(
 
     Raises HypervisorError when the guest writes to a file that it must keep.
     """
-    here = {disk_of_file(disk.files[-1]): disk for disk in attached if disk.files}
+    by_identity = {disk_of_file(disk.files[-1]): disk for disk in attached if disk.files}
     names = {disk_of_file(disk.files[-1]) for disk in wanted}
-    for identity, there in here.items():
+    for identity, attached_disk in by_identity.items():
         # Disks that other tools attached stay: only volumes are detached from a guest.
-        if identity not in names and names_volume(there.files[-1]):
-            return Detach(there.target, identity)
-    begun: dict[str, PoolFile] = {}
+        if identity not in names and names_volume(attached_disk.files[-1]):
+            return Detach(attached_disk.target, identity)
+    overlays: dict[str, PoolFile] = {}
     for disk in wanted:
-        found = here.get(disk_of_file(disk.files[-1]))
+        found = by_identity.get(disk_of_file(disk.files[-1]))
         if found is None:
             return Attach(disk)
         if found.files[-1] in disk.files[-2:-1]:
-            begun[found.target] = PoolFile(pool=disk.pool, name=disk.files[-1])
+            overlays[found.target] = PoolFile(pool=disk.pool, name=disk.files[-1])
         elif found.files[-1] != disk.files[-1]:
             raise HypervisorError(
                 f"the guest writes to {found.files[-1]!r}, not to {disk.files[-1]!r}: stop the VM "
                 "first, since only a stopped guest can go back to earlier files"
             )
-    if begun:
-        return SwitchToOverlays(begun)
+    if overlays:
+        return SwitchToOverlays(overlays)
     for disk in wanted:
-        found = here[disk_of_file(disk.files[-1])]
+        found = by_identity[disk_of_file(disk.files[-1])]
         if found.size_bytes < disk.size_gib * GIB:
             return Resize(disk, found.target)
     return None
@@ -259,14 +259,16 @@ def next_deletion(
 
 
 def without_needed(
-    discarded: Collection[PoolFile], stays: PoolFile, pools: Mapping[str, PoolVolumes]
+    discarded: Collection[PoolFile], retained: PoolFile, pools: Mapping[str, PoolVolumes]
 ) -> tuple[PoolFile, ...]:
-    """Return the files to delete, without ``stays`` and its backing files."""
-    needed, name = set[str](), stays.name
+    """Return the files to delete, without ``retained`` and its backing files."""
+    needed, name = set[str](), retained.name
     while name and name not in needed:
         needed.add(name)
-        name = pools[stays.pool].below.get(name, "")
-    return tuple(each for each in discarded if each.pool != stays.pool or each.name not in needed)
+        name = pools[retained.pool].below.get(name, "")
+    return tuple(
+        each for each in discarded if each.pool != retained.pool or each.name not in needed
+    )
 
 
 def new_files(vm_id: str, spec: VmSpec, state: DiskState) -> tuple[PoolFile, ...]:
@@ -286,26 +288,26 @@ def newer_file(
     discarded: Collection[PoolFile],
 ) -> PoolFile | None:
     """Return an overlay of the file that a VM's guest is to write to: it may hold newer data."""
-    given_up = {file.name for file in discarded}
+    discarded_names = {file.name for file in discarded}
     for disk in wanted:
         last = disk.files[-1]
         for name, below in sorted(pools[disk.pool].below.items()):
             same = disk_of_file(name) == disk_of_file(last)
-            if below == last and same and name not in given_up:
+            if below == last and same and name not in discarded_names:
                 return PoolFile(pool=disk.pool, name=name)
     return None
 
 
-def kept_gib(
+def retained_gib(
     vm_id: str, spec: VmSpec, state: DiskState, pools: Mapping[str, PoolVolumes]
 ) -> dict[str, int]:
     """Return the space, by pool, of a VM's files that its guest does not write to."""
-    kept = all_files(vm_id, spec, state) - {*written_files(vm_id, spec, state)}
-    taken: dict[str, int] = {}
-    for file in kept:
-        size_bytes = pools[file.pool].taken_bytes.get(file.name, 0)
-        taken[file.pool] = taken.get(file.pool, 0) + size_bytes
-    return {pool: -(-size_bytes // GIB) for pool, size_bytes in sorted(taken.items())}
+    retained = all_files(vm_id, spec, state) - {*written_files(vm_id, spec, state)}
+    allocated: dict[str, int] = {}
+    for file in retained:
+        size_bytes = pools[file.pool].allocated_bytes.get(file.name, 0)
+        allocated[file.pool] = allocated.get(file.pool, 0) + size_bytes
+    return {pool: -(-size_bytes // GIB) for pool, size_bytes in sorted(allocated.items())}
 
 
 def merged_files(
@@ -316,11 +318,11 @@ def merged_files(
     Their data is in a file below them, which is still there. If none is, another tool has pulled
     the data up (virsh blockpull), and a snapshot may need the file unchanged.
     """
-    here = {disk_of_file(disk.files[-1]): disk for disk in attached}
+    by_identity = {disk_of_file(disk.files[-1]): disk for disk in attached}
     return tuple(
         PoolFile(pool=disk.pool, name=name)
         for disk in wanted
-        if (found := here.get(disk_of_file(disk.files[-1]))) is not None
+        if (found := by_identity.get(disk_of_file(disk.files[-1]))) is not None
         if found.files[-1] == disk.files[-1]
         for number, name in enumerate(disk.files)
         if name not in found.files and set(disk.files[:number]) & set(found.files)
@@ -359,11 +361,11 @@ def is_quiesced_snapshot(state: DiskState) -> bool:
     )
 
 
-def _wanted(disk: DiskSpec, made_of: DiskFiles) -> WantedDisk:
+def _wanted(disk: DiskSpec, chain: DiskFiles) -> WantedDisk:
     return WantedDisk(
         name=disk.name,
         pool=disk.pool,
         size_gib=disk.size_gib,
-        files=made_of.files,
+        files=chain.files,
         limits=disk.limits,
     )

@@ -34,7 +34,7 @@ class PoolContent(Struct, frozen=True):
     copies: Mapping[str, int]
     free_bytes: int
 
-    def has_room(self, size_bytes: int) -> bool:
+    def has_space(self, size_bytes: int) -> bool:
         """Return whether a copy fits, and leaves RESERVE_BYTES for the guests' disks."""
         return self.free_bytes - RESERVE_BYTES >= size_bytes
 

@@ -26,7 +26,7 @@ from msgspec import Struct
 
 from agent.libvirt.connection_pool import (
     ConnectionPool,
-    Work,
+    LibvirtCall,
     close_quietly,
     open_connection,
     run_detached,
@@ -100,7 +100,7 @@ class LibvirtLink:
         self,
         uri: str,
         rng: random.Random,
-        prepare: Work[None],
+        prepare: LibvirtCall[None],
         events_lost: Callable[[], None],
         domain_changed: Callable[[str, int, int], None],
         job_completed: Callable[[str, dict[str, Any]], None],
@@ -185,47 +185,47 @@ class LibvirtLink:
     def is_up(self) -> bool:
         return self._watched is not None and not self._watched.lost.is_set()
 
-    async def act(self, work: Work[T]) -> T:
-        """Run ``work``, which changes something, in a thread.
+    async def act(self, function: LibvirtCall[T]) -> T:
+        """Run ``function``, which changes something, in a thread.
 
         Raises HypervisorUnavailable also when libvirtd died or did not answer within CALL_TIMEOUT_S
         during the call: then the change may have been made.
         """
-        return await self.call(self._acts, work, CALL_TIMEOUT_S)
+        return await self.call(self._acts, function, CALL_TIMEOUT_S)
 
-    async def read(self, work: Work[T]) -> T:
-        """Run ``work`` in a thread; it never waits behind an action."""
-        return await self.call(self._reads, work, CALL_TIMEOUT_S)
+    async def read(self, function: LibvirtCall[T]) -> T:
+        """Run ``function`` in a thread; it never waits behind an action."""
+        return await self.call(self._reads, function, CALL_TIMEOUT_S)
 
-    async def read_job(self, work: Work[T]) -> T:
-        """Run ``work``, which queries a QEMU, in a thread: a hung QEMU blocks no other read."""
-        return await self.call(self._jobs, work, CALL_TIMEOUT_S)
+    async def read_job(self, function: LibvirtCall[T]) -> T:
+        """Run ``function``, which queries a QEMU, in a thread: a hung QEMU blocks no other read."""
+        return await self.call(self._jobs, function, CALL_TIMEOUT_S)
 
-    async def move_content(self, work: Work[T]) -> T:
-        """Run ``work``, which writes or reads part of a file, in a thread."""
-        return await self.call(self._contents, work, CALL_TIMEOUT_S)
+    async def move_content(self, function: LibvirtCall[T]) -> T:
+        """Run ``function``, which writes or reads part of a file, in a thread."""
+        return await self.call(self._contents, function, CALL_TIMEOUT_S)
 
-    async def ask_guest(self, work: Work[T], timeout_s: float) -> T:
-        """Run ``work``, which queries the agent in a guest, in a thread."""
-        return await self.call(self._guests, work, timeout_s)
+    async def ask_guest(self, function: LibvirtCall[T], timeout_s: float) -> T:
+        """Run ``function``, which queries the agent in a guest, in a thread."""
+        return await self.call(self._guests, function, timeout_s)
 
-    async def statistics(self, work: Work[T], timeout_s: float) -> T:
-        """Run ``work`` in a thread; after ``timeout_s`` it is abandoned."""
-        return await self.call(self._statistics, work, timeout_s)
+    async def statistics(self, function: LibvirtCall[T], timeout_s: float) -> T:
+        """Run ``function`` in a thread; after ``timeout_s`` it is abandoned."""
+        return await self.call(self._statistics, function, timeout_s)
 
     @property
     def uri(self) -> str:
         return self._uri
 
-    async def run_long(self, work: Work[T]) -> T:
-        """Run ``work`` without a time limit; once started it continues without its caller.
+    async def run_long(self, function: LibvirtCall[T]) -> T:
+        """Run ``function`` without a time limit; once started it continues without its caller.
 
         Raises HypervisorUnavailable when libvirtd dies, or stops answering, during the call.
         """
         watched = self._watched
         if watched is None or watched.lost.is_set():
             raise HypervisorUnavailable("libvirtd is unreachable")
-        answer = asyncio.wrap_future(run_detached(self._uri, work))
+        answer = asyncio.wrap_future(run_detached(self._uri, function))
         lost = asyncio.ensure_future(watched.lost.wait())
         try:
             await asyncio.wait((answer, lost), return_when=asyncio.FIRST_COMPLETED)
@@ -239,12 +239,12 @@ class LibvirtLink:
             answer.add_done_callback(_ignore_result)
             answer.cancel()
 
-    async def call(self, pool: ConnectionPool, work: Work[T], timeout_s: float) -> T:
-        """Run ``work`` in one of a pool's threads. Raises HypervisorUnavailable as ``act`` does."""
+    async def call(self, pool: ConnectionPool, function: LibvirtCall[T], timeout_s: float) -> T:
+        """Run ``function`` in a pool's thread. Raises HypervisorUnavailable as ``act`` does."""
         watched = self._watched
         if watched is None or watched.lost.is_set():
             raise HypervisorUnavailable("libvirtd is unreachable")
-        answer = asyncio.wrap_future(pool.submit(work))
+        answer = asyncio.wrap_future(pool.submit(function))
         lost = asyncio.ensure_future(watched.lost.wait())
         try:
             await asyncio.wait(

@@ -23,7 +23,7 @@ from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 T = TypeVar("T")
-Work = Callable[[libvirt.virConnect], T]
+LibvirtCall = Callable[[libvirt.virConnect], T]
 
 # A libvirtd that is silent for 5 s x (3 + 1) counts as dead, and its calls fail.
 KEEPALIVE_INTERVAL_S = 5 * TIMEOUT_FACTOR
@@ -40,19 +40,19 @@ class ConnectionPool:
         self._threads = self._make_threads()
         self._lock = threading.Lock()
         self._idle: list[tuple[libvirt.virConnect, float]] = []
-        self._begun_s: dict[int, float] = {}
+        self._started_s: dict[int, float] = {}
         self._ended = False
 
-    def submit(self, work: Work[T]) -> Future[T]:
-        """Run ``work`` in a thread. It raises HypervisorUnavailable and libvirt's errors."""
+    def submit(self, function: LibvirtCall[T]) -> Future[T]:
+        """Run ``function`` in a thread. It raises HypervisorUnavailable and libvirt's errors."""
         with self._lock:
             # Its log lines belong to the caller's request.
-            return self._threads.submit(contextvars.copy_context().run, self._run, work)
+            return self._threads.submit(contextvars.copy_context().run, self._run, function)
 
     def busy_s(self) -> float:
         """Return for how long the oldest call in progress has been running; 0 if there is none."""
         with self._lock:
-            return time.monotonic() - min(self._begun_s.values()) if self._begun_s else 0.0
+            return time.monotonic() - min(self._started_s.values()) if self._started_s else 0.0
 
     def close_idle(self, unused_s: float = 0.0) -> None:
         """Close the connections that no call has used for that long; blocks.
@@ -64,7 +64,7 @@ class ConnectionPool:
         with self._lock:
             idle = [each for each, used_s in self._idle if used_s <= before_s]
             self._idle = [each for each in self._idle if each[1] > before_s]
-            if idle and not self._idle and not self._begun_s and not self._ended:
+            if idle and not self._idle and not self._started_s and not self._ended:
                 # Work that it has accepted meanwhile still runs.
                 self._threads.shutdown(wait=False)
                 self._threads = self._make_threads()
@@ -77,12 +77,12 @@ class ConnectionPool:
             self._ended = True
         self._threads.shutdown(wait=False, cancel_futures=True)
 
-    def _run(self, work: Work[T]) -> T:
+    def _run(self, function: LibvirtCall[T]) -> T:
         connection = self._take()
         with self._lock:
-            self._begun_s[threading.get_ident()] = time.monotonic()
+            self._started_s[threading.get_ident()] = time.monotonic()
         try:
-            return work(connection)
+            return function(connection)
         except (libvirt.libvirtError, HypervisorError) as error:
             # Work may have taken the lost connection for a fault of what it asked about.
             if is_alive(connection):
@@ -90,8 +90,8 @@ class ConnectionPool:
             raise HypervisorUnavailable(f"libvirtd is unreachable: {error}") from error
         finally:
             with self._lock:
-                del self._begun_s[threading.get_ident()]
-            self._give_back(connection)
+                del self._started_s[threading.get_ident()]
+            self._release(connection)
 
     def _take(self) -> libvirt.virConnect:
         while True:
@@ -103,7 +103,7 @@ class ConnectionPool:
                 return connection
             close_quietly(connection)
 
-    def _give_back(self, connection: libvirt.virConnect) -> None:
+    def _release(self, connection: libvirt.virConnect) -> None:
         with self._lock:
             keep = not self._ended and is_alive(connection)
             if keep:
@@ -112,12 +112,12 @@ class ConnectionPool:
             close_quietly(connection)
 
 
-def run_detached(uri: str, work: Work[T]) -> Future[T]:
-    """Run ``work`` with its own connection in a thread that does not keep the process alive.
+def run_detached(uri: str, function: LibvirtCall[T]) -> Future[T]:
+    """Run ``function`` with its own connection in a thread that does not keep the process alive.
 
     A process waits for the threads of a pool when it ends, but a migration continues without it. If
-    the future is cancelled while the connection is being opened, ``work`` never starts: a libvirtd
-    that was blocked would otherwise start an abandoned call later.
+    the future is cancelled while the connection is being opened, ``function`` never starts: a
+    libvirtd that was blocked would otherwise start an abandoned call later.
     """
     answer: Future[T] = Future()
 
@@ -130,7 +130,7 @@ def run_detached(uri: str, work: Work[T]) -> Future[T]:
             return
         try:
             if answer.set_running_or_notify_cancel():
-                _answer(answer, work, connection)
+                _answer(answer, function, connection)
         finally:
             close_quietly(connection)
 
@@ -139,9 +139,9 @@ def run_detached(uri: str, work: Work[T]) -> Future[T]:
     return answer
 
 
-def _answer(answer: Future[T], work: Work[T], connection: libvirt.virConnect) -> None:
+def _answer(answer: Future[T], function: LibvirtCall[T], connection: libvirt.virConnect) -> None:
     try:
-        result = work(connection)
+        result = function(connection)
     except libvirt.libvirtError as error:
         if is_alive(connection):
             answer.set_exception(error)

@@ -405,11 +405,11 @@ class LibvirtDriver:
     def _events_lost(self) -> None:
         self._incoming.forget()
         self._sample_reader.forget()
-        self.guest_agents.forget_silence()
+        self.guest_agents.forget_unresponsive()
         self._notify("")
 
     def _domain_changed(self, name: str, event: int, detail: int) -> None:
-        self.guest_agents.forget_silence(name)
+        self.guest_agents.forget_unresponsive(name)
         if event in _BEGINNINGS:
             self._ends.forget(name)
         if not is_internal(name):
@@ -420,7 +420,7 @@ class LibvirtDriver:
 
     def _facts_changed(self, name: str) -> None:
         self._sample_reader.forget()
-        self.guest_agents.forget_silence(name)
+        self.guest_agents.forget_unresponsive(name)
 
     def _notify(self, name: str) -> None:
         for listener in self._listeners:

@@ -184,7 +184,7 @@ def _resume_and_wait(
 ) -> ProbeRun:
     *_, cpu_before_ns = domain.info()
     domain.resume()
-    begun_at = time.monotonic()
+    started_at = time.monotonic()
     cpu_s = 0.0
     while True:
         # In this order: all output from before the stop is read after it.
@@ -201,7 +201,7 @@ def _resume_and_wait(
         # libvirt may be working in the pool; the next attempt will succeed.
         with contextlib.suppress(PoolAtWork):
             console = read_console_log(connection, pool, PROBE_NAME, 0, _LOG_BYTES_MAX)
-        took_s = time.monotonic() - begun_at
+        took_s = time.monotonic() - started_at
         stage = stage_of(console)
         over = took_s > time_limit_s or cpu_s > cpu_limit_s
         if stage is Stage.DONE or ended or over:

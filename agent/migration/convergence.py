@@ -54,8 +54,8 @@ class Convergence:
             return AbortReason.TIMED_OUT
         if now_s - self._least_s >= STALL_LIMIT_S:
             return AbortReason.STALLED
-        rested = now_s - self._raised_s >= STEP_COOLDOWN_S
-        if transfer.iteration >= PASSES_BEFORE_STEPS and rested:
+        cooled_down = now_s - self._raised_s >= STEP_COOLDOWN_S
+        if transfer.iteration >= PASSES_BEFORE_STEPS and cooled_down:
             self._raise(now_s)
         return None
 

@@ -72,15 +72,15 @@ class MigrationDestination:
         if self.target(desired, order) is not None:
             return True  # Only once: the source may be writing to these volumes already.
         await check_ovn(self._hypervisor, desired, runs=True)
-        begun = self._has_begun(desired, order)
-        if not begun:
+        started = self._has_started(desired, order)
+        if not started:
             await self._check_volumes(desired, order)
         # The guest arrives running, so from here on nothing may start this generation here.
         await self._fence.expect_arrival(desired.vm_id, order.generation)
         await self._undefine_earlier(desired, order)
         # The log of an earlier stay would look like a present one.
         await self._hypervisor.delete_console_log(desired.domain_name)
-        if not await self._make_volumes(desired, order, begun=begun):
+        if not await self._make_volumes(desired, order, started=started):
             return False
         await put_seed(self._hypervisor, desired)
         await self._admit(desired, order)
@@ -108,14 +108,19 @@ class MigrationDestination:
         if not await self._destroy_unstarted(desired, order):
             return False
         # This order stays the last one for its VM, while a later migration may bring files.
-        if self._has_begun(desired, order) and self._cleaned.get(desired.vm_id) != order.generation:
+        if (
+            self._has_started(desired, order)
+            and self._cleaned.get(desired.vm_id) != order.generation
+        ):
             await delete_copies(self._hypervisor, desired, order)
             await delete_seed(self._hypervisor, desired, order.generation)
             self._cleaned[desired.vm_id] = order.generation
         await self._hypervisor.delete_console_log(desired.domain_name)
         return True
 
-    async def _make_volumes(self, desired: Desired, order: MigrationOrder, *, begun: bool) -> bool:
+    async def _make_volumes(
+        self, desired: Desired, order: MigrationOrder, *, started: bool
+    ) -> bool:
         """Make the volumes that the guest's disks are copied into; False while other files are
         fetched.
         """
@@ -127,7 +132,7 @@ class MigrationDestination:
         if images is None:
             return False
         for disk, pool, volume, size_gib in copied_volumes(desired, order):
-            if begun:  # an earlier agent may have made it with less than its size
+            if started:  # an earlier agent may have made it with less than its size
                 await self._hypervisor.delete_volume(pool, volume)
             if disk in images:
                 image, attempt = images[disk], order.generation
@@ -136,7 +141,7 @@ class MigrationDestination:
                 await self._hypervisor.ensure_volume(pool, volume, size_gib)
         return True
 
-    def _has_begun(self, desired: Desired, order: MigrationOrder) -> bool:
+    def _has_started(self, desired: Desired, order: MigrationOrder) -> bool:
         """Return whether this or an earlier agent has made anything here for this order."""
         return self._fence.facts(desired.vm_id).arrival == order.generation
 

@@ -41,7 +41,7 @@ class MigrationJob:
         self.cancel_requested = False
 
     @property
-    def under_way(self) -> bool:
+    def in_progress(self) -> bool:
         return not self.task.done()
 
 

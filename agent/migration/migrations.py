@@ -59,7 +59,7 @@ from shared.runtime.tracing import bound
 log = logging.getLogger(__name__)
 
 # Files that cannot be merged for so long move as they are.
-MERGE_PATIENCE_S = 10.0 * TIMEOUT_FACTOR
+MERGE_RETRY_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 
 
 class Migrations:
@@ -98,7 +98,7 @@ class Migrations:
         self._pauses: dict[asyncio.Task[None], None] = {}
         self._unmerged_s: dict[str, float] = {}  # since when files cannot be merged, by VM
 
-    async def work(self, desired: Desired) -> MigrationReport:
+    async def reconcile(self, desired: Desired) -> MigrationReport:
         """Carry out the order's stage as far as possible at present, and return the resulting
         state.
 
@@ -109,18 +109,18 @@ class Migrations:
         self._fence.check(desired.term, desired.vm_id, desired.revision)
         if order.stage is not MigrationStage.PREPARE:
             await self._withdraw_offer(desired.vm_id)
-        work = _WORK.get((order.role, order.stage), Migrations._report)
-        return await work(self, desired, order)
+        handler = _STAGE_HANDLERS.get((order.role, order.stage), Migrations._report)
+        return await handler(self, desired, order)
 
     async def report_fault(self, desired: Desired, error: HypervisorError) -> MigrationReport:
         """Return the present state, with the hypervisor's error as its fault."""
         assert desired.migration is not None, "the desired state has a migration order"
         return await self._report(desired, desired.migration, fault=error)
 
-    def is_under_way(self, vm_id: str) -> bool:
+    def is_transferring(self, vm_id: str) -> bool:
         """Return whether a transfer away from this node is being monitored."""
         job = self._jobs.get(vm_id)
-        return job is not None and job.under_way
+        return job is not None and job.in_progress
 
     async def settle(self, vm_id: str) -> None:
         """Close a VM's migration on this node: drop its targets, exports, job and record."""
@@ -178,8 +178,8 @@ class Migrations:
         ):
             raise PoolAtWork(f"files of the disks of {desired.name} are being merged")
         if by_file and not self._changes.outcome(desired.vm_id).merged:
-            work = self._offered[desired.vm_id] = relay_name(desired.vm_id, order.generation)
-            await self._offers.offer(work, order.peer)
+            name = self._offered[desired.vm_id] = relay_name(desired.vm_id, order.generation)
+            await self._offers.offer(name, order.peer)
         return await self._report(desired, order)
 
     def _offer_for(self, desired: Desired, order: MigrationOrder) -> FilesOffer | None:
@@ -198,13 +198,13 @@ class Migrations:
         try:
             if not begins:
                 return not await self._changes.is_merging(desired)
-            if not await self._changes.tidy(desired):
+            if not await self._changes.merge_unneeded(desired):
                 return False
         except HypervisorUnavailable:
             raise
         except HypervisorError as error:
             now_s = asyncio.get_running_loop().time()
-            if now_s < self._unmerged_s.setdefault(desired.vm_id, now_s) + MERGE_PATIENCE_S:
+            if now_s < self._unmerged_s.setdefault(desired.vm_id, now_s) + MERGE_RETRY_LIMIT_S:
                 return False
             log.warning("%s: its files move without being merged: %s", desired.name, error)
         return True
@@ -282,7 +282,7 @@ class Migrations:
         that libvirtd has continued after a stall.
         """
         known = self._jobs.get(desired.vm_id)
-        if known is not None and known.under_way:
+        if known is not None and known.in_progress:
             return
         end = await self._end(desired, order)
         if end.state is EndState.MOVING:
@@ -298,8 +298,8 @@ class Migrations:
         migrate: MigrationCall | None,
     ) -> None:
         self._jobs[desired.vm_id] = job
-        work = monitor(job, self._hypervisor, desired, order, migrate, self._progress)
-        job.task = asyncio.ensure_future(work)
+        monitoring = monitor(job, self._hypervisor, desired, order, migrate, self._progress)
+        job.task = asyncio.ensure_future(monitoring)
         job.task.add_done_callback(lambda _: self._wake(desired.vm_id))
 
     async def _record_outgoing(self, desired: Desired, order: MigrationOrder) -> None:
@@ -319,7 +319,7 @@ class Migrations:
         """Abort a transfer, at once or as soon as libvirt has begun it."""
         await self._resume_monitoring(desired, order)
         job = self._jobs.get(desired.vm_id)
-        if job is not None and job.under_way:
+        if job is not None and job.in_progress:
             job.cancel_requested = True
             with contextlib.suppress(DomainNotFound):
                 await self._hypervisor.abort_migration(desired.domain_name, order.source_generation)
@@ -347,7 +347,7 @@ class Migrations:
         middle of a migration may end the other side with it.
         """
         name = desired.domain_name
-        if order.operation and await self._is_under_way(desired, order):
+        if order.operation and await self._is_still_transferring(desired, order):
             return await self._report(desired, order)
         domain = await self._hypervisor.domain(name)
         if domain is not None:
@@ -371,9 +371,9 @@ class Migrations:
         await self.settle(desired.vm_id)
         return report
 
-    async def _is_under_way(self, desired: Desired, order: MigrationOrder) -> bool:
+    async def _is_still_transferring(self, desired: Desired, order: MigrationOrder) -> bool:
         await self._resume_monitoring(desired, order)
-        return self.is_under_way(desired.vm_id)
+        return self.is_transferring(desired.vm_id)
 
     # The destination.
 
@@ -440,7 +440,7 @@ class Migrations:
     async def _figures(self, desired: Desired) -> MigrationFigures | None:
         """Return the figures of the finished transfer, if libvirt has reported any."""
         job = self._jobs.get(desired.vm_id)
-        if job is None or job.under_way:
+        if job is None or job.in_progress:
             return None
         return await self._hypervisor.figures(desired.domain_name)
 
@@ -448,21 +448,21 @@ class Migrations:
         return await end_of(self._hypervisor, desired, order)
 
     def _is_over(self, desired: Desired, order: MigrationOrder, end: MigrationEnd) -> bool:
-        begun = self._outgoing(desired, order) is not None
-        under_way = self.is_under_way(desired.vm_id)
-        return begun and not under_way and end.state is not EndState.MOVING
+        started = self._outgoing(desired, order) is not None
+        in_progress = self.is_transferring(desired.vm_id)
+        return started and not in_progress and end.state is not EndState.MOVING
 
     def _outgoing(self, desired: Desired, order: MigrationOrder) -> OutgoingMigration | None:
         """Return the record of the order's transfer from here; None if it has not begun."""
         outgoing = self._fence.facts(desired.vm_id).outgoing
-        begun = outgoing is not None and outgoing.generation >= order.generation
-        return outgoing if begun else None
+        started = outgoing is not None and outgoing.generation >= order.generation
+        return outgoing if started else None
 
 
 _Role, _Stage = MigrationRole, MigrationStage
-_Work = Callable[[Migrations, Desired, MigrationOrder], Awaitable[MigrationReport]]
+_StageHandler = Callable[[Migrations, Desired, MigrationOrder], Awaitable[MigrationReport]]
 # Every other (role, stage) pair only reports the current state.
-_WORK: dict[tuple[MigrationRole, MigrationStage], _Work] = {
+_STAGE_HANDLERS: dict[tuple[MigrationRole, MigrationStage], _StageHandler] = {
     (_Role.SOURCE, _Stage.PREPARE): Migrations._export,
     (_Role.SOURCE, _Stage.TRANSFER): Migrations._transfer,
     (_Role.SOURCE, _Stage.ABORT): Migrations._abort,

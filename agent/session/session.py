@@ -77,7 +77,7 @@ RECONNECT_BACKOFF = Backoff(first_s=0.5, cap_s=5.0)
 # Disk space and domains of others change slowly; an unchanged inventory is not sent.
 INVENTORY_PERIOD_S = 60.0
 # A leader records an agent's orderly stop within milliseconds; a slow etcd must not delay the stop.
-FAREWELL_LIMIT_S = 2.0
+SHUTDOWN_NOTICE_LIMIT_S = 2.0
 # Domains that others start take resources at once. This gap collects those of a node that starts
 # all its domains.
 FOREIGN_GAP_S = 5.0
@@ -188,17 +188,17 @@ class Session:
         self._stopping.set()
         if self.connected:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(FAREWELL_LIMIT_S):
+                async with asyncio.timeout(SHUTDOWN_NOTICE_LIMIT_S):
                     await self._ended.wait()
 
     async def run(self) -> None:
         """Keep a session with the present leader, until cancelled or stopped."""
         delays = RECONNECT_BACKOFF.delays(self._rng)
         hint: str | None = None
-        for turn in itertools.count():
+        for attempt in itertools.count():
             if self._stopping.is_set():
                 return
-            address = hint or self._replicas[turn % len(self._replicas)]
+            address = hint or self._replicas[attempt % len(self._replicas)]
             hint = None
             try:
                 hint = await self._attempt(address)
@@ -302,21 +302,21 @@ class Session:
             self._beat(channel, welcome.heartbeat_period_s),
             self._send_reports(channel),
             self._send_inventory(channel, sent),
-            self._say_when_stopping(channel, welcome),
+            self._announce_shutdown(channel, welcome),
         )
 
-    async def _say_when_stopping(self, channel: LeaderChannel, welcome: Welcome) -> None:
+    async def _announce_shutdown(self, channel: LeaderChannel, welcome: Welcome) -> None:
         """Wait for this agent's stop; then tell the leader, which ends the session."""
         await self._stopping.wait()
         if welcome.stopping:
             await channel.send(Stopping())
-            await asyncio.sleep(FAREWELL_LIMIT_S)
+            await asyncio.sleep(SHUTDOWN_NOTICE_LIMIT_S)
 
-    async def _receive(self, channel: LeaderChannel, silence_limit_s: float) -> None:
+    async def _receive(self, channel: LeaderChannel, idle_timeout_s: float) -> None:
         answers: dict[asyncio.Task[None], None] = {}
         try:
             while True:
-                message = await _receive_within(channel, silence_limit_s)
+                message = await _receive_within(channel, idle_timeout_s)
                 if isinstance(message, Desired):
                     self._reconciler.take(message)
                 elif isinstance(message, DesiredTogether):
@@ -348,14 +348,14 @@ class Session:
 
     async def _send_reports(self, channel: LeaderChannel) -> None:
         while True:
-            taken = await self._outgoing.take(TOGETHER_MAX)
-            if isinstance(taken, MigrationProgress | ImageProgress):
-                await channel.send(taken)
+            batch = await self._outgoing.take(TOGETHER_MAX)
+            if isinstance(batch, MigrationProgress | ImageProgress):
+                await channel.send(batch)
                 continue
             try:
-                await channel.send(taken[0] if len(taken) == 1 else ReportsTogether(reports=taken))
+                await channel.send(batch[0] if len(batch) == 1 else ReportsTogether(reports=batch))
             except Disconnected:
-                for report in reversed(taken):
+                for report in reversed(batch):
                     self._outgoing.put_back(report)
                 raise
 
@@ -424,8 +424,8 @@ class Session:
             return pack(DestinationCheck(blockers=blockers))
         if query.kind is QueryKind.DELETE_FILES:
             files = unpack(query.payload, FilesToDelete).files
-            kept = await self._hypervisor.delete_unused(files, Caution.POSSIBLE)
-            return pack(FilesKept(kept=kept))
+            retained = await self._hypervisor.delete_unused(files, Caution.POSSIBLE)
+            return pack(FilesKept(kept=retained))
         if query.kind is QueryKind.FOREIGN_DOMAINS:
             return pack(ForeignDomains(await self._hypervisor.foreign_domains()))
         if query.kind is QueryKind.SURVEY:
@@ -441,10 +441,10 @@ class Session:
         return replace(check, blockers=(*check.blockers, *changed))
 
 
-async def _receive_within(channel: LeaderChannel, silence_limit_s: float) -> LeaderMessage:
+async def _receive_within(channel: LeaderChannel, idle_timeout_s: float) -> LeaderMessage:
     """Return the next message; raise Disconnected if the leader is silent for too long."""
     try:
-        async with asyncio.timeout(silence_limit_s):
+        async with asyncio.timeout(idle_timeout_s):
             return await channel.receive()
     except TimeoutError:
-        raise Disconnected(f"the leader has not answered for {silence_limit_s:g} s") from None
+        raise Disconnected(f"the leader has not answered for {idle_timeout_s:g} s") from None

@@ -7,7 +7,7 @@ import asyncio
 from agent.hypervisor.consoles import ConsoleEnd
 from agent.simulated.guest import COUNT_PERIOD_S, SimulatedDomain
 from agent.simulated.node import SimulatedNodeState
-from agent.simulated.screen import SimulatedScreen, picture
+from agent.simulated.screen import SimulatedScreen, screenshot
 from agent.simulated.selftest_guest import answer_digits
 from shared.errors import (
     DomainNotFound,
@@ -37,7 +37,7 @@ class SimulatedConsoles:
 
     async def screenshot(self, name: str, generation: int) -> bytes:
         self._with_screen(name, generation)
-        return picture()
+        return screenshot()
 
     def _with_screen(self, name: str, generation: int) -> SimulatedDomain:
         domain = self._running(name, generation)

@@ -58,7 +58,7 @@ class SimulatedDisks:
         self._call = call
 
     async def attached(self, name: str, generation: int) -> tuple[AttachedDisk, ...]:
-        def look() -> tuple[AttachedDisk, ...]:
+        def read() -> tuple[AttachedDisk, ...]:
             domain, storage = self._running(name, generation), self._storage
             for file in domain.disks.values():
                 if file.name not in storage.pool(file.pool):
@@ -74,17 +74,17 @@ class SimulatedDisks:
                 for target, file in sorted(domain.disks.items())
             )
 
-        return await self._call("attached_disks", name, look)
+        return await self._call("attached_disks", name, read)
 
     async def definitions(self, name: str, wanted: tuple[WantedDisk, ...]) -> Definitions:
-        def look() -> Definitions:
+        def read() -> Definitions:
             domain = self._domains.get(name)
             defined = None if domain is None else self._defined(domain)
             live = defined if domain is not None and domain.is_active() else None
             directories = {pool: f"/{pool}" for pool in self._storage.pools}
             return Definitions(live=live, persistent=defined, directories=directories)
 
-        return await self._call("definitions", name, look)
+        return await self._call("definitions", name, read)
 
     async def attach(self, name: str, generation: int, disk: WantedDisk) -> None:
         def attach(domain: SimulatedDomain) -> None:
@@ -217,7 +217,7 @@ class SimulatedDisks:
         await self._change("begin_copy", name, generation, begin)
 
     async def copy_of(self, name: str, generation: int, target: str) -> DiskCopy | None:
-        def look() -> DiskCopy | None:
+        def read() -> DiskCopy | None:
             file, done_at = self._running(name, generation).copies.get(target, (None, 0.0))
             if file is None:
                 return None
@@ -230,7 +230,7 @@ class SimulatedDisks:
                 has_all=not left_s,
             )
 
-        return await self._call("copy_of_disk", name, look)
+        return await self._call("copy_of_disk", name, read)
 
     async def switch_to_copy(self, name: str, generation: int, target: str) -> None:
         def switch(domain: SimulatedDomain) -> None:
@@ -263,20 +263,20 @@ class SimulatedDisks:
         await self._call("redefine", name, redefine)
 
     async def content(self, pool: str) -> PoolVolumes:
-        def look() -> PoolVolumes:
+        def read() -> PoolVolumes:
             storage = self._storage
             sizes = {name: size_gib * GIB for name, size_gib in storage.pool(pool).items()}
             below = {name: under for (there, name), under in storage.over.items() if there == pool}
-            return PoolVolumes(sizes_bytes=sizes, taken_bytes=sizes, below=below)
+            return PoolVolumes(sizes_bytes=sizes, allocated_bytes=sizes, below=below)
 
-        return await self._call("pool_content", pool, look)
+        return await self._call("pool_content", pool, read)
 
     async def may_exist(self, path: str) -> bool:
-        def look() -> bool:
+        def read() -> bool:
             _, pool, name = path.split("/")
             return name in self._storage.pools.get(pool, {})
 
-        return await self._call("may_exist", path, look)
+        return await self._call("may_exist", path, read)
 
     async def is_blank(self, pool: str, volume: str) -> bool:
         return await self._call("is_blank", volume, lambda: (pool, volume) in self._storage.blank)
@@ -318,14 +318,14 @@ class SimulatedDisks:
             on_progress(number * GIB, len(files) * GIB)
 
     async def stamp(self, file: PoolFile) -> str:
-        def look() -> str:
+        def read() -> str:
             if file.name not in self._storage.pool(file.pool):
                 raise DiskMissing(f"pool {file.pool!r} has no volume {file.name!r} here")
             content = self._storage.content(file.pool, file.name)
             size_gib = self._storage.pool(file.pool)[file.name]
             return f"{size_gib} {sorted(content.blocks.items())} {sorted(content.checkpoints)}"
 
-        return await self._call("stamp", file.name, look)
+        return await self._call("stamp", file.name, read)
 
     async def flush(self) -> None:
         await self._call("flush_files", "", self._storage.unflushed.clear)
@@ -412,10 +412,10 @@ class SimulatedDisks:
     ) -> None:
         """Change a running domain of exactly that generation."""
 
-        def work() -> None:
+        def run() -> None:
             domain = self._running(name, generation)
             if call in _DISK_JOBS:
                 domain.check_not_captured()
             change(domain)
 
-        await self._call(call, name, work)
+        await self._call(call, name, run)

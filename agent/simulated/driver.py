@@ -208,11 +208,13 @@ class SimulatedDriver:
     async def delete_unused(
         self, files: Collection[PoolFile], caution: Caution, *, vm_id: str = ""
     ) -> tuple[str, ...]:
-        kept = foreign.kept(self._state.domains.values(), self._state.storage, files, vm_id)
+        retained = foreign.files_in_use(
+            self._state.domains.values(), self._state.storage, files, vm_id
+        )
         for file in deletion_order(files):
-            if file not in kept:
+            if file not in retained:
                 await self.delete_volume(file.pool, file.name)
-        return tuple(kept.values())
+        return tuple(retained.values())
 
     async def volumes(self, pool: str) -> tuple[str, ...]:
         return await self._call("volumes", "", lambda: self._state.storage.volumes(pool))
@@ -304,7 +306,7 @@ class SimulatedDriver:
         await self._call("release", definition.name, release)
 
     async def migration_end(self, name: str) -> MigrationEnd | None:
-        def look() -> MigrationEnd | None:
+        def read() -> MigrationEnd | None:
             domain = self._state.domains.get(name)
             if domain is None or domain.vm_id is None:
                 return None
@@ -314,7 +316,7 @@ class SimulatedDriver:
                 resumed_by_libvirt=domain.resumed_by_libvirt,
             )
 
-        return await self._call("migration_end", name, look)
+        return await self._call("migration_end", name, read)
 
     async def check_source(self, name: str, generation: int) -> SourceCheck:
         check = partial(migration_checks.check_source, self._state, name)
@@ -369,7 +371,7 @@ class SimulatedDriver:
         return await self._call("figures", name, lambda: self._state.figures.get(name))
 
     async def pause_if_resumed(self, name: str, generation: int) -> bool:
-        def look() -> bool:
+        def read() -> bool:
             domain = self._state.domains.get(name)
             if domain is None or not domain.resumed_by_libvirt:
                 return False
@@ -377,7 +379,7 @@ class SimulatedDriver:
             domain.pause_by_agent()
             return True
 
-        return await self._call("pause_if_resumed", name, look)
+        return await self._call("pause_if_resumed", name, read)
 
     def listen(self, listener: DomainListener) -> None:
         self._listeners.append(listener)
@@ -395,12 +397,12 @@ class SimulatedDriver:
         for listener in self._listeners:
             loop.call_soon(listener, name)
 
-    async def _call(self, call: str, name: str, work: Callable[[], T]) -> T:
+    async def _call(self, call: str, name: str, function: Callable[[], T]) -> T:
         self._check_libvirtd()
         await self._hooks.before(call, name)
         # libvirtd may have died during the call.
         self._check_libvirtd()
-        result = work()
+        result = function()
         await self._hooks.after(call, name)
         return result
 

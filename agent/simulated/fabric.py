@@ -39,7 +39,7 @@ class MigrationTimes(Struct, frozen=True, kw_only=True):
     # For the capture of a VM's disks, and for each merge of its standby's copies.
     capture_s: float = 0.5
     # libvirt's keepalive between the two nodes: 5 s, six times.
-    silence_s: float = 30.0
+    stall_timeout_s: float = 30.0
 
 
 class MigrationEnd(Protocol):

@@ -29,7 +29,7 @@ def describe(domain: SimulatedDomain) -> ForeignDomain:
     )
 
 
-def kept(
+def files_in_use(
     domains: Iterable[SimulatedDomain],
     storage: SimulatedStorage,
     files: Collection[PoolFile],
@@ -44,20 +44,20 @@ def kept(
         for disk in domain.disks.values()
         for file in (PoolFile(pool=disk.pool, name=name) for name in storage.chain(disk))
     }
-    stay: dict[PoolFile, str] = {}
+    reasons: dict[PoolFile, str] = {}
     while True:
         over = {
             PoolFile(pool=pool, name=below): f"volume {name!r} in pool {pool!r} is an overlay of it"
             for (pool, name), below in storage.over.items()
-            if PoolFile(pool=pool, name=name) not in {*files} - stay.keys()
+            if PoolFile(pool=pool, name=name) not in {*files} - reasons.keys()
         }
         found = {file: why for file in files if (why := used.get(file) or over.get(file))}
-        if found.keys() == stay.keys():
+        if found.keys() == reasons.keys():
             break
-        stay = found
+        reasons = found
     return {
         file: f"volume {file.name!r} in pool {file.pool!r} stays: {why}"
-        for file, why in stay.items()
+        for file, why in reasons.items()
     }
 
 

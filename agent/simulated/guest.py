@@ -231,9 +231,9 @@ class SimulatedDomain:
         self._boot()
         self._set_power(ObservedPower.RUNNING)
 
-    def end(self, power: ObservedPower, *, tell: bool = True) -> None:
-        """Stop the guest; ``power`` is the way it ended. ``tell=False`` sends no event, as when the
-        node dies.
+    def end(self, power: ObservedPower, *, notify: bool = True) -> None:
+        """Stop the guest; ``power`` is the way it ended. ``notify=False`` sends no event, as when
+        the node dies.
         """
         self._halt()
         self.copies.clear()
@@ -243,7 +243,7 @@ class SimulatedDomain:
         self.power = power
         self.pause_reason = PauseReason.NONE
         self.resumed_by_libvirt = False
-        if tell:
+        if notify:
             self._changed(self.name)
         if self.migration is not None:
             self.migration.guest_ended()
@@ -415,13 +415,13 @@ class SimulatedDomain:
         cmdline = self.spec.boot.cmdline if self.spec else ""
         if asked := _EXIT.search(cmdline):
             self._due.append((BOOT_S + float(asked[2]), asked[1]))
-        bite = self._bite()
-        if bite and (starved := _WATCHDOG.search(cmdline)):
-            self._due.append((BOOT_S + float(starved[1]), bite))
+        action = self._watchdog_action()
+        if action and (starved := _WATCHDOG.search(cmdline)):
+            self._due.append((BOOT_S + float(starved[1]), action))
         if run:
             self._continue()
 
-    def _bite(self) -> str:
+    def _watchdog_action(self) -> str:
         """Return what the watchdog makes the guest do when it fires; empty without a watchdog."""
         watchdog = None if self.spec is None else self.spec.guest.watchdog
         if watchdog is Watchdog.RESET:

@@ -18,9 +18,9 @@ T = TypeVar("T")
 
 
 class Call(Protocol):
-    """Runs ``work`` as a call to the simulated libvirt, with its hooks."""
+    """Runs ``function`` as a call to the simulated libvirt, with its hooks."""
 
-    async def __call__(self, call: str, name: str, work: Callable[[], T]) -> T: ...
+    async def __call__(self, call: str, name: str, function: Callable[[], T]) -> T: ...
 
 
 class SimulatedImages:
@@ -43,11 +43,11 @@ class SimulatedImages:
         return self._shared_pools
 
     async def content(self) -> PoolContent:
-        def look() -> PoolContent:
+        def read() -> PoolContent:
             copies = {image: len(data) for image, data in self._storage.copies.items()}
             return PoolContent(copies, self._storage.copies_bytes_max - sum(copies.values()))
 
-        return await self._call("image_content", "", look)
+        return await self._call("image_content", "", read)
 
     async def make_copy(self, image: str, size_bytes: int) -> None:
         def make() -> None:
@@ -83,7 +83,7 @@ class SimulatedImages:
         return await self._call("needed_images", "", self._needed)
 
     async def disk(self, pool: str, volume: str) -> DiskFacts | None:
-        def look() -> DiskFacts | None:
+        def read() -> DiskFacts | None:
             if volume not in self._storage.pool(pool):
                 return None
             return DiskFacts(
@@ -91,7 +91,7 @@ class SimulatedImages:
                 unfinished=bool(self._temporary_overlays(pool, volume)),
             )
 
-        return await self._call("image_disk", volume, look)
+        return await self._call("image_disk", volume, read)
 
     async def create_overlay(self, disk: ImageDisk) -> None:
         await self._call(
@@ -99,13 +99,13 @@ class SimulatedImages:
         )
 
     async def copy_into(self, disk: ImageDisk) -> None:
-        begun = f"{disk.volume}.{disk.attempt}"
+        unfinished_name = f"{disk.volume}.{disk.attempt}"
 
         def begin() -> None:
             earlier = self._temporary_overlays(disk.pool, disk.volume)
-            if begun not in earlier:
-                self._create_overlay(disk, begun)
-            for name in (disk.volume, *(each for each in earlier if each != begun)):
+            if unfinished_name not in earlier:
+                self._create_overlay(disk, unfinished_name)
+            for name in (disk.volume, *(each for each in earlier if each != unfinished_name)):
                 self._storage.delete_volume(disk.pool, name)
             self._storage.pool(disk.pool)[disk.volume] = disk.size_gib
             self._storage.making[disk.pool, disk.volume] = None
@@ -113,7 +113,7 @@ class SimulatedImages:
         def end() -> None:
             if self._storage.making.pop((disk.pool, disk.volume), 0) is not None:
                 raise HypervisorUnavailable("libvirtd died while it copied an image")
-            self._storage.delete_volume(disk.pool, begun)
+            self._storage.delete_volume(disk.pool, unfinished_name)
 
         async def copy() -> None:
             await self._call("begin_copy", disk.volume, begin)

@@ -41,7 +41,7 @@ class SimulatedMigration:
         self._arrival: SimulatedDomain | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._replied = False
-        self._silent_since: float | None = None
+        self._stalled_since: float | None = None
         self.done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.done.add_done_callback(lambda done: done.exception())
         self.began_s = asyncio.get_running_loop().time()
@@ -189,15 +189,15 @@ class SimulatedMigration:
 
     def _reachable(self, again: Callable[[], None]) -> bool:
         """Return whether the two nodes can reach each other; otherwise retry, and fail after
-        ``silence_s``.
+        ``stall_timeout_s``.
         """
         if self._fabric.linked(self._source.address, self._destination.address):
-            self._silent_since = None
+            self._stalled_since = None
             return True
         now_s = asyncio.get_running_loop().time()
-        if self._silent_since is None:
-            self._silent_since = now_s
-        if now_s - self._silent_since >= self._fabric.times.silence_s:
+        if self._stalled_since is None:
+            self._stalled_since = now_s
+        if now_s - self._stalled_since >= self._fabric.times.stall_timeout_s:
             self.relay_broke()
         else:
             self._after(1.0, again)

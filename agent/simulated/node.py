@@ -114,7 +114,7 @@ class SimulatedNodeState:
                 del self.domains[domain.name]
                 continue
             if domain.is_active():
-                domain.end(ObservedPower.STOPPED, tell=False)
+                domain.end(ObservedPower.STOPPED, notify=False)
                 self.storage.lose_checkpoints(domain.disks.values())
             # libvirtd keeps the reason for a domain's stop in memory only.
             domain.power, domain.migrated = ObservedPower.STOPPED, False
@@ -220,7 +220,7 @@ class SimulatedNodeState:
         """Remove a domain that libvirt itself stops and undefines."""
         if self.domains.get(domain.name) is domain:
             if domain.is_active():
-                domain.end(ObservedPower.STOPPED, tell=False)
+                domain.end(ObservedPower.STOPPED, notify=False)
             del self.domains[domain.name]
             self.changed(domain.name)
 

@@ -68,7 +68,7 @@ class SimulatedScreen:
         self._closed = True
 
 
-def picture() -> bytes:
+def screenshot() -> bytes:
     """Return the screen's content as a PNG."""
     header = struct.pack(">IIBBBBB", WIDTH, HEIGHT, 8, 0, 0, 0, 0)
     rows = b"".join(b"\x00" + row for row in _rows())

@@ -46,7 +46,7 @@ class SimulatedStandbys:
         await self._call("begin_capture", source.name, lambda: self._begin(source, files))
 
     async def capture_progress(self, source: CaptureSource) -> CaptureProgress:
-        def look() -> CaptureProgress:
+        def read() -> CaptureProgress:
             storage, capture = self._state.storage, self._state.captures.get(source.name)
             if capture is None:
                 raise HypervisorError("QEMU has not written all of the disks")
@@ -60,7 +60,7 @@ class SimulatedStandbys:
                 done_bytes=total_bytes, total_bytes=total_bytes, is_complete=True
             )
 
-        return await self._call("capture_progress", source.name, look)
+        return await self._call("capture_progress", source.name, read)
 
     async def end_capture(self, name: str) -> None:
         await self._call("end_capture", name, lambda: self._state.end_capture(name))
@@ -85,7 +85,9 @@ class SimulatedStandbys:
     async def other_uses(self, files: Collection[PoolFile]) -> tuple[str, ...]:
         def find() -> tuple[str, ...]:
             state = self._state
-            return tuple(foreign.kept(state.domains.values(), state.storage, files, "").values())
+            return tuple(
+                foreign.files_in_use(state.domains.values(), state.storage, files, "").values()
+            )
 
         return await self._call("other_uses", "", find)
 

@@ -58,18 +58,18 @@ BEGIN_PERIOD_S = 0.2
 FIRST_PERIOD_S = 0.02
 LONGEST_PERIOD_S = 0.25
 # Longer than a change of leader takes. The leader repeats its order while the files travel.
-UNASKED_LIMIT_S = 600.0
+ABANDONED_AFTER_S = 600.0
 CLEANUP_BACKOFF = Backoff(first_s=0.5, cap_s=10.0)
 
 
 class _Capture:
     """One capture, until its files are deleted.
 
-    ``work`` writes the files and then waits for their end; ``task`` cleans up after it.
+    ``writer`` writes the files and then waits for their end; ``task`` cleans up after it.
     """
 
-    work: asyncio.Task[None]
-    task: asyncio.Task[None]
+    writer: asyncio.Task[None]
+    cleanup: asyncio.Task[None]
 
     def __init__(self, order: CaptureDisks) -> None:
         self.order = order
@@ -83,9 +83,9 @@ class _Capture:
         self.answered.set()
 
     def end(self, why: str) -> None:
-        if not self.work.done() and not self.work.cancelling():
+        if not self.writer.done() and not self.writer.cancelling():
             self.answer(failure(Unavailable(f"the capture of its disks was ended: {why}")))
-            self.work.cancel()
+            self.writer.cancel()
 
 
 class Captures:
@@ -116,19 +116,19 @@ class Captures:
         self._captures: dict[str, _Capture] = {}
         self._is_closed = False
         self.is_ready = False
-        precedence.on_vm_gone = self._end_for_good
+        precedence.on_vm_gone = self._end_and_forget
 
     async def run(self) -> None:
         """End what an earlier agent has left, and delete its files; until then no work begins."""
         with self._precedence.ending_leftovers():
-            await self._insist("captures of an earlier agent", self._port.end_leftovers)
+            await self._retry_cleanup("captures of an earlier agent", self._port.end_leftovers)
         self.is_ready = True
         await asyncio.gather(*(self._sweep(pool) for pool in self._port.pools))
 
     async def close(self) -> None:
         """Stop working; what is open stays open until the next agent's ``run``."""
         self._is_closed = True
-        tasks = [task for each in self._captures.values() for task in (each.task, each.work)]
+        tasks = [task for each in self._captures.values() for task in (each.cleanup, each.writer)]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -138,12 +138,12 @@ class Captures:
         known = self._captures.get(order.vm)
         if known is not None and known.order.copy != order.copy:
             known.end("the leader has given it up")
-            if not known.task.done():
+            if not known.cleanup.done():
                 return StandbyWork(stage=Stage.WAITING)
         if known is None or known.order.copy != order.copy:
             known = self._captures[order.vm] = _Capture(order)
-            known.work = asyncio.create_task(self._work(known))
-            known.task = asyncio.create_task(self._clean_up(known))
+            known.writer = asyncio.create_task(self._write_and_offer(known))
+            known.cleanup = asyncio.create_task(self._clean_up(known))
         known.asked_s = asyncio.get_running_loop().time()
         if known.state.stage is Stage.DONE:
             await self._offers.offer(order.copy, order.peer)
@@ -160,28 +160,30 @@ class Captures:
         known = self._captures.get(order.vm)
         if known is not None:
             known.end("the leader has ended it")
-            await asyncio.wait({known.task})
+            await asyncio.wait({known.cleanup})
             self._forget(known)
         await self._precedence.until_reconciled(order.vm)
         desired = self._desired().get(order.vm)
         if not (
-            order.vm in self._captures or obstacle(desired) or self._precedence.rival(order.vm)
+            order.vm in self._captures
+            or obstacle(desired)
+            or self._precedence.busy_reason(order.vm)
         ):
             with self._precedence.using(order.vm, lambda why: None):
-                await self._finish(self._port.keep_checkpoints(order.domain_name, order.keep))
+                await self._shielded(self._port.keep_checkpoints(order.domain_name, order.keep))
         return StandbyWork(stage=Stage.DONE)
 
-    def _end_for_good(self, vm_id: str) -> None:
+    def _end_and_forget(self, vm_id: str) -> None:
         known = self._captures.get(vm_id)
         if known is not None:
             known.end("the VM is no longer on this node")
-            known.task.add_done_callback(lambda _: self._forget(known))
+            known.cleanup.add_done_callback(lambda _: self._forget(known))
 
     def _forget(self, capture: _Capture) -> None:
         if self._captures.get(capture.order.vm) is capture:
             del self._captures[capture.order.vm]
 
-    async def _work(self, capture: _Capture) -> None:
+    async def _write_and_offer(self, capture: _Capture) -> None:
         order, loop = capture.order, asyncio.get_running_loop()
         bind(vm=order.vm)
         try:
@@ -194,7 +196,7 @@ class Captures:
         capture.answer(
             replace(capture.state, stage=Stage.DONE, captured=capture.files, offer=offer)
         )
-        while (left_s := capture.asked_s + UNASKED_LIMIT_S - loop.time()) > 0:  # noqa: ASYNC110
+        while (left_s := capture.asked_s + ABANDONED_AFTER_S - loop.time()) > 0:  # noqa: ASYNC110
             await asyncio.sleep(left_s)
         capture.answer(failure(Unavailable("no leader has asked for its captured disks any more")))
 
@@ -204,7 +206,7 @@ class Captures:
         until_s = loop.time() + BEGIN_LIMIT_S
         while True:
             desired = self._desired().get(order.vm)
-            why = obstacle(desired, order) or self._precedence.rival(order.vm)
+            why = obstacle(desired, order) or self._precedence.busy_reason(order.vm)
             if desired is not None and not why:
                 try:
                     await self._write_now(capture, desired)
@@ -230,16 +232,16 @@ class Captures:
         with self._precedence.using(order.vm, capture.end, order):
             await self._check_newest(desired, source)
             try:
-                needs = await self._finish(self._port.prepare_capture(source))
+                needs = await self._shielded(self._port.prepare_capture(source))
                 capture.files = await self._choose_files(order.vm, source, needs)
-                await self._finish(self._port.begin_capture(source, capture.files))
+                await self._shielded(self._port.begin_capture(source, capture.files))
                 await self._watch(capture, source)
             finally:
                 if not self._is_closed:
                     end = partial(self._port.end_capture, source.name)
-                    await self._finish(self._insist(f"the capture of {order.vm}", end))
+                    await self._shielded(self._retry_cleanup(f"the capture of {order.vm}", end))
 
-    async def _finish(self, call: Awaitable[T]) -> T:
+    async def _shielded(self, call: Awaitable[T]) -> T:
         """Await a call to its end, even if the capture is ended meanwhile: libvirt finishes what it
         has begun, and only then can that be undone.
         """
@@ -272,25 +274,25 @@ class Captures:
         local one, and only then in its shared one.
         """
         local = [pool for pool, is_shared in self._port.pools.items() if not is_shared]
-        promised: Counter[str] = Counter()
+        reserved: Counter[str] = Counter()
         files = []
         for disk in source.disks:
             need = needs[disk.name]
             pools = [disk.pool, *local] if disk.pool in local else [*local, disk.pool]
-            pool = await self._find_space(disk.name, need, list(dict.fromkeys(pools)), promised)
-            promised[pool] += need.needed_bytes
+            pool = await self._find_space(disk.name, need, list(dict.fromkeys(pools)), reserved)
+            reserved[pool] += need.needed_bytes
             name = f"{self._prefix}{vm_id}.{disk.name}.{source.copy}{need.suffix}"
             file = PoolFile(pool=pool, name=name)
             files.append(CapturedDisk(disk=disk.name, file=file, why_whole=need.why_whole))
         return tuple(files)
 
     async def _find_space(
-        self, disk: str, need: DiskNeed, pools: list[str], promised: Mapping[str, int]
+        self, disk: str, need: DiskNeed, pools: list[str], reserved: Mapping[str, int]
     ) -> str:
         found = []
         for pool in pools:
             try:
-                free_bytes = await self._port.free_bytes(pool) - promised[pool]
+                free_bytes = await self._port.free_bytes(pool) - reserved[pool]
             except HypervisorError as error:
                 found.append(f"{pool!r} cannot be used: {error}")
                 continue
@@ -327,7 +329,7 @@ class Captures:
 
     async def _clean_up(self, capture: _Capture) -> None:
         """Withdraw the offer and delete the files, once the capture has failed or is ended."""
-        await asyncio.wait({capture.work})
+        await asyncio.wait({capture.writer})
         if not capture.files:
             return
 
@@ -336,7 +338,7 @@ class Captures:
             for each in capture.files:
                 await self._hypervisor.delete_volume(each.file.pool, each.file.name)
 
-        await self._insist(f"the captured files of {capture.order.vm}", delete)
+        await self._retry_cleanup(f"the captured files of {capture.order.vm}", delete)
 
     async def _sweep(self, pool: str) -> None:
         """Delete the captured files that an earlier agent has left in a pool."""
@@ -354,9 +356,9 @@ class Captures:
                 if name.startswith(self._prefix) and name not in used:
                     await self._hypervisor.delete_volume(pool, name)
 
-        await self._insist(f"captured files in pool {pool}", delete)
+        await self._retry_cleanup(f"captured files in pool {pool}", delete)
 
-    async def _insist(self, what: str, clean_up: Callable[[], Awaitable[None]]) -> None:
+    async def _retry_cleanup(self, what: str, clean_up: Callable[[], Awaitable[None]]) -> None:
         """Repeat a cleanup until it succeeds."""
         for number, delay_s in enumerate(CLEANUP_BACKOFF.delays(self._rng)):
             try:

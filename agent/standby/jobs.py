@@ -1,4 +1,4 @@
-"""Runs the work of orders beside the queries that ask for it, which are answered at once."""
+"""Runs standby orders as background jobs, so that the leader's queries are answered at once."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from shared.runtime.tracing import bind
 
 log = logging.getLogger("agent.standby.works")
 
-# An answer waits so long for the work's end, so that the leader learns of it at once.
+# An answer waits this long for the job's end, so that the leader learns of it at once.
 ANSWER_WITHIN_S = 0.5
 
 
-class Work:
-    """The work of one order. ``state`` is its answer until it has ended."""
+class Job:
+    """The execution of one order. ``state`` is the answer until ``task`` has ended."""
 
     task: asyncio.Task[StandbyWork]
 
@@ -29,40 +29,40 @@ class Work:
 
 
 class Jobs:
-    """Has at most one work for each key, such as a series."""
+    """Runs at most one job for each key, such as a series."""
 
     def __init__(self) -> None:
-        self._jobs: dict[str, Work] = {}
+        self._jobs: dict[str, Job] = {}
 
-    def get(self, key: str) -> Work | None:
+    def get(self, key: str) -> Job | None:
         return self._jobs.get(key)
 
     async def answer(
         self,
         key: str,
         order: StandbyOrder,
-        do: Callable[[Work], Awaitable[StandbyWork]],
+        do: Callable[[Job], Awaitable[StandbyWork]],
         *,
         once: bool = False,
     ) -> StandbyWork:
-        """Return the state of an order's work; begin it after the end of another of this key.
+        """Return the state of an order's job. A new job cancels and awaits the key's last job.
 
-        Its result is given once, and the order is carried out again if it is repeated after that;
-        with ``once``, the result is repeated.
+        The result is returned once, and an order that is repeated after that is executed again.
+        With ``once``, the result is repeated instead.
         """
-        work = self._jobs.get(key)
-        if work is None or work.order != order:
-            earlier, work = work, Work(order)
-            self._jobs[key] = work
+        job = self._jobs.get(key)
+        if job is None or job.order != order:
+            earlier, job = job, Job(order)
+            self._jobs[key] = job
             if earlier is not None and not earlier.task.cancelling():
                 earlier.task.cancel()
-            work.task = asyncio.create_task(_run(work, earlier, do))
-        await asyncio.wait({work.task}, timeout=ANSWER_WITHIN_S)
-        if not work.task.done() or work.task.cancelled():
-            return work.state
-        if not once and self._jobs.get(key) is work:
+            job.task = asyncio.create_task(_run(job, earlier, do))
+        await asyncio.wait({job.task}, timeout=ANSWER_WITHIN_S)
+        if not job.task.done() or job.task.cancelled():
+            return job.state
+        if not once and self._jobs.get(key) is job:
             del self._jobs[key]
-        return work.task.result()
+        return job.task.result()
 
     async def close(self) -> None:
         tasks = [each.task for each in self._jobs.values()]
@@ -76,17 +76,17 @@ def failure(error: NovacronError) -> StandbyWork:
 
 
 async def _run(
-    work: Work, earlier: Work | None, do: Callable[[Work], Awaitable[StandbyWork]]
+    job: Job, earlier: Job | None, do: Callable[[Job], Awaitable[StandbyWork]]
 ) -> StandbyWork:
-    bind(vm=work.order.vm)
+    bind(vm=job.order.vm)
     if earlier is not None:
         try:
             await asyncio.wait({earlier.task})
         except asyncio.CancelledError:
-            await asyncio.wait({earlier.task})  # the next work waits for this one alone
+            await asyncio.wait({earlier.task})  # the next job waits only for this job
             raise
     try:
-        return await do(work)
+        return await do(job)
     except NovacronError as error:
-        log.warning("%s: work for its standby has failed: %s", work.order.vm, error)
+        log.warning("%s: work for its standby has failed: %s", job.order.vm, error)
         return failure(error)

@@ -7,7 +7,7 @@ from typing import Any, cast
 from agent.standby.captures import Captures
 from agent.standby.jobs import Jobs
 from agent.standby.salvage import Salvages
-from agent.standby.series import SeriesKeeper
+from agent.standby.series import SeriesStore
 from shared.messages.protocol import Query
 from shared.messages.standby_orders import (
     CaptureDisks,
@@ -24,7 +24,7 @@ from shared.runtime.codec import pack, unpack
 
 
 class StandbyOrders:
-    def __init__(self, captures: Captures, series: SeriesKeeper, salvages: Salvages) -> None:
+    def __init__(self, captures: Captures, series: SeriesStore, salvages: Salvages) -> None:
         self._captures = captures
         self._series = series
         self._salvages = salvages
@@ -41,9 +41,9 @@ class StandbyOrders:
 
     async def answer(self, query: Query) -> bytes:
         """Answer a query of the kind ``STANDBY``. Raises NovacronError."""
-        return pack(await self.carry_out(unpack(query.payload, cast(Any, StandbyOrder))))
+        return pack(await self.execute(unpack(query.payload, cast(Any, StandbyOrder))))
 
-    async def carry_out(self, order: StandbyOrder) -> StandbyWork:
+    async def execute(self, order: StandbyOrder) -> StandbyWork:
         """Begin the work of an order, or return its state."""
         if not self._captures.is_ready:
             return StandbyWork(stage=Stage.WAITING)

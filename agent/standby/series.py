@@ -19,7 +19,7 @@ from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.standbys import StandbyDisks
-from agent.standby.jobs import Jobs, Work, failure
+from agent.standby.jobs import Job, Jobs, failure
 from agent.standby.series_files import (
     bottom_file,
     chain_of_copy,
@@ -52,7 +52,7 @@ log = logging.getLogger(__name__)
 SPACE_CHECK_PERIOD_S = 0.4
 
 
-class SeriesKeeper:
+class SeriesStore:
     """``desired()`` returns the desired states of this node's VMs by id."""
 
     def __init__(
@@ -99,7 +99,7 @@ class SeriesKeeper:
         self._confirmed[order.series] = max(known, (self._fence.term.epoch, order.revision))
         return await self._jobs.answer(order.series, order, lambda _: self._confirm(order))
 
-    async def _receive(self, order: ReceiveCopy, work: Work) -> StandbyWork:
+    async def _receive(self, order: ReceiveCopy, job: Job) -> StandbyWork:
         captured = {each.disk: each for each in order.captured}
         if captured.keys() != {disk.name for disk in order.disks}:
             raise StateConflict("the captured disks are not those of the copy")
@@ -116,7 +116,7 @@ class SeriesKeeper:
                 )
 
         def note_progress(done: int, total: int) -> None:
-            work.state = replace(work.state, bytes_done=done, bytes_total=total)
+            job.state = replace(job.state, bytes_done=done, bytes_total=total)
 
         async def clear() -> None:
             for file in files:
@@ -132,7 +132,7 @@ class SeriesKeeper:
         )
         await self._fetcher.run(FileFetch(fetch, clear, note_progress))
         await self._cover_bottoms(order, [d for d in order.disks if captured[d.name].why_whole])
-        return replace(work.state, stage=Stage.DONE)
+        return replace(job.state, stage=Stage.DONE)
 
     async def _cover_bottoms(self, order: ReceiveCopy, disks: Collection[StandbyDisk]) -> None:
         """Give the disks that came whole the copy's own, empty file."""
@@ -152,7 +152,7 @@ class SeriesKeeper:
             await self._fetcher.flush()
 
     async def _keep(self, order: KeepCopies) -> StandbyWork:
-        pools = await self._at_rest(order.series, order.pools)
+        pools = await self._end_merges_and_list(order.series, order.pools)
         here = {copy_of_file(file.name) for file in _files(order.series, pools)}
         if order.keep and order.keep[-1] not in here:
             raise DiskMissing("the standby's node lacks the newest copy that is recorded")
@@ -203,7 +203,7 @@ class SeriesKeeper:
                 )
 
     async def _confirm(self, order: ConfirmCopy) -> StandbyWork:
-        pools = await self._at_rest(
+        pools = await self._end_merges_and_list(
             order.series, {*order.pools, *(disk.pool for disk in order.disks)}
         )
         chains, needed = [], set[PoolFile]()
@@ -226,7 +226,9 @@ class SeriesKeeper:
             )  # a merge may have taken one of them out of a chain just now
         return StandbyWork(stage=Stage.DONE, chains=tuple(chains), other_files=others)
 
-    async def _at_rest(self, series_id: str, names: Collection[str]) -> dict[str, PoolVolumes]:
+    async def _end_merges_and_list(
+        self, series_id: str, names: Collection[str]
+    ) -> dict[str, PoolVolumes]:
         """Return the volumes of pools, in which no merge has a file of the series open any more."""
         pools = await self._contents(names)
         for file in _files(series_id, pools):

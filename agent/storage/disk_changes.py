@@ -15,9 +15,9 @@ from agent.disk_precedence import Precedence
 from agent.fence import Fence
 from agent.hypervisor.disk_plan import (
     AttachedDisk,
-    kept_gib,
     merged_files,
     next_deletion,
+    retained_gib,
     wanted_disks,
     without_needed,
 )
@@ -49,16 +49,16 @@ DISKS_PERIOD_S = 1.0
 
 class Outcome(Struct, frozen=True):
     """The last completed change, or the failed one with its ``fault``. ``merged`` are recorded
-    files that no longer exist, since they were merged. ``kept_gib``: see ``VmStatus``; ``went_on``
-    and ``kept_files``: see ``VmReport``.
+    files that no longer exist, since they were merged. ``retained_gib``: see ``VmStatus``;
+    ``irreversible`` and ``retained_files``: see ``VmReport``.
     """
 
     change: int = 0
     fault: Problem | None = None
     merged: tuple[PoolFile, ...] = ()
-    kept_gib: dict[str, int] | None = None
-    went_on: bool = False
-    kept_files: tuple[str, ...] = ()
+    retained_gib: dict[str, int] | None = None
+    irreversible: bool = False
+    retained_files: tuple[str, ...] = ()
 
 
 class DiskChanges:
@@ -132,7 +132,7 @@ class DiskChanges:
         if not drift.files:
             return
         if desired.disks_change:
-            await self.make(desired, runs=False)  # this fails, and the record is updated
+            await self.apply(desired, runs=False)  # this fails, and the record is updated
         self.drift.record(desired.vm_id, drift)
         raise DiskElsewhere(merged_by_others(drift.files))
 
@@ -158,20 +158,20 @@ class DiskChanges:
 
     async def prepare(self, desired: Desired) -> None:
         """Create the files that a VM needs to start. Raises HypervisorError."""
-        if self.is_open(desired):
+        if self.is_pending(desired):
             await self._steps.change_stopped(desired)
 
-    async def make(self, desired: Desired, *, runs: bool) -> bool:
+    async def apply(self, desired: Desired, *, runs: bool) -> bool:
         """Apply the last change; returns False if it takes longer and must be checked again.
 
         A file that others need stays. Raises HypervisorUnavailable, PoolAtWork; HypervisorError
         when a file cannot be deleted.
         """
-        if not self.is_open(desired):
+        if not self.is_pending(desired):
             return True
         if runs and await self._steps.writes_to_discarded(desired):
             fault = problem("disks_in_use", "the guest already writes to the new files")
-            self._outcomes[desired.vm_id] = Outcome(desired.disks.change, fault, went_on=True)
+            self._outcomes[desired.vm_id] = Outcome(desired.disks.change, fault, irreversible=True)
             return True
         if desired.intent is not Intent.REMOVE and not await self.following.follow(
             desired, runs=runs
@@ -195,15 +195,17 @@ class DiskChanges:
                 raise HypervisorUnavailable(f"its disks will be checked again: {error}") from error
             self._end(desired, problem_of(error))
             return True
-        kept_files = await self._delete(desired, desired.disks.discarded)
+        retained_files = await self._delete(desired, desired.disks.discarded)
         if not desired.disks_final:
             await self._fence.ask_for_disks(desired.vm_id, ())
-        self._end(desired, None, await self._kept_gib(desired), kept_files)
+        self._end(desired, None, await self._retained_gib(desired), retained_files)
         if holds_files:
-            await self.tidy(desired)  # the same report has to name files that were just merged
+            await self.merge_unneeded(
+                desired
+            )  # the same report has to name files that were just merged
         return True
 
-    async def tidy(self, desired: Desired) -> bool:
+    async def merge_unneeded(self, desired: Desired) -> bool:
         """Merge files of a running guest's disks that no snapshot needs to be separate any more.
 
         Returns False while there is more to do. Raises HypervisorError.
@@ -222,9 +224,9 @@ class DiskChanges:
         merged = merged_files(wanted_disks(desired.vm_id, desired.spec, desired.disks), chains)
         outcome = replace(self.outcome(desired.vm_id), merged=merged)
         if merged:
-            if kept := await self._delete(desired, merged):
-                raise HypervisorError(f"an unneeded file cannot be deleted: {kept[0]}")
-            outcome = replace(outcome, kept_gib=await self._kept_gib(desired))
+            if retained := await self._delete(desired, merged):
+                raise HypervisorError(f"an unneeded file cannot be deleted: {retained[0]}")
+            outcome = replace(outcome, retained_gib=await self._retained_gib(desired))
         self._outcomes[desired.vm_id] = outcome
         return bool(merged)
 
@@ -237,17 +239,17 @@ class DiskChanges:
 
     async def _delete(self, desired: Desired, files: tuple[PoolFile, ...]) -> tuple[str, ...]:
         """Delete files, except those that others need; return why these stay."""
-        kept: tuple[str, ...] = ()
+        retained: tuple[str, ...] = ()
         pools = await read_pools(self._disks, desired)
         while (file := next_deletion(files, pools)) is not None:
             why = await self._hypervisor.delete_unused((file,), Caution.KNOWN, vm_id=desired.vm_id)
-            kept += why
+            retained += why
             if why:
                 files = without_needed(files, file, pools)
             pools = await read_pools(self._disks, desired)
-        return kept
+        return retained
 
-    def is_open(self, desired: Desired) -> bool:
+    def is_pending(self, desired: Desired) -> bool:
         """Return whether the last change still has to be applied: only then may a file be
         missing.
         """
@@ -260,16 +262,20 @@ class DiskChanges:
         self,
         desired: Desired,
         fault: Problem | None,
-        kept: dict[str, int] | None = None,
-        kept_files: tuple[str, ...] = (),
+        retained: dict[str, int] | None = None,
+        retained_files: tuple[str, ...] = (),
     ) -> None:
         self._steps.clear_detach_deadline(desired.vm_id)
         # The leader ignores merged files during a change, so the report on its end repeats them.
         merged = self.outcome(desired.vm_id).merged
         self._outcomes[desired.vm_id] = Outcome(
-            desired.disks.change, fault, merged, kept_gib=kept, kept_files=kept_files
+            desired.disks.change,
+            fault,
+            merged,
+            retained_gib=retained,
+            retained_files=retained_files,
         )
 
-    async def _kept_gib(self, desired: Desired) -> dict[str, int]:
+    async def _retained_gib(self, desired: Desired) -> dict[str, int]:
         pools = await read_pools(self._disks, desired)
-        return kept_gib(desired.vm_id, desired.spec, desired.disks, pools)
+        return retained_gib(desired.vm_id, desired.spec, desired.disks, pools)

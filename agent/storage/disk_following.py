@@ -69,9 +69,9 @@ class DiskFollowing:
         self._wake = wake
         self._copied: dict[str, dict[str, tuple[int, int]]] = {}  # by VM and disk
         self._problems: dict[str, Problem] = {}
-        self._begun_s: dict[PoolFile, float] = {}  # by the new file
+        self._started_s: dict[PoolFile, float] = {}  # by the new file
         self._need_stop: dict[PoolFile, str] = {}  # why, by the new file
-        self._at_rest: dict[str, asyncio.Task[None]] = {}
+        self._offline_copies: dict[str, asyncio.Task[None]] = {}
 
     def is_complete(self, vm_id: str, old: PoolFile) -> bool:
         """Return whether the disk of a lazily fetched file has followed into a complete one."""
@@ -91,7 +91,7 @@ class DiskFollowing:
 
     async def close(self) -> None:
         """Stop copying; no copy at rest outlives this."""
-        for vm_id in list(self._at_rest):
+        for vm_id in list(self._offline_copies):
             await self.forget(vm_id)
 
     async def end(self, desired: Desired) -> None:
@@ -105,7 +105,7 @@ class DiskFollowing:
         """Stop working on a VM's disks."""
         self._copied.pop(vm_id, None)
         self._problems.pop(vm_id, None)
-        copying = self._at_rest.pop(vm_id, None)
+        copying = self._offline_copies.pop(vm_id, None)
         if copying is not None:
             copying.cancel()
             await asyncio.gather(copying, return_exceptions=True)
@@ -165,7 +165,7 @@ class DiskFollowing:
             here = await self._attached(desired, each)
             if here is not None and here.files[-1] == each.old.name and here.busy:
                 await self._disks.end_copy(desired.domain_name, desired.generation, here.target)
-                self._begun_s.pop(each.new, None)  # it has not failed
+                self._started_s.pop(each.new, None)  # it has not failed
                 here = await self._attached(desired, each)
             if here is not None and here.files[-1] == each.new.name:
                 await self._fence.record_complete_file(desired.vm_id, each.new.name)
@@ -200,13 +200,13 @@ class DiskFollowing:
                 # Otherwise the guest would stand still again, for nothing.
                 raise CopyNeedsStop(self._need_stop[each.new])
             now_s = asyncio.get_running_loop().time()
-            if now_s < self._begun_s.get(each.new, -COPY_PERIOD_S) + COPY_PERIOD_S:
+            if now_s < self._started_s.get(each.new, -COPY_PERIOD_S) + COPY_PERIOD_S:
                 raise HypervisorError(
                     f"the copy of disk {here.target} has ended early, and begins again soon: check "
                     "whether the vault of the VM's backup can be reached, and read QEMU's log"
                 )
             await self._free_space(each.new)
-            self._begun_s[each.new] = now_s
+            self._started_s[each.new] = now_s
             log.info("%s: disk %s is copied while the guest runs", desired.name, here.target)
             try:
                 await self._disks.begin_copy(name, generation, here.target, each.new)
@@ -230,7 +230,7 @@ class DiskFollowing:
         await self.switch(desired, here.target)
         if not self.is_complete_name(vm_id, each.new.name):
             return False
-        self._begun_s.pop(each.new, None)
+        self._started_s.pop(each.new, None)
         return True
 
     async def switch(self, desired: Desired, target: str) -> None:
@@ -257,17 +257,17 @@ class DiskFollowing:
     async def _follow_offline(self, desired: Desired, each: FollowedDisk) -> bool:
         """Copy a disk that no guest uses, in the background."""
         vm_id = desired.vm_id
-        copying = self._at_rest.get(vm_id)
+        copying = self._offline_copies.get(vm_id)
         if copying is not None:
             if copying.done():
-                del self._at_rest[vm_id]
+                del self._offline_copies[vm_id]
                 copying.result()  # raises what went wrong
             return self.is_complete_name(vm_id, each.new.name)
         if await self.was_switched(desired, each):
             await self._fence.record_complete_file(vm_id, each.new.name)
             return True
         if self._exports.is_open(short_name(each.old)):
-            self._at_rest[vm_id] = asyncio.create_task(self._copy_offline(vm_id, each))
+            self._offline_copies[vm_id] = asyncio.create_task(self._copy_offline(vm_id, each))
         return False
 
     async def was_switched(self, desired: Desired, each: FollowedDisk) -> bool:
@@ -293,9 +293,9 @@ class DiskFollowing:
     async def _free_space(self, new: PoolFile) -> None:
         """Delete what an earlier attempt has left of the new file; no guest has written to it."""
         await check_capacity(self._restores, new.pool)
-        kept = await self._hypervisor.delete_unused((new,), Caution.KNOWN)
-        if kept:
-            raise HypervisorError(f"a partial copy is in use: {kept[0]}")
+        retained = await self._hypervisor.delete_unused((new,), Caution.KNOWN)
+        if retained:
+            raise HypervisorError(f"a partial copy is in use: {retained[0]}")
 
     async def _attached(self, desired: Desired, each: FollowedDisk) -> AttachedDisk | None:
         """Return the disk of a running guest that is in its old or in its new file."""

@@ -85,15 +85,15 @@ class DiskMoves:
         question: MoveQuestion = unpack(query.payload, cast(Any, MoveQuestion))
         if isinstance(question, AskFileSizes):
             pools = {p: await self._disks.content(p) for p in {f.pool for f in question.files}}
-            return pack(sum(pools[f.pool].taken_bytes.get(f.name, 0) for f in question.files))
+            return pack(sum(pools[f.pool].allocated_bytes.get(f.name, 0) for f in question.files))
         copying = self._copying.get(query.vm_id)
         if copying is not None and copying.move.operation == question.operation:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(copying.has_news.wait(), ANSWER_HELD_S)
+                await asyncio.wait_for(copying.ready_or_failed.wait(), ANSWER_HELD_S)
         else:
             await asyncio.sleep(ANSWER_HELD_S)
-        begun = self._fence.facts(query.vm_id).begun_moves
-        has_files = any(each.operation == question.operation for each in begun)
+        started = self._fence.facts(query.vm_id).begun_moves
+        has_files = any(each.operation == question.operation for each in started)
         copying = self._copying.get(query.vm_id)
         if copying is None or copying.move.operation != question.operation:
             return pack(MoveState(has_files=has_files))
@@ -110,7 +110,7 @@ class DiskMoves:
         if (copying := self._copying.get(vm_id)) is not None:
             copying.fail(problem("move_interrupted", "the VM has left its node meanwhile"))
 
-    async def tidy(self, desired: Desired) -> bool:
+    async def clean_up(self, desired: Desired) -> bool:
         """Delete the copies of abandoned moves; returns False if that has to be tried again."""
         self._missed.pop(desired.vm_id, None)
         if missed := missed_moves(desired, self._fence.facts(desired.vm_id).made_moves):
@@ -124,14 +124,14 @@ class DiskMoves:
 
     async def delete_abandoned(self, desired: Desired, but: DiskMove | None = None) -> None:
         """Delete the copies of a VM's moves, but those of one. Raises HypervisorError."""
-        vm_id, kept = desired.vm_id, "" if but is None else but.operation
+        vm_id, spared = desired.vm_id, "" if but is None else but.operation
         copying = self._copying.get(vm_id)
-        if copying is not None and copying.move.operation != kept:
+        if copying is not None and copying.move.operation != spared:
             if not await copying.stop():
                 raise HypervisorUnavailable("their copying has not ended yet")
             del self._copying[vm_id]
         for move in self._fence.facts(vm_id).begun_moves:
-            if move.operation == kept:
+            if move.operation == spared:
                 continue
             domain = await self._hypervisor.domain(desired.domain_name)
             if domain is not None and domain.power in RUNNING_POWERS:
@@ -156,7 +156,7 @@ class DiskMoves:
 
     async def before_start(self, desired: Desired) -> None:
         """Settle in which pool a guest starts. Raises HypervisorError."""
-        await self.tidy(desired)
+        await self.clean_up(desired)
         if self.missed(desired.vm_id):
             raise DiskElsewhere(
                 "a disk has moved to another pool since the backup that the cluster was restored "
@@ -216,7 +216,7 @@ class DiskMoves:
         be tried again.
         """
         move, following = desired.disks.move, self._changes.following
-        if move is None or not move.switching or not self._changes.is_open(desired):
+        if move is None or not move.switching or not self._changes.is_pending(desired):
             return
         wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
         (moved,) = followed_disks(wanted, desired.disks)
@@ -266,7 +266,7 @@ class DiskMoves:
                 # It may be from an earlier agent, which began it after the lower files were there.
                 return await copying.watch(generation, here.target)
             await self._disks.end_copy(name, generation, here.target)
-        elif copying.has_begun(generation) and not copying.is_outrun:
+        elif copying.has_started(generation) and not copying.is_outrun:
             raise HypervisorError(
                 f"QEMU has given up the copy of disk {move.disk!r}: check whether pool "
                 f"{move.pool!r} is full or has errors, and read QEMU's log"
@@ -285,7 +285,7 @@ class DiskMoves:
 
     async def _copy_stopped(self, desired: Desired, copying: MoveCopying) -> bool:
         starts = self._starts(desired)
-        if copying.is_at_rest(starts):
+        if copying.has_offline_copy(starts):
             return True
         if not await copying.discard_last():
             return False
@@ -332,28 +332,28 @@ class DiskMoves:
 
     async def _delete(self, files: tuple[PoolFile, ...]) -> None:
         """Delete what earlier attempts have left of copies. Raises HypervisorError."""
-        if kept := await self._delete_unused(files):
-            raise HypervisorError(f"a copy of the disk is in use: {kept[0]}")
+        if spared := await self._delete_unused(files):
+            raise HypervisorError(f"a copy of the disk is in use: {spared[0]}")
 
     async def _delete_for_good(self, desired: Desired, files: tuple[PoolFile, ...]) -> None:
         """Delete files of one pool, unless others need them or the node no longer has the pool."""
         try:
-            kept = await self._delete_unused(files)
+            spared = await self._delete_unused(files)
         except HypervisorUnavailable:
             raise
         except HypervisorError as error:
             if any(pool.name == files[0].pool for pool in (await self._hypervisor.facts()).pools):
                 raise
-            kept = (str(error),)
-        if kept:
-            log.warning("%s: files of a disk's move stay: %s", desired.name, kept[0])
+            spared = (str(error),)
+        if spared:
+            log.warning("%s: files of a disk's move stay: %s", desired.name, spared[0])
 
     async def _delete_unused(self, files: tuple[PoolFile, ...]) -> tuple[str, ...]:
         """Delete copies, the upper ones first, until others need one; return why they do."""
         for file in reversed(files):
             await self._restores.end_leftover(file)
-            if kept := await self._hypervisor.delete_unused((file,), Caution.KNOWN):
-                return kept
+            if spared := await self._hypervisor.delete_unused((file,), Caution.KNOWN):
+                return spared
         return ()
 
     def _starts(self, desired: Desired) -> int:

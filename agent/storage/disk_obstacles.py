@@ -30,10 +30,10 @@ def not_merged(
     files: Collection[str], pools: Mapping[str, PoolVolumes], error: HypervisorError
 ) -> str:
     """Return how much space files of deleted snapshots go on taking, and what helps."""
-    taken = sum(pool.taken_bytes.get(name, 0) for pool in pools.values() for name in files)
+    allocated = sum(pool.allocated_bytes.get(name, 0) for pool in pools.values() for name in files)
     text = (
         f"the VM runs, but files that no snapshot needs cannot be merged, and go on taking "
-        f"{taken / GIB:.1f} GiB"
+        f"{allocated / GIB:.1f} GiB"
     )
     remedy = "Stop the VM: its node merges them while it is stopped"
     if is_denied(error):

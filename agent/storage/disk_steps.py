@@ -136,8 +136,8 @@ class DiskSteps:
         if not desired.spec.cdroms:
             return True
         name, generation = desired.domain_name, desired.generation
-        there = await self._disks.cdroms(name, generation)
-        for drive, (before, wanted) in enumerate(zip(there, desired.spec.cdroms, strict=False)):
+        inserted = await self._disks.cdroms(name, generation)
+        for drive, (before, wanted) in enumerate(zip(inserted, desired.spec.cdroms, strict=False)):
             if before == wanted.pinned:
                 continue
             if not await self._copies.have(desired.vm_id, orders_of_cds(desired, wanted)):

@@ -104,21 +104,21 @@ class Disks:
         if desired.adopted or power is ObservedPower.UNKNOWN:
             return True
         runs, move = power in RUNNING_POWERS, desired.disks.move
-        is_tidy = await self.moves.tidy(desired)
+        is_clean = await self.moves.clean_up(desired)
         if desired.disks_change:
             await self.moves.switch(desired, runs=runs)
-            return await self.changes.make(desired, runs=runs)
+            return await self.changes.apply(desired, runs=runs)
         self.changes.forget_refusal(desired.vm_id)
         if self.moves.missed(desired.vm_id):
-            return is_tidy  # the record must be updated first
+            return is_clean  # the record must be updated first
         if runs:
             self._merges.forget(desired.vm_id)
         else:
             await self._merges.advance(desired)
-        is_done = not runs or await self.changes.tidy(desired)
+        is_done = not runs or await self.changes.merge_unneeded(desired)
         if move is not None:
             is_done = await self.moves.copy(desired, move, runs=runs)
-        return is_done and is_tidy
+        return is_done and is_clean
 
     async def before_resume(self, desired: Desired) -> None:
         """Do what has to precede the next writes of a paused guest."""
@@ -153,14 +153,14 @@ class Disks:
         await self.moves.delete_abandoned(desired)
         if not desired.adopted and desired.disks.move is None:
             # A volume that stays is recorded from now on as the last change left it.
-            await self.changes.make(desired, runs=False)
+            await self.changes.apply(desired, runs=False)
         owned = own_files(desired.vm_id, desired.spec, desired.disks)
         caution = Caution.ALL_POOLS if desired.adopted else Caution.POSSIBLE
-        kept = await self._hypervisor.delete_unused(owned, caution, vm_id=desired.vm_id)
+        retained = await self._hypervisor.delete_unused(owned, caution, vm_id=desired.vm_id)
         if not desired.has_run:
             for _, disk in _disks_from_images(desired):
                 await self._pool.clear(disk.pool, first_file(desired.vm_id, disk))
-        return kept
+        return retained
 
     async def _create_from_images(self, desired: Desired) -> bool:
         """Create the disks that start from images, and download the copies that they need."""

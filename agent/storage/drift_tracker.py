@@ -163,16 +163,16 @@ class DriftTracker:
         found = await self._guard.foreign_files(desired, runs=True)
         check(desired, tuple(each for each in found if not each.over), runs=True)
         assert desired.request is not None, "only a request merges them"
-        number, begun = self._merges.get(desired.vm_id, (0, frozenset()))
+        number, started = self._merges.get(desired.vm_id, (0, frozenset()))
         if number != desired.request.number:
-            begun = frozenset()
+            started = frozenset()
         for each in found:
-            begins = each.target not in begun
+            begins = each.target not in started
             await self._disks.merge_down(
                 desired.domain_name, desired.generation, each.target, each.ours, begins=begins
             )
-            begun |= {each.target}
-            self._merges[desired.vm_id] = (desired.request.number, begun)
+            started |= {each.target}
+            self._merges[desired.vm_id] = (desired.request.number, started)
         return not found
 
     async def before_resume(self, desired: Desired) -> None:

@@ -207,7 +207,7 @@ class ImageCopies:
         async with self._deleting:
             pass  # this may delete the image itself
         content = await self._ports.pool.content()
-        if image not in content.copies and not content.has_room(size_bytes):
+        if image not in content.copies and not content.has_space(size_bytes):
             await self._collect(UNUSED_LIMIT_FULL_S)
 
     async def _collect(self, unused_limit_s: float) -> None:

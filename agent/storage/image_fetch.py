@@ -47,7 +47,7 @@ Answer = TypeVar("Answer", ImageHead, ImagePiece)
 # libvirt than they save memory.
 BLOCK_BYTES = 8 * MIB
 # Even a replica with a slow disk sends a piece much sooner.
-SILENCE_LIMIT_S = 30.0 * TIMEOUT_FACTOR
+IDLE_TIMEOUT_S = 30.0 * TIMEOUT_FACTOR
 # Delay after all replicas were tried; the one with the image may be starting.
 RETRY = Backoff(first_s=1.0, cap_s=30.0)
 
@@ -88,11 +88,11 @@ class Fetch:
         boot_id: str,
         ports: ImagePorts,
         on_progress: Callable[[int], None],
-        promised: Callable[[], int],
+        reserved_bytes: Callable[[], int],
     ) -> None:
         """``remembered`` is the state stored by an earlier download. ``on_progress(bytes_there)``
-        is called for each block. ``promised()`` returns how much all started downloads still have
-        to write.
+        is called for each block. ``reserved_bytes()`` returns how much all started downloads still
+        have to write.
         """
         self.order = order
         self._remembered = remembered
@@ -100,7 +100,7 @@ class Fetch:
         self._boot_id = boot_id
         self._ports = ports
         self._on_progress = on_progress
-        self._promised = promised
+        self._reserved_bytes = reserved_bytes
 
     def left_bytes(self) -> int:
         """Return how much is still missing; 0 as long as no copy was created."""
@@ -186,7 +186,7 @@ class Fetch:
         )
         if size_bytes is None:
             # A copy takes up space as it is written, not when it is created.
-            if not content.has_room(order.size_bytes + self._promised()):
+            if not content.has_space(order.size_bytes + self._reserved_bytes()):
                 raise ImageMissing(
                     f"{order.id} needs {order.size_bytes // MIB} MiB, and the pool for images has "
                     f"{content.free_bytes // MIB} MiB free, of which {RESERVE_BYTES // MIB} are "
@@ -269,10 +269,10 @@ async def _block(stream: ImageStream, size_bytes_max: int) -> list[memoryview]:
 
 async def _answer(stream: ImageStream, kind: type[Answer]) -> Answer:
     try:
-        async with asyncio.timeout(SILENCE_LIMIT_S):
+        async with asyncio.timeout(IDLE_TIMEOUT_S):
             answer = await stream.receive()
     except TimeoutError:
-        raise Disconnected(f"the replica sent nothing for {SILENCE_LIMIT_S:g} s") from None
+        raise Disconnected(f"the replica sent nothing for {IDLE_TIMEOUT_S:g} s") from None
     if isinstance(answer, kind):
         return answer
     if isinstance(answer, ImageRefused) and not answer.problem.retryable:

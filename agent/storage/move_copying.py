@@ -47,7 +47,7 @@ class MoveCopying:
     """``delete`` deletes copies, and ``wake(vm_id)`` reconciles the VM again.
 
     ``plan`` is empty until the caller has made it. ``is_outrun``: the guest writes faster than its
-    QEMU copies. ``has_news`` is set while the copies are ready, and after a failure.
+    QEMU copies. ``ready_or_failed`` is set while the copies are ready, and after a failure.
     """
 
     def __init__(
@@ -64,7 +64,7 @@ class MoveCopying:
         self.plan: tuple[PlannedCopy, ...] = ()
         self.has_lower_files = False
         self.is_outrun = False
-        self.has_news = asyncio.Event()
+        self.ready_or_failed = asyncio.Event()
         self._vm_id = desired.vm_id
         self._domain = desired.domain_name
         self._disks = disks
@@ -87,16 +87,16 @@ class MoveCopying:
 
     def state(self, *, has_files: bool) -> MoveState:
         stalled_s = asyncio.get_running_loop().time() - self._progress_s
-        if not self.has_news.is_set() and stalled_s > STALL_LIMIT_S:
+        if not self.ready_or_failed.is_set() and stalled_s > STALL_LIMIT_S:
             why = (
                 f"nothing was copied for {STALL_LIMIT_S:g} s: check whether the pools "
                 f"{self.move.source!r} and {self.move.pool!r} answer, and read the agent's log"
             )
             self.fail(problem("pool_silent", why, retryable=True))
-        planned = {each.file.copy.name: (0, each.taken_bytes) for each in self.plan}
+        planned = {each.file.copy.name: (0, each.allocated_bytes) for each in self.plan}
         counted = (planned | self._bytes).values()
         return MoveState(
-            is_ready=self.has_news.is_set() and not self.has_failed,
+            is_ready=self.ready_or_failed.is_set() and not self.has_failed,
             has_files=has_files,
             bytes_done=sum(done for done, _ in counted),
             bytes_total=sum(total for _, total in counted),
@@ -110,7 +110,7 @@ class MoveCopying:
         if self._problem is None:
             log.warning("%s: disk %s cannot move: %s", self._vm_id, self.move.disk, fault.detail)
             self._problem = fault
-        self.has_news.set()
+        self.ready_or_failed.set()
         if self._task is not None and self._task is not asyncio.current_task():
             self._task.cancel()
 
@@ -135,31 +135,31 @@ class MoveCopying:
         """Take the copy of the last file for worthless; returns False until its work has ended."""
         if not self.has_lower_files and self._generation is None:
             return True  # only lower files are being copied
-        was_at_rest = self._starts is not None
+        was_offline = self._starts is not None
         self._generation = self._starts = None
         self._set_ready(False)
         has_ended = await self.stop()
-        if was_at_rest and not has_ended:
+        if was_offline and not has_ended:
             # A helper domain would keep the guest from opening its file.
             await self._restores.end_leftover(self.plan[-1].file.copy)
         return has_ended
 
-    def is_at_rest(self, starts: int) -> bool:
+    def has_offline_copy(self, starts: int) -> bool:
         """Return whether the last file is being copied at rest, or has been, since a start."""
-        return self._starts == starts and (self._is_busy() or self.has_news.is_set())
+        return self._starts == starts and (self._is_busy() or self.ready_or_failed.is_set())
 
     def is_ready_offline(self, starts: int) -> bool:
-        return self._starts == starts and self.has_news.is_set() and not self.has_failed
+        return self._starts == starts and self.ready_or_failed.is_set() and not self.has_failed
 
     def begin_offline(self, starts: int) -> None:
         self._starts = starts
         self._run(self._copy_last_file(starts))
 
-    def has_begun(self, generation: int) -> bool:
+    def has_started(self, generation: int) -> bool:
         return self._generation == generation
 
     def is_watching(self, generation: int) -> bool:
-        return self.has_begun(generation) and self._is_busy() and not self.is_outrun
+        return self.has_started(generation) and self._is_busy() and not self.is_outrun
 
     async def begin_mirror(self, generation: int, target: str) -> bool:
         """Have a guest's QEMU copy the last file. Raises HypervisorError."""
@@ -191,22 +191,22 @@ class MoveCopying:
         """Return once QEMU's copy has ended, or is outrun; raises HypervisorError for no room."""
         loop = asyncio.get_running_loop()
         earlier: DiskCopy | None = None
-        compared_s = room_s = loop.time()
+        compared_s = space_checked_s = loop.time()
         try:
             while (copy := await self._poll(generation, target)) is not None:
                 left_bytes = copy.total_bytes - copy.done_bytes
                 self._note(self.move.files[-1].copy, copy.done_bytes, copy.total_bytes)
                 self._set_ready(copy.has_all and left_bytes <= SWITCH_BYTES_MAX)
                 if earlier is None or loop.time() - compared_s >= OUTRUN_PERIOD_S:
-                    may_change = not self._is_synchronous and not self.has_news.is_set()
+                    may_change = not self._is_synchronous and not self.ready_or_failed.is_set()
                     if may_change and earlier is not None and _is_outrun(earlier, copy):
                         log.info("%s: its guest writes faster than the copy", self._vm_id)
                         self.is_outrun = True
                         return
                     earlier, compared_s = copy, loop.time()
-                if loop.time() - room_s >= SPACE_CHECK_PERIOD_S:
+                if loop.time() - space_checked_s >= SPACE_CHECK_PERIOD_S:
                     await check_capacity(self._restores, self.move.pool)
-                    room_s = loop.time()
+                    space_checked_s = loop.time()
                 await asyncio.sleep(POLL_PERIOD_S)
         finally:
             self._set_ready(False)
@@ -242,10 +242,10 @@ class MoveCopying:
             )
             await self._copy_files(order, partial(self._delete, (file.copy,)), note)
 
-    def _run(self, work: Coroutine[None, None, None]) -> None:
+    def _run(self, copying: Coroutine[None, None, None]) -> None:
         async def guarded() -> None:
             try:
-                await work
+                await copying
             except HypervisorUnavailable as error:
                 log.info("%s: the copying of disk %s waits: %s", self._vm_id, self.move.disk, error)
                 await asyncio.sleep(RETRY_PERIOD_S)
@@ -253,7 +253,7 @@ class MoveCopying:
                 self.fail(problem_of(error))
 
         def ended(_: object) -> None:
-            work.close()  # it has not begun if the task was cancelled at once
+            copying.close()  # it has not begun if the task was cancelled at once
             self._wake(self._vm_id)
 
         self._task = asyncio.create_task(guarded())
@@ -263,17 +263,17 @@ class MoveCopying:
         return self._task is not None and not self._task.done()
 
     def _set_ready(self, is_ready: bool) -> None:
-        if is_ready or self.has_news.is_set():
+        if is_ready or self.ready_or_failed.is_set():
             self.note_progress()
         if is_ready:
-            self.has_news.set()
+            self.ready_or_failed.set()
         elif not self.has_failed:
-            self.has_news.clear()
+            self.ready_or_failed.clear()
 
     def _note_share(self, planned: PlannedCopy, done: int, total: int) -> None:
         """Note the progress of a copy at rest, which counts holes too."""
         self.note_progress()
-        size_bytes = planned.taken_bytes
+        size_bytes = planned.allocated_bytes
         self._bytes[planned.file.copy.name] = (size_bytes * done // max(total, 1), size_bytes)
 
     def _note(self, name: str, done_bytes: int, total_bytes: int) -> None:

@@ -24,7 +24,7 @@ class PlannedCopy(Struct, frozen=True, kw_only=True):
     file: FileCopy
     whole: bool
     size_gib: int
-    taken_bytes: int
+    allocated_bytes: int
 
 
 def plan_copies(desired: Desired, move: DiskMove, source: PoolVolumes) -> tuple[PlannedCopy, ...]:
@@ -54,7 +54,7 @@ def plan_copies(desired: Desired, move: DiskMove, source: PoolVolumes) -> tuple[
                 file=file,
                 whole=below is not None and file.below is None and file.image is None,
                 size_gib=source.sizes_bytes[name] // GIB,
-                taken_bytes=source.taken_bytes.get(name, 0),
+                allocated_bytes=source.allocated_bytes.get(name, 0),
             )
         )
     return tuple(planned)

@@ -97,13 +97,13 @@ class StoppedMerges:
         if not is_stopped and vm_id not in self._in_progress:
             return  # a restart after a crash, or from a standby, waits for no merge
         try:
-            goes_on = vm_id in self._tasks or await self._step(desired)
+            continues = vm_id in self._tasks or await self._step(desired)
         except HypervisorError as error:
             self._note_failure(desired, error)
             return
-        if is_stopped or not goes_on:
+        if is_stopped or not continues:
             self._end_progress(vm_id)
-        if is_stopped and goes_on:
+        if is_stopped and continues:
             self._in_progress.add(vm_id)
 
     async def before_start(self, desired: Desired) -> bool:
@@ -124,7 +124,7 @@ class StoppedMerges:
         """Delete merged files, or else start a merge; return whether either was done."""
         vm_id = desired.vm_id
         is_early = asyncio.get_running_loop().time() < self._retry_at_s.get(vm_id, 0.0)
-        if is_early or self._precedence.other_work(vm_id):
+        if is_early or self._precedence.other_activity(vm_id):
             return False
         await self._disks.end_stopped_merge(desired.domain_name)
         check(desired, await self._guard.foreign_files(desired, runs=False), runs=False)
@@ -148,7 +148,7 @@ class StoppedMerges:
         if merge is None:
             return False
         await self._precedence.interrupt(vm_id, "files of its disks are merged")
-        if self._precedence.is_used(vm_id) or self._precedence.other_work(vm_id):
+        if self._precedence.is_used(vm_id) or self._precedence.other_activity(vm_id):
             return False
         using = contextlib.ExitStack()
         using.enter_context(self._precedence.using(vm_id, lambda why: self._cancel(vm_id)))

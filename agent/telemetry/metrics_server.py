@@ -61,11 +61,13 @@ class MetricsServer:
             writer.write(_answer(HTTPStatus.SERVICE_UNAVAILABLE))
             writer.close()
             return
-        task = asyncio.create_task(self._converse(reader, writer))
+        task = asyncio.create_task(self._handle_connection(reader, writer))
         self._connections.add(task)
         task.add_done_callback(self._connections.discard)
 
-    async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _handle_connection(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
                 writer.write(await self._respond(reader))

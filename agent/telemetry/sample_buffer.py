@@ -5,7 +5,8 @@ dropped; the sampler never waits for room. A batch leaves the queue only once it
 dropped, so a broken connection causes repetition, never a gap. The buffer is in memory only: unsent
 samples are lost with the process, and numbers start at 1 with each ``incarnation`` of it.
 
-One task fills (``add``, ``seal``), one empties (``next_batch``, ``acknowledge``, ``rewind``).
+One task fills (``add``, ``close_batch``), one empties (``next_batch``, ``acknowledge``,
+``rewind``).
 """
 
 from __future__ import annotations
@@ -54,9 +55,9 @@ class SampleBuffer:
         for sample in samples:
             self._open.append(sample)
             if len(self._open) >= BATCH_SAMPLES_MAX:
-                self.seal()
+                self.close_batch()
 
-    def seal(self) -> None:
+    def close_batch(self) -> None:
         """Close the open batch and number it; do nothing if it is empty."""
         if not self._open:
             return

@@ -64,7 +64,7 @@ class Sampler:
             await self._round()
             rounds += 1
             if rounds % self._rounds_per_batch == 0:
-                self._buffer.seal()
+                self._buffer.close_batch()
             due_at += self._period_s
             late_s = loop.time() - due_at
             if late_s > 0:

@@ -55,7 +55,8 @@ class SampleUploader:
     ) -> None:
         """``hello`` returns None until this node has joined.
 
-        ``last_taken_at`` is the date of the last acknowledgement in seconds since the epoch, or 0.
+        ``last_acknowledged_at`` is the date of the last acknowledgement in seconds since the epoch,
+        or 0.
         """
         self._replicas = replicas
         self._dial = dial
@@ -64,26 +65,26 @@ class SampleUploader:
         self._rng = rng
         self._clock = clock
         self._acknowledged = False
-        self.last_taken_at = 0.0
+        self.last_acknowledged_at = 0.0
 
     async def run(self) -> None:
         """Keep a stream to one of the replicas, until cancelled."""
         delays = RECONNECT_BACKOFF.delays(self._rng)
-        turn = 0
+        attempt = 0
         while True:
             hello = self._hello()
             if hello is None:
                 await asyncio.sleep(JOIN_WAIT_S)
                 continue
-            address = in_order(hello.node_id, self._replicas)[turn % len(self._replicas)]
+            address = in_order(hello.node_id, self._replicas)[attempt % len(self._replicas)]
             self._acknowledged = False
             try:
                 await self._serve(await self._dial(address), hello)
             except NovacronError as error:
                 log.warning("cannot send telemetry to %s: %s", address, error)
-            turn += 1
+            attempt += 1
             if self._acknowledged:
-                delays, turn = RECONNECT_BACKOFF.delays(self._rng), 0
+                delays, attempt = RECONNECT_BACKOFF.delays(self._rng), 0
             await asyncio.sleep(next(delays))
 
     async def _serve(self, channel: TelemetryChannel, hello: TelemetryHello) -> None:
@@ -105,5 +106,5 @@ class SampleUploader:
                 raise Disconnected(f"the replica refuses telemetry: {answer.problem.detail}")
             if isinstance(answer, BatchSeen):
                 self._acknowledged = True
-                self.last_taken_at = self._clock.now().timestamp()
+                self.last_acknowledged_at = self._clock.now().timestamp()
                 self._buffer.acknowledge(answer.number)

@@ -33,7 +33,7 @@ class Adoptions:
         self._fence = fence
         self._changes = changes
 
-    async def work(self, desired: Desired) -> DomainInfo | None:
+    async def reconcile(self, desired: Desired) -> DomainInfo | None:
         """Watch, mark or release the domain, and return it; None when it is not here (any more).
 
         Raises HypervisorError.

@@ -31,7 +31,7 @@ class AdoptionReports:
         self._report = report
         self._refused_releases: dict[str, VmReport] = {}
 
-    async def work(self, desired: Desired) -> bool:
+    async def reconcile(self, desired: Desired) -> bool:
         """Watch, adopt or release a domain; return False for a refused release.
 
         All but a successful release is reported. A refused one is not tried again under the same
@@ -42,7 +42,7 @@ class AdoptionReports:
             self._report(refusal)
             return False
         try:
-            domain = await self._adoptions.work(desired)
+            domain = await self._adoptions.reconcile(desired)
         except HypervisorUnavailable:
             raise
         except HypervisorError as error:

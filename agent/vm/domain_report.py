@@ -59,7 +59,7 @@ async def _describe(
     return Sighting(
         vm_id=facts.vm_id,
         generation=end.generation,
-        end=_end(end, facts, moving=migrations.is_under_way(facts.vm_id)),
+        end=_end(end, facts, moving=migrations.is_transferring(facts.vm_id)),
         power=domain.power,
         departing=_is_source(end, facts) or facts.departed == end.generation > 0,
     )

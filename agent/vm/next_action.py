@@ -63,7 +63,7 @@ def next_action(
     if domain is not None and domain.power is ObservedPower.UNKNOWN:
         return Action.SETTLED
     if running and domain is not None and domain.generation != desired.generation:
-        return _beside_another(desired, domain, facts)
+        return _for_other_generation(desired, domain, facts)
     request = _pending(desired, facts)
     if desired.intent in (Intent.RUN, Intent.PAUSE):
         if running and domain is not None:
@@ -78,7 +78,7 @@ def next_action(
     return Action.SETTLED
 
 
-def _beside_another(desired: Desired, domain: DomainInfo, facts: VmFacts) -> Action:
+def _for_other_generation(desired: Desired, domain: DomainInfo, facts: VmFacts) -> Action:
     """Leave a running domain of another generation alone; never start a second one beside it.
 
     A domain of an earlier generation is a start that libvirt carried out late. Once the later

@@ -70,8 +70,8 @@ class OutsideMigrations:
     ) -> None:
         facts = self._fence.facts(vm_id)
         runs = domain is not None and domain.power is ObservedPower.RUNNING
-        says_so = domain is not None and domain.migrated and facts.sent != generation
-        if not runs and (self._hypervisor.take_migrated(name) or says_so):
+        is_migrated = domain is not None and domain.migrated and facts.sent != generation
+        if not runs and (self._hypervisor.take_migrated(name) or is_migrated):
             self._unrecorded.add(name)
         if runs or name not in self._unrecorded:
             if (facts.departed or facts.sent) and (runs or await self._is_paused_here(domain)):

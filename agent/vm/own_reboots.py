@@ -36,7 +36,7 @@ class OwnReboots:
         self._is_stopping = False
         self._due = asyncio.Event()
         self._again: asyncio.TimerHandle | None = None
-        self._turns = asyncio.Semaphore(AT_ONCE_MAX)
+        self._semaphore = asyncio.Semaphore(AT_ONCE_MAX)
         self._disarming: dict[str, asyncio.Task[None]] = {}
         hypervisor.listen(self._domain_changed)
 
@@ -131,7 +131,7 @@ class OwnReboots:
 
     async def _disarm(self, name: str) -> None:
         try:
-            async with self._turns:
+            async with self._semaphore:
                 await self._hypervisor.disarm_reboot(name)
         except HypervisorError as error:
             log.warning("%s: a reboot would still end it: %s", name, error)

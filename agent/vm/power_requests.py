@@ -154,19 +154,21 @@ class PowerRequests:
         failed = _PowerRequest(desired.request.number, done=True, fault=fault)
         self._reboots[desired.vm_id] = failed
 
-    def answered(self, vm_id: str, taken: int) -> int:
-        """Return the last request that took effect or was given up; ``taken`` is the last one
+    def answered(self, vm_id: str, accepted: int) -> int:
+        """Return the last request that took effect or was given up; ``accepted`` is the last one
         begun.
         """
         asked = self._reboots.get(vm_id)
         if asked is None:
-            return taken - 1 if self._fence.facts(vm_id).reboot_until_s else taken
-        return taken - 1 if not asked.done and asked.number == taken else taken
+            return accepted - 1 if self._fence.facts(vm_id).reboot_until_s else accepted
+        return accepted - 1 if not asked.done and asked.number == accepted else accepted
 
-    def fault(self, vm_id: str, taken: int) -> Problem | None:
+    def fault(self, vm_id: str, accepted: int) -> Problem | None:
         """Return why the last request had no effect; None if it had."""
         asked = self._reboots.get(vm_id)
-        return asked.fault if asked is not None and asked.done and asked.number == taken else None
+        return (
+            asked.fault if asked is not None and asked.done and asked.number == accepted else None
+        )
 
     def forget(self, vm_id: str) -> None:
         self._shutdowns.pop(vm_id, None)

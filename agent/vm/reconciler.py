@@ -129,7 +129,7 @@ class VmReconciler:
         try:
             async with asyncio.TaskGroup() as tasks:
                 for _ in range(WORKERS):
-                    tasks.create_task(self._workers.work())
+                    tasks.create_task(self._workers.run())
                 tasks.create_task(self._resync())
                 tasks.create_task(self._networks.run())
                 tasks.create_task(self.own_reboots.run())
@@ -254,7 +254,7 @@ class VmReconciler:
 
     async def _reconcile(self, desired: Desired) -> None:
         await self._fence.accept_revision(desired.term, desired.vm_id, desired.revision)
-        await self._disks.changes.precedence.give_way(desired)
+        await self._disks.changes.precedence.interrupt_conflicting(desired)
         self._outside.ignore_own(desired)
         if desired.migration is not None or desired.intent is Intent.RELEASE:
             await self.own_reboots.before_leaving(desired.domain_name)
@@ -277,7 +277,7 @@ class VmReconciler:
             raise
 
     async def _adopt(self, desired: Desired) -> None:
-        if not await self._adoption_reports.work(desired):
+        if not await self._adoption_reports.reconcile(desired):
             return
         if desired.intent is Intent.RELEASE:
             await self._forget(desired)
@@ -327,8 +327,8 @@ class VmReconciler:
                 return
             log.info("%s: %s", desired.name, action.value)
             if action is Action.REMOVE:
-                kept_files = await self._actions.remove(desired, domain)
-                await self._forget(desired, kept_files)
+                retained_files = await self._actions.remove(desired, domain)
+                await self._forget(desired, retained_files)
                 return
             if not await self._actions.execute(action, desired, domain):
                 return
@@ -368,7 +368,7 @@ class VmReconciler:
         if desired.intent is Intent.LEAVE:
             self._disks.before_leaving(desired)
         try:
-            part = await self._migrations.work(desired)
+            part = await self._migrations.reconcile(desired)
         except HypervisorUnavailable:
             raise
         except HypervisorError as error:
@@ -396,9 +396,9 @@ class VmReconciler:
             await self._fence.forget(desired.vm_id)
         self._reporter.send(replace(report, migration=part))
 
-    async def _forget(self, desired: Desired, kept_files: tuple[str, ...] = ()) -> None:
+    async def _forget(self, desired: Desired, retained_files: tuple[str, ...] = ()) -> None:
         """Forget a VM that has nothing left on this node, and report it as removed."""
-        report = self._reports.removed(desired, kept_files)
+        report = self._reports.removed(desired, retained_files)
         self._drop(desired.vm_id)
         await self._fence.forget(desired.vm_id)
         self._reporter.send(report)

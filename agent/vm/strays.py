@@ -49,7 +49,7 @@ class Strays:
         # The ids of the VMs whose domain is reported until it is gone, by the domain's name.
         self._known: dict[str, str] = {}
         # VMs that the leader expects a report on, until the domains have been listed.
-        self._in_doubt: set[str] = set()
+        self._unconfirmed: set[str] = set()
         self._changed: set[str] = set()
         self._wake = asyncio.Event()
         self._is_in_sync = False
@@ -66,7 +66,7 @@ class Strays:
     async def sync(self, vm_ids: Iterable[str]) -> None:
         """Find all strays, once the desired states have come; the leader names ``vm_ids`` here."""
         self._is_in_sync = True
-        self._in_doubt = {vm_id for vm_id in vm_ids if vm_id not in self._desired}
+        self._unconfirmed = {vm_id for vm_id in vm_ids if vm_id not in self._desired}
         try:
             await self._list()
         except HypervisorError as error:
@@ -75,7 +75,7 @@ class Strays:
         self._wake.set()
 
     async def _list(self) -> None:
-        absent = set(self._in_doubt)
+        absent = set(self._unconfirmed)
         for domain in await self._hypervisor.domains():
             if domain.vm_id in absent:
                 absent.remove(domain.vm_id)
@@ -84,7 +84,7 @@ class Strays:
                 message = "ignored the domain %s, which belongs to no VM of this node"
                 log.warning(message, domain.name, extra={"vm": domain.vm_id})
             await self._take(domain.name, domain)
-        self._in_doubt = set()
+        self._unconfirmed = set()
         for vm_id in sorted(absent):
             self._send(vm_id, None)
 

@@ -67,20 +67,20 @@ class VmReports:
             fault=fault,
             disk_change=outcome.change,
             disk_fault=outcome.fault,
-            disks_went_on=outcome.went_on,
+            disks_went_on=outcome.irreversible,
             merged_files=outcome.merged,
-            kept_gib=outcome.kept_gib,
+            kept_gib=outcome.retained_gib,
             virtualization="" if domain is None else domain.virtualization,
             differences=self._changes.drift.differences(vm_id),
             let_go=self._changes.drift.late_detached(vm_id),
             disk_files=self._changes.drift.files(vm_id),
-            kept_files=outcome.kept_files,
+            kept_files=outcome.retained_files,
             missed_moves=self._moves.missed(vm_id),
             rebooted=rebooted,
             departed=departed,
         )
 
-    def removed(self, desired: Desired, kept_files: tuple[str, ...]) -> VmReport:
+    def removed(self, desired: Desired, retained_files: tuple[str, ...]) -> VmReport:
         """Return the last report on a VM that has nothing left on this node."""
         outcome = self._changes.outcome(desired.vm_id)
         return VmReport(
@@ -93,5 +93,5 @@ class VmReports:
             removed=True,
             disk_change=outcome.change,
             disk_fault=outcome.fault,
-            kept_files=kept_files,
+            kept_files=retained_files,
         )

@@ -43,19 +43,19 @@ class VmWorkers:
         self._retries: dict[str, Iterator[float]] = {}
         queue.limit(self._may_wait_for_switch, OVN_WORKERS_MAX)
 
-    async def work(self) -> None:
+    async def run(self) -> None:
         """Be one worker until cancelled."""
         while True:
             vm_id = await self._queue.take()
             with bound(vm=vm_id, **self._log_fields.get(vm_id, {})):
-                await self._work_on(vm_id)
+                await self._process(vm_id)
 
     def _may_wait_for_switch(self, vm_id: str) -> bool:
         """Migrations are few, and a guest may be paused until their next step: they never wait."""
         desired = self._desired.get(vm_id)
         return desired is not None and desired.migration is None and has_ovn_nics(desired)
 
-    async def _work_on(self, vm_id: str) -> None:
+    async def _process(self, vm_id: str) -> None:
         try:
             desired = self._desired.get(vm_id)
             if desired is not None:

@@ -49,7 +49,7 @@ class OwnEngine:
         with disk.served() as place:
             before_s = _children_s()
             token = self._until(asked, Stage.WAITING).tokens[EXPORT]
-            inner = self._vault.works.admit(bytes.fromhex(token))
+            inner = self._vault.jobs.admit(bytes.fromhex(token))
             with inner, socket.socket(socket.AF_UNIX) as outer:
                 outer.connect(str(place))
                 _join(inner, outer)

@@ -65,7 +65,7 @@ async def _sample(number: int, buffer: SampleBuffer, rng: random.Random) -> None
                 for each in (node_id(number), *vm_ids(number))
             )
             await asyncio.sleep(PERIODS.sample_period_s)
-        buffer.seal()
+        buffer.close_batch()
 
 
 async def main(directory: Path, address: str, first: int, last: int) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from agent.hypervisor.consoles import ConsoleEnd
-from agent.simulated.screen import SimulatedScreen, picture
+from agent.simulated.screen import SimulatedScreen, screenshot
 from shared.messages.consoles import ConsoleKind
 from shared.model import Vm
 
@@ -15,7 +15,7 @@ async def open_sample(vm: Vm, node_id: str, kind: ConsoleKind, generation: int) 
     if kind is ConsoleKind.VNC:
         return SampleLine(SimulatedScreen(lambda: True))
     if kind is ConsoleKind.SCREENSHOT:
-        return SampleLine(_Echo(picture(), b""))
+        return SampleLine(_Echo(screenshot(), b""))
     return SampleLine(_Echo(b"login: "))
 
 

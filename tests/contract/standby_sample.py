@@ -18,7 +18,7 @@ from agent.append_log import MemoryLog
 from agent.fence import Fence
 from agent.files.fetcher import FileFetcher
 from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
-from agent.standby.series import SeriesKeeper
+from agent.standby.series import SeriesStore
 from shared.messages.standby_orders import KeepCopies, ReceiveCopy, StandbyWork
 from shared.messages.vault import Stage
 from shared.records.standbys import StandbyDisk
@@ -47,14 +47,14 @@ def pool_directory(process: LibvirtProcess) -> Path:
 
 
 @asynccontextmanager
-async def standby_node(process: LibvirtProcess) -> AsyncIterator[tuple[Node, SeriesKeeper]]:
+async def standby_node(process: LibvirtProcess) -> AsyncIterator[tuple[Node, SeriesStore]]:
     """Yield a node and the keeper of its series; its domains and volumes are removed afterwards."""
     settings = replace(libvirt_settings(process), pool_dirs={"default": POOL})
     async with libvirt_driver(settings) as driver:
         # Local copies use no relay.
         fetcher = FileFetcher(driver.disks, SimulatedRelays(SimulatedFabric(), "n1"))
         fence = Fence(MemoryLog(), inline)
-        keeper = SeriesKeeper(driver, driver.standbys, driver.disks, fetcher, fence, dict)
+        keeper = SeriesStore(driver, driver.standbys, driver.disks, fetcher, fence, dict)
         try:
             yield Node(LibvirtWorld(process, driver), driver, LibvirtAccess(process)), keeper
         finally:
@@ -73,7 +73,7 @@ async def finished(carry_out: Any, order: object) -> StandbyWork:
     return work
 
 
-async def add_copy(node: Node, keeper: SeriesKeeper, number: int, generation: int = 1) -> bool:
+async def add_copy(node: Node, keeper: SeriesStore, number: int, generation: int = 1) -> bool:
     """Capture the disk and receive the copy; return whether it is incremental."""
     wanted = source(number, number - 1, generation)
     (captured,) = await capture(node, wanted)
@@ -92,7 +92,7 @@ async def add_copy(node: Node, keeper: SeriesKeeper, number: int, generation: in
     return not captured.why_whole
 
 
-async def keep_copies(keeper: SeriesKeeper, *numbers: int) -> None:
+async def keep_copies(keeper: SeriesStore, *numbers: int) -> None:
     keep = tuple(f"copy-{number}" for number in numbers)
     order = KeepCopies(vm=NAME, series=SERIES, revision=100, pools=("default",), keep=keep)
     await finished(keeper.keep, order)

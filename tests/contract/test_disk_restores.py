@@ -167,7 +167,7 @@ async def test_disks_are_not_made_from_an_unreachable_vault(world: World) -> Non
 async def test_a_fetched_disk_is_as_thin_as_the_original(on_libvirt: LibvirtWorld) -> None:
     driver = on_libvirt.driver
     await driver.restores.copy(on_libvirt.source, FILE, 1, ignore)
-    assert (await driver.disks.content("default")).taken_bytes[FILE.name] < 10 << 20
+    assert (await driver.disks.content("default")).allocated_bytes[FILE.name] < 10 << 20
     assert on_libvirt.has_all(FILE)
     assert await driver.domains() == ()
 

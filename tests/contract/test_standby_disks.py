@@ -79,7 +79,7 @@ async def test_captures_lie_over_each_other_and_are_merged(node: Node) -> None:
     content = await driver.disks.content("default")
     assert content.below == {"b": "a", "c": "b"}
     if isinstance(node.world, LibvirtWorld):
-        assert content.taken_bytes["a"] < MIB, "a whole copy is thin"
+        assert content.allocated_bytes["a"] < MIB, "a whole copy is thin"
     assert await driver.standbys.other_uses([file("a"), file("b")]) != ()
     assert await driver.standbys.other_uses([file("a"), file("b"), file("c")]) == ()
 

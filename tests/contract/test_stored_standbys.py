@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.standby.series import SeriesKeeper
+from agent.standby.series import SeriesStore
 from shared.messages.standby_orders import ConfirmCopy
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.contract.open_disks import written_blocks
@@ -29,7 +29,7 @@ from tests.worlds.contract.hypervisor import NAME
 pytestmark = pytest.mark.libvirt
 
 
-async def confirmed(keeper: SeriesKeeper, number: int) -> tuple[str, ...]:
+async def confirmed(keeper: SeriesStore, number: int) -> tuple[str, ...]:
     """Return the backing chain that a VM would start from, lowest file first."""
     order = ConfirmCopy(
         vm=NAME, series=SERIES, revision=1, copy=f"copy-{number}", disks=DISKS, pools=("default",)

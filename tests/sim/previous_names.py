@@ -25,4 +25,6 @@ CLASSES: dict[str, str] = {
 METHODS: dict[str, str] = {}
 
 # Today's name of a field, and the previous release's.
-FIELDS: dict[str, str] = {}
+FIELDS: dict[str, str] = {
+    "allocated_bytes": "taken_bytes",
+}

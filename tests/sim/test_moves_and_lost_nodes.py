@@ -243,7 +243,7 @@ async def cut_off_after_the_switch(bench: Bench) -> str:
     await bench.until(lambda: has_arrived(bench), look_s=0.001)
     network.cut(lost, home)
     # libvirt gives the connection up, and resumes the guest on the source as well.
-    await asyncio.sleep(2 * times.silence_s)
+    await asyncio.sleep(2 * times.stall_timeout_s)
     assert guests(bench) == [lost]
     await lose(bench, bench.cluster.nodes[lost])
     return lost

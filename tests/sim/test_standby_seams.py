@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from agent.standby.series import SeriesKeeper
+from agent.standby.series import SeriesStore
 from controlplane.features.standbys.reconcilers.transfers import TIDIED_OF_NODE_MAX
 from controlplane.features.standbys.services.standbys import NewStandby, create_standby
 from controlplane.services.node.nodes import remove_node
@@ -186,9 +186,9 @@ def test_salvaged_volumes_migrate_with_another_vm_and_leave_no_file() -> None:
 
 def test_new_leader_has_a_node_tidy_a_few_series_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     first_asked_s: dict[str, int] = {}
-    keep, count = SeriesKeeper.keep, TIDIED_OF_NODE_MAX + 2
+    keep, count = SeriesStore.keep, TIDIED_OF_NODE_MAX + 2
 
-    async def noted(keeper: SeriesKeeper, order: KeepCopies) -> StandbyWork:
+    async def noted(keeper: SeriesStore, order: KeepCopies) -> StandbyWork:
         first_asked_s.setdefault(order.series, int(2 * true_time_s()))
         return await keep(keeper, order)
 
@@ -200,7 +200,7 @@ def test_new_leader_has_a_node_tidy_a_few_series_at_a_time(monkeypatch: pytest.M
             await create_standby(bench.cluster.context(), ADMIN, NewStandby(name=name, vm=name))
         await bench.until(lambda: len(bench.copies) == count)
         await asyncio.sleep(10)
-        monkeypatch.setattr(SeriesKeeper, "keep", noted)
+        monkeypatch.setattr(SeriesStore, "keep", noted)
         for replica in bench.cluster.replicas.values():
             replica.crash()
             replica.start()

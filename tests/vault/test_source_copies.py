@@ -51,7 +51,7 @@ from tests.vault.vault_process import VaultProcess
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="an sshd needs root")
 
 DISK_MIB = 32
-# Passes on the first bytes of a visitor, and the rest once a file is there.
+# Passes on the first bytes of an importer, and the rest once a file is there.
 _STALLED = """rm "$0"; python3 "$@" | {{
     dd bs=4k count={count} iflag=count_bytes,fullblock status=none
     touch {mark}.stalls; until [ -e {mark}.goes ]; do sleep 0.02; done; {rest}; }}"""
@@ -280,7 +280,7 @@ def test_release_ends_a_last_copy_whose_link_is_silent(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("ending", ["work", "vault", "visitor"])
+@pytest.mark.parametrize("ending", ["work", "vault", "importer"])
 def test_ended_copy_leaves_no_process_at_the_source(
     vault: VaultProcess, place: SourcePlace, host: SourceHost, ending: str
 ) -> None:

@@ -1,4 +1,4 @@
-"""The vault checks URLs and answers of sources, and its visitor suits the oldest Python there."""
+"""The vault checks URLs and answers of sources, and its importer suits the oldest Python there."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ NEWER_NAMES = {
 }
 
 
-def test_visitor_needs_only_the_standard_library_of_python_3_6() -> None:
+def test_importer_needs_only_the_standard_library_of_python_3_6() -> None:
     for file in files("vault/importer"):
         ast.parse(text(file), feature_version=(3, 6))
         others = {name.split(".")[0] for name in imports(file) if "vault.importer" not in name}

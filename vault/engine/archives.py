@@ -102,9 +102,9 @@ def delete(
     An unfinished copy goes with the last backup.
     """
     deleted: list[str] = []
-    kept: dict[str, str] = {}
+    retained: dict[str, str] = {}
     if not place.is_remote:
-        free_space.give_up_reserve(place.url)
+        free_space.release_reserve(place.url)
     with _explain_lack_of_space(place), writing(place, name) as opened:
         for each in archives:
             info = opened.manifest.archives.get(each)
@@ -113,7 +113,7 @@ def delete(
                 continue
             age_days = (time.time() - info.ts.timestamp()) / DAY_S
             if age_days < min_age_days:
-                kept[each] = (
+                retained[each] = (
                     f"it is {age_days:.1f} days old, and this vault deletes nothing younger than "
                     f"{min_age_days:g} days (min_age_days in its configuration)"
                 )
@@ -127,4 +127,4 @@ def delete(
             archive.delete(archive.stats)
         if deleted or is_left_alone:
             commit_deletion(place, name, opened)
-    return {"deleted": deleted, "kept": kept}
+    return {"deleted": deleted, "kept": retained}

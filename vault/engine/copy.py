@@ -1,7 +1,7 @@
 """Copies the disks of a VM at an import source into a new archive.
 
 The archive is that of any backup, and has beside each disk the SHA-256 of each of its chunks. The
-visitor gets those of the last copy, and sends what differs. Now and then, and when the source
+importer gets those of the last copy, and sends what differs. Now and then, and when the source
 fails, what has come is committed as the unfinished copy, which is the base of the next one.
 """
 
@@ -23,7 +23,7 @@ from vault.engine.chunks import ChunkStore, add_file
 from vault.engine.faults import Fault
 from vault.engine.order_types import CopyOrder
 from vault.engine.repositories import Opened, Place, committing, writing
-from vault.engine.save import CHUNK_BYTES, CHUNKER, GIB, REPORT_PERIOD_S, TURN_WAIT_S, Report
+from vault.engine.save import CHUNK_BYTES, CHUNKER, FLOCK_WAIT_S, GIB, REPORT_PERIOD_S, Report
 from vault.engine.settings import settings
 from vault.engine.source_connection import FAILED, UNREACHABLE, SourceConnection
 from vault.importer import frames
@@ -31,12 +31,12 @@ from vault.importer.frames import SUM_BYTES, ZEROS_SUM
 
 SUMS_SUFFIX = ".sums"
 COMMIT_PERIOD_S = 600.0
-# The visitor reports twice a second, unless a storage or a program hangs there.
-SILENCE_LIMIT_S = 300.0
+# The importer reports twice a second, unless a storage or a program hangs there.
+IDLE_TIMEOUT_S = 300.0
 # Frames that have come and were checked while borg stores an earlier one.
 FRAMES_AHEAD = 16
 
-assert CHUNK_BYTES == frames.PART_BYTES, "a part of the visitor is a chunk"
+assert CHUNK_BYTES == frames.PART_BYTES, "a part of the importer is a chunk"
 
 
 def copy(place: Place, order: CopyOrder, report: Report) -> Mapping[str, Any]:
@@ -44,7 +44,7 @@ def copy(place: Place, order: CopyOrder, report: Report) -> Mapping[str, Any]:
     targets.require(place)
     left = unfinished.Unfinished(place.url, order["vm"])
     unfinished.mark(settings.home, left)
-    with writing(place, order["vm"], creates=True, wait_s=TURN_WAIT_S) as opened:
+    with writing(place, order["vm"], creates=True, wait_s=FLOCK_WAIT_S) as opened:
         if order["backup"] in opened.manifest.archives:
             return {"backup": archives.entry(archives.find(opened, order["backup"]))["backup"]}
         if not opened.manifest.archives:
@@ -96,23 +96,23 @@ class _Copy:
         order = self._order
         self._report({"event": "progress", "done": 0})
         asked = {"key": order["key"], "disks": order["disks"], "at_rest": order["at_rest"]}
-        visit = SourceConnection(order["route"], {"do": "copy", **asked})
+        connection = SourceConnection(order["route"], {"do": "copy", **asked})
         try:
             has_base = self._load_base()
             for disk in self._disks:
-                visit.send(frames.SUMS, bytes(disk.sums))
-            threading.Thread(target=self._receive, args=(visit,), daemon=True).start()
+                connection.send(frames.SUMS, bytes(disk.sums))
+            threading.Thread(target=self._receive, args=(connection,), daemon=True).start()
             for disk in self._disks:
-                self._take_disk(visit, disk)
-            many_moments = self._take_result(visit)
+                self._take_disk(connection, disk)
+            is_inconsistent = self._take_result(connection)
         except Fault as fault:
-            visit.end()
+            connection.end()
             if self._held and fault.code in (FAILED, UNREACHABLE):
                 self._commit_unfinished()
             raise
         finally:
-            visit.end()
-        return self._finish(has_base, many_moments)
+            connection.end()
+        return self._finish(has_base, is_inconsistent)
 
     def _load_base(self) -> bool:
         """Begin the disks as those of the newest archive; return whether that had any of them."""
@@ -151,33 +151,35 @@ class _Copy:
                 disk.put(number, chunk, digest)
         return True
 
-    def _receive(self, visit: SourceConnection) -> None:
+    def _receive(self, connection: SourceConnection) -> None:
         """Pass on each frame, with its sum if it has data, which is compared here."""
         try:
             while True:
-                kind, body = visit.receive()
+                kind, body = connection.receive()
                 digest = b""
                 if kind == frames.DATA:
                     digest, body = body[:SUM_BYTES], body[SUM_BYTES:]
                     if len(body) > CHUNK_BYTES or hashlib.sha256(body).digest() != digest:
-                        raise visit.nonsense("a part of a disk does not have its checksum")
+                        raise connection.protocol_error(
+                            "a part of a disk does not have its checksum"
+                        )
                 elif len(body) > CHUNK_BYTES:
-                    raise visit.nonsense("a message is too long")
+                    raise connection.protocol_error("a message is too long")
                 self._frames.put((kind, body, digest))
         except Fault as fault:
             self._frames.put(fault)
 
     def _next_frame(self) -> tuple[bytes, bytes, bytes]:
         try:
-            frame = self._frames.get(timeout=SILENCE_LIMIT_S)
+            frame = self._frames.get(timeout=IDLE_TIMEOUT_S)
         except Empty:
-            what = f"{self._order['route']['url']} has sent nothing for {SILENCE_LIMIT_S:g} s"
+            what = f"{self._order['route']['url']} has sent nothing for {IDLE_TIMEOUT_S:g} s"
             raise Fault(UNREACHABLE, f"{what}: its storage may hang") from None
         if isinstance(frame, Fault):
             raise frame
         return frame
 
-    def _take_disk(self, visit: SourceConnection, disk: _Disk) -> None:
+    def _take_disk(self, connection: SourceConnection, disk: _Disk) -> None:
         number, before = 0, self._done
         while number < len(disk.chunks):
             kind, body, digest = self._next_frame()
@@ -188,7 +190,7 @@ class _Copy:
                 self._read += len(body)
                 number += 1
             else:
-                number = _take_run(visit, disk, number, kind, body)
+                number = _take_run(connection, disk, number, kind, body)
             self._done = before + min(number * CHUNK_BYTES, disk.size)
             if time.monotonic() > self._reported_s + REPORT_PERIOD_S:
                 self._reported_s = time.monotonic()
@@ -196,21 +198,21 @@ class _Copy:
             if self._held and time.monotonic() > self._committed_s + COMMIT_PERIOD_S:
                 self._commit_unfinished()
 
-    def _take_result(self, visit: SourceConnection) -> bool:
+    def _take_result(self, connection: SourceConnection) -> bool:
         """Return whether the copy is of many moments."""
         kind, body, _ = self._next_frame()
         try:
-            many_moments = json.loads(body)["many_moments"] if kind == frames.RESULT else None
+            is_inconsistent = json.loads(body)["many_moments"] if kind == frames.RESULT else None
         except (ValueError, LookupError, TypeError, RecursionError):
-            many_moments = None
-        if not isinstance(many_moments, bool) or (many_moments and self._order["at_rest"]):
-            raise visit.nonsense("the copy does not end as it should")
-        return many_moments
+            is_inconsistent = None
+        if not isinstance(is_inconsistent, bool) or (is_inconsistent and self._order["at_rest"]):
+            raise connection.protocol_error("the copy does not end as it should")
+        return is_inconsistent
 
     def _commit_unfinished(self) -> None:
         self._commit(self._build(archives.UNFINISHED), {})
 
-    def _finish(self, has_base: bool, many_moments: bool) -> dict[str, Any]:
+    def _finish(self, has_base: bool, is_inconsistent: bool) -> dict[str, Any]:
         order = self._order
         archive = self._build(order["backup"])
         self._add_content(archive, archives.RECORD, order["record"].encode())
@@ -223,7 +225,7 @@ class _Copy:
             "read_bytes": self._read,
             "kept_bytes": self._stats.usize + archive.stats.usize,
             "took_s": round(time.monotonic() - self._started_s, 3),
-            "many_moments": many_moments,
+            "many_moments": is_inconsistent,
         }
         self._commit(
             archive, {"vm_name": order["vm_name"], "tenant": order["tenant"], "backup": backup}
@@ -284,13 +286,15 @@ class _Copy:
         self._committed_s = time.monotonic()
 
 
-def _take_run(visit: SourceConnection, disk: _Disk, first: int, kind: bytes, body: bytes) -> int:
+def _take_run(
+    connection: SourceConnection, disk: _Disk, first: int, kind: bytes, body: bytes
+) -> int:
     """Take in parts that are as before, or zeros; return the number of the part after them."""
     if kind not in (frames.SAME, frames.ZEROS) or len(body) != frames.COUNT.size:
-        raise visit.nonsense(f"disk {disk.name} breaks off at {first} MiB")
+        raise connection.protocol_error(f"disk {disk.name} breaks off at {first} MiB")
     after: int = first + frames.COUNT.unpack(body)[0]
     if not first < after <= len(disk.chunks):
-        raise visit.nonsense(f"disk {disk.name} has another size than was asked for")
+        raise connection.protocol_error(f"disk {disk.name} has another size than was asked for")
     if kind == frames.ZEROS:
         disk.chunks[first:after] = [None] * (after - first)
         disk.sums[first * SUM_BYTES : after * SUM_BYTES] = ZEROS_SUM * (after - first)

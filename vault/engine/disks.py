@@ -44,7 +44,7 @@ class ArchivedDisk:
         name: str,
         item: Any,
         opened: Opened,
-        turn: threading.Lock,
+        lock: threading.Lock,
         *,
         allow_damaged: bool = False,
         report: Callable[[DamagedDisk], None] | None = None,
@@ -56,7 +56,7 @@ class ArchivedDisk:
         chunks = damage.saved_chunks(item)
         self.size: int = item.size
         self._opened = opened
-        self._lock = turn
+        self._lock = lock
         # Packed: a disk of 1 TiB has a million chunks.
         self._ids = b"".join(chunk.id for chunk in chunks)
         self._starts = array("Q", [0, *itertools.accumulate(each.size for each in chunks)])

@@ -105,11 +105,11 @@ def extract(place: Place, order: ExtractOrder, outputs: Sequence[BinaryIO]) -> d
     write = {"raw": write_raw, "qcow2": write_qcow2}[order["format"]]
     with reading(place, order["vm"]) as opened:
         found = archives.disk_items(archives.find(opened, order["backup"]))
-        turn = threading.Lock()
+        lock = threading.Lock()
         for name, output in zip(order["disks"], outputs, strict=True):
             if name not in found:
                 raise Fault("not_found", f"the backup has no disk {name}, only {', '.join(found)}")
-            disk = ArchivedDisk(name, found[name], opened, turn, allow_damaged=allow_damaged)
+            disk = ArchivedDisk(name, found[name], opened, lock, allow_damaged=allow_damaged)
             try:
                 with output:
                     write(disk, output)

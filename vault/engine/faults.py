@@ -31,16 +31,16 @@ def explained(error: BaseException, place: str) -> Fault:
         return _of_system(error, place)
     if isinstance(error, ModuleNotFoundError) and error.name == "borg":
         return Fault("unavailable", "this machine has no borg: install borgbackup")
-    name, said = name_of(error), _said(error)
+    name, message = name_of(error), _message_of(error)
     if name in _OF_BORG:
         code, detail = _OF_BORG[name]
         path = ssh_keys.path_of(place)
-        return Fault(code, detail.format(place=place, path=path, error=said))
+        return Fault(code, detail.format(place=place, path=path, error=message))
     if name.startswith("ConnectionClosed"):
         return Fault("unavailable", _of_connection(place))
     if issubclass(getattr(builtins, name, Exception), OSError):
-        return _of_system_there(error, name, said, place)
-    return Fault("internal", f"{place}: {name}: {said}")
+        return _of_system_there(error, name, message, place)
+    return Fault("internal", f"{place}: {name}: {message}")
 
 
 def name_of(error: BaseException) -> str:
@@ -52,10 +52,10 @@ def name_of(error: BaseException) -> str:
     return name if isinstance(name, str) else type(error).__name__
 
 
-def _said(error: BaseException) -> str:
+def _message_of(error: BaseException) -> str:
     """Return the message of an exception, without the traceback of another machine."""
-    tell = getattr(error, "get_message", None)
-    return str(error if tell is None else tell()).strip()
+    get_message = getattr(error, "get_message", None)
+    return str(error if get_message is None else get_message()).strip()
 
 
 _DAMAGED = "data of {place} is damaged: {error}"
@@ -131,10 +131,10 @@ def _of_system(error: OSError, place: str) -> Fault:
     return Fault("unavailable", f"{where}: {error.strerror or error}")
 
 
-def _of_system_there(error: BaseException, name: str, said: str, place: str) -> Fault:
+def _of_system_there(error: BaseException, name: str, message: str, place: str) -> Fault:
     """Return the fault for an error of the system of another machine."""
     given = getattr(error, "unpacked", {}).get(b"exception_args") or (None,)
-    reason = said.removeprefix(f"{name}: ")
+    reason = message.removeprefix(f"{name}: ")
     if given[0] in FULL:
         return Fault("disk_full", f"{place} is full: delete something there, or add space")
     if given[0] in (errno.EACCES, errno.EPERM):
@@ -152,8 +152,8 @@ def _user() -> str:
 def _of_connection(place: str) -> str:
     """Return why an ssh connection ended: ssh writes its reason into a file of this process."""
     log = settings.ssh_log
-    said = log.read_text("utf-8", "replace").strip() if log.exists() else ""
-    reason = said.rpartition("\n")[2].strip()
+    message = log.read_text("utf-8", "replace").strip() if log.exists() else ""
+    reason = message.rpartition("\n")[2].strip()
     if "Permission denied" in reason and settings.public_key.is_file():
         line = ssh_keys.authorized_line(place, settings.public_key.read_text("utf-8"))
         return f"{place}: {reason} Add this line to .ssh/authorized_keys there: {line}"

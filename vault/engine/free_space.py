@@ -87,7 +87,7 @@ def compact(repository: Any, begin: Callable[[], object]) -> None:
         repository.commit(compact=True, threshold=threshold)
 
 
-def give_up_reserve(url: str) -> None:
+def release_reserve(url: str) -> None:
     """Delete a target's reserve if its room is needed."""
     if shutil.disk_usage(url).free < PLENTY_BYTES:
         for path in (Path(url) / RESERVE, Path(url) / _DRAFT):

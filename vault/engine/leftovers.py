@@ -10,11 +10,11 @@ from borg.repository import LoggedIO, Repository
 
 from vault.engine import targets, unfinished
 from vault.engine.faults import name_of
-from vault.engine.repositories import Opened, Place, compact, drop_begun, writing
+from vault.engine.repositories import Opened, Place, compact, drop_unfinished, writing
 from vault.engine.settings import settings
 
 # A repository that ends without a commit may be a copy under way, whose last files are yet to come.
-RESTS_S = 86400.0
+IDLE_MIN_S = 86400.0
 
 
 def free(place: Place, vm: str) -> None:
@@ -34,7 +34,7 @@ def free(place: Place, vm: str) -> None:
     except Repository.DoesNotExist:
         is_empty = False
     except Exception as error:
-        if name_of(error) != "NoManifestError" or not drop_begun(place.repository(vm)):
+        if name_of(error) != "NoManifestError" or not drop_unfinished(place.repository(vm)):
             raise
         is_empty = False
     if is_empty:
@@ -48,7 +48,7 @@ def find(place: Place) -> None:
     Those that have got files lately are left for the next search.
     """
     targets.require(place)
-    before = time.time() - RESTS_S
+    before = time.time() - IDLE_MIN_S
     for vm in targets.vms(place):
         directories = _numbered(Path(place.repository(vm)) / "data")
         if not directories or directories[-1].stat().st_mtime > before:

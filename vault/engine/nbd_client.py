@@ -80,12 +80,12 @@ class NbdClient:
         self._readings: dict[int, _Reading] = {}
         self.size = 0
         try:
-            self._shake_hands()
+            self._handshake()
         except OSError as error:
             raise self._cut(error) from error
 
     @property
-    def marks_changes(self) -> bool:
+    def has_dirty_bitmap(self) -> bool:
         return CHANGES in self._contexts.values()
 
     def maps(self) -> dict[str, list[Extent]]:
@@ -123,7 +123,7 @@ class NbdClient:
         self._input.close()
         self._connection.close()
 
-    def _shake_hands(self) -> None:
+    def _handshake(self) -> None:
         if self._take(8) != GREETING or self._take(8) != struct.pack(">Q", OPTION_MAGIC):
             raise ConnectionError("the node's end does not speak NBD")
         (flags,) = struct.unpack(">H", self._take(2))

@@ -45,10 +45,10 @@ def offer(place: Place, order: OfferOrder, channel: Channel) -> NoReturn:
             fault = _refusal(backup, error.strerror or "")
             channel.send({"event": "damaged", "detail": fault.detail})
 
-        turn = threading.Lock()
+        lock = threading.Lock()
         disks = {
             name: ArchivedDisk(
-                name, found[name], opened, turn, allow_damaged=allow_damaged, report=report
+                name, found[name], opened, lock, allow_damaged=allow_damaged, report=report
             )
             for name in names
         }

@@ -80,7 +80,7 @@ class SaveOrder(Access):
 
 
 class Route(TypedDict):
-    """The way to an import source: ssh's words up to the command, and ``place`` for the visitor."""
+    """How to reach a source: ssh's arguments before the command, and ``place`` for the importer."""
 
     url: str
     ssh: list[str]
@@ -103,6 +103,7 @@ class CopyOrder(Access):
     route: Route
     key: str
     disks: list[SourceDisk]
+    # The final copy: the guest must be off, and its disks are locked while they are read.
     at_rest: bool
     record: str
     vm_name: str
@@ -134,7 +135,7 @@ class ExtractOrder(Access):
     allow_damaged: bool
 
 
-WorkOrder = SaveOrder | CopyOrder | OfferOrder | VerifyOrder
+JobOrder = SaveOrder | CopyOrder | OfferOrder | VerifyOrder
 Order = (
     TargetOrder
     | ReadFileOrder
@@ -143,5 +144,5 @@ Order = (
     | DeleteOrder
     | RecordOrder
     | ExtractOrder
-    | WorkOrder
+    | JobOrder
 )

@@ -26,7 +26,7 @@ from vault.engine.save import save
 from vault.engine.verify import verify
 
 
-def carry_out(order: Order, descriptors: list[int], channel: Channel) -> None:
+def execute(order: Order, descriptors: list[int], channel: Channel) -> None:
     """Carry out an order and report its result. Raises what goes wrong."""
     place = Place(order["url"])
     if order["do"] == "extract":

@@ -44,11 +44,11 @@ DELETED_PREFIX = ".deleted-"
 LOCK_WAIT_S = 2
 # A writer shows on its lock that it lives; one on another machine that has been silent for so long
 # is dead, or cut off from the target.
-SIGN_PERIOD_S = 20.0
-SILENCE_LIMIT_S = 120.0
+HEARTBEAT_PERIOD_S = 20.0
+IDLE_TIMEOUT_S = 120.0
 LOCK_POLL_S = 0.1
-# For a turn of which a caller waits for the answer.
-TURN_WAIT_S = 6.0
+# The wait for a repository's local lock, in a request whose caller awaits the answer.
+FLOCK_WAIT_S = 6.0
 
 
 class Place(NamedTuple):
@@ -78,9 +78,9 @@ def reading(place: Place, name: str) -> Iterator[Opened]:
     """Open a repository for reading. Writers may add and delete backups meanwhile."""
     url = place.repository(name)
     with contextlib.ExitStack() as stack:
-        stack.enter_context(_lock(url, "read", fcntl.LOCK_SH, TURN_WAIT_S))
+        stack.enter_context(_lock(url, "read", fcntl.LOCK_SH, FLOCK_WAIT_S))
         # After a writer was killed, the first to open the repository repairs its index.
-        with _lock(url, "commit", fcntl.LOCK_EX, TURN_WAIT_S), _absence_explained(place, name):
+        with _lock(url, "commit", fcntl.LOCK_EX, FLOCK_WAIT_S), _absence_explained(place, name):
             repository = stack.enter_context(_open(url, writes=False))
             manifest, key = Manifest.load(repository, (Manifest.Operation.READ,))
         yield Opened(repository, manifest, key, None)
@@ -88,7 +88,7 @@ def reading(place: Place, name: str) -> Iterator[Opened]:
 
 @contextlib.contextmanager
 def writing(
-    place: Place, name: str, *, creates: bool = False, wait_s: float = TURN_WAIT_S
+    place: Place, name: str, *, creates: bool = False, wait_s: float = FLOCK_WAIT_S
 ) -> Iterator[Opened]:
     """Open a repository for the one who writes; with ``creates`` also one that does not exist."""
     url = place.repository(name)
@@ -105,12 +105,12 @@ def writing(
                 stack.close()
                 # Below a target that is not mounted, nothing may be made.
                 makes_target = name == TARGET
-                is_begun = isinstance(error, NoManifestError)
-                _create(url, is_begun=is_begun, make_parent_dirs=makes_target)
+                is_unfinished = isinstance(error, NoManifestError)
+                _create(url, is_unfinished=is_unfinished, make_parent_dirs=makes_target)
                 repository, manifest, key = _load(url, stack)
             # A process that was killed just after it had created this one has left it.
             _creation_mark(url).unlink(missing_ok=True)
-        stack.enter_context(_signs_of_life(repository))
+        stack.enter_context(_heartbeat(repository))
         Cache.break_lock(repository)
         yield Opened(
             repository, manifest, key, stack.enter_context(_open_cache(repository, key, manifest))
@@ -213,7 +213,7 @@ def _load(url: str, stack: contextlib.ExitStack) -> tuple[Any, Any, Any]:
     return repository, *Manifest.load(repository, (Manifest.Operation.WRITE,))
 
 
-def _create(url: str, *, is_begun: bool, make_parent_dirs: bool) -> None:
+def _create(url: str, *, is_unfinished: bool, make_parent_dirs: bool) -> None:
     """Create a repository, also one whose creation was interrupted.
 
     ``make_parent_dirs`` is for another machine: here, the directory above is the target's.
@@ -221,7 +221,7 @@ def _create(url: str, *, is_begun: bool, make_parent_dirs: bool) -> None:
     One without a list of its backups that this vault has not begun has lost it, or is being copied
     at the moment. Its data stays. Raises Fault.
     """
-    if is_begun and not drop_begun(url):
+    if is_unfinished and not drop_unfinished(url):
         detail = (
             f"{url} has no list of its backups: wait if it is being copied there; otherwise "
             "run `borg check --repair`, or move it away"
@@ -240,7 +240,7 @@ def _create(url: str, *, is_begun: bool, make_parent_dirs: bool) -> None:
     mark.unlink()
 
 
-def drop_begun(url: str) -> bool:
+def drop_unfinished(url: str) -> bool:
     """Delete a repository whose creation by this vault was interrupted; return whether it was."""
     if not _creation_mark(url).exists():
         return False
@@ -333,11 +333,11 @@ def _remove_dead_lock(path: Path) -> None:
     exclusive = path / "lock.exclusive"
     try:
         holders = [each.name.rpartition(".")[0] for each in exclusive.iterdir()]
-        silent_s = time.time() - exclusive.stat().st_mtime
+        idle_s = time.time() - exclusive.stat().st_mtime
     except FileNotFoundError:
         return
     if all(each == settings.holder for each in holders) or (
-        all(each.startswith(HOLDER_PREFIX) for each in holders) and silent_s > SILENCE_LIMIT_S
+        all(each.startswith(HOLDER_PREFIX) for each in holders) and idle_s > IDLE_TIMEOUT_S
     ):
         for each in exclusive.iterdir():
             each.unlink()
@@ -346,7 +346,7 @@ def _remove_dead_lock(path: Path) -> None:
 
 
 @contextlib.contextmanager
-def _signs_of_life(repository: Any) -> Iterator[None]:
+def _heartbeat(repository: Any) -> Iterator[None]:
     """Touch borg's lock in a directory again and again, for vaults on other machines."""
     if isinstance(repository, RemoteRepository):  # borg over there looks after its lock itself
         yield
@@ -355,7 +355,7 @@ def _signs_of_life(repository: Any) -> Iterator[None]:
     path = Path(repository.path) / "lock.exclusive"
 
     def touch() -> None:
-        while not ended.wait(SIGN_PERIOD_S):
+        while not ended.wait(HEARTBEAT_PERIOD_S):
             with contextlib.suppress(OSError):
                 os.utime(path)
 

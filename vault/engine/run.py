@@ -30,9 +30,9 @@ def main() -> None:
     try:
         _prepare(order["settings"], order["passphrase"])
         # borg reads its environment when it is loaded.
-        from vault.engine.orders import carry_out
+        from vault.engine.orders import execute
 
-        carry_out(cast(Order, order), descriptors, channel)
+        execute(cast(Order, order), descriptors, channel)
     except BaseException as error:
         fault = explained(error, order["url"])
         if fault.code == "internal":

@@ -31,7 +31,7 @@ CHUNKER = ("fixed", CHUNK_BYTES, 0)
 REPORT_PERIOD_S = 0.5
 GIB = 1024**3
 # An earlier deletion may still free space, which takes minutes in a large repository.
-TURN_WAIT_S = 3600.0
+FLOCK_WAIT_S = 3600.0
 
 Report = Callable[[Mapping[str, Any]], None]
 
@@ -40,7 +40,7 @@ def save(place: Place, order: SaveOrder, inbox: Inbox, report: Report) -> Mappin
     """Return the new backup's entry for the index, or the event that its base is missing."""
     targets.require(place)
     unfinished.mark(settings.home, unfinished.Unfinished(place.url, order["vm"]))
-    with writing(place, order["vm"], creates=True, wait_s=TURN_WAIT_S) as opened:
+    with writing(place, order["vm"], creates=True, wait_s=FLOCK_WAIT_S) as opened:
         if order["backup"] in opened.manifest.archives:
             return {"backup": archives.entry(archives.find(opened, order["backup"]))["backup"]}
         if order["is_repeated"]:

@@ -1,4 +1,4 @@
-"""Sends the visitor to an import source over ssh, and takes in what it answers.
+"""Sends the importer to an import source over ssh, and takes in what it answers.
 
 Nothing that comes back is trusted. The vault uses this module as well: standard library only.
 """
@@ -29,7 +29,7 @@ COMMAND = (
 # Thousands of VMs with their UEFI variables; an answer to a replica may have twice as much.
 FRAME_BYTES_MAX = 32 * 1024 * 1024
 LOGIN_TEXT_BYTES_MAX = 65536
-SAID_BYTES_MAX = 4096
+STDERR_BYTES_MAX = 4096
 PIPE_BYTES = 1024 * 1024
 END_LIMIT_S = 2.0
 _SSH_FAILED, _NO_SUCH_COMMAND = 255, 127
@@ -42,7 +42,7 @@ class SourceConnection:
         """Raises OSError if ssh cannot be started."""
         self._route = route
         self._is_greeted = False
-        self._said = b""
+        self._stderr = b""
         self._to_send: Queue[bytes | None] = Queue()
         self._to_send.put(_program())
         self.send(frames.ORDER, json.dumps({**order, **route["place"]}).encode())
@@ -62,7 +62,7 @@ class SourceConnection:
         self._to_send.put(frames.HEADER.pack(kind, len(body)) + body)
 
     def receive(self) -> tuple[bytes, bytes]:
-        """Return the kind and body of the next frame. Raises Fault, also for the visitor's."""
+        """Return the kind and body of the next frame. Raises Fault, also for the importer's."""
         try:
             if not self._is_greeted:
                 self._await_greeting()
@@ -70,13 +70,13 @@ class SourceConnection:
         except EOFError:
             raise self._explain_end() from None
         except ValueError as error:
-            raise self.nonsense(str(error)) from error
+            raise self.protocol_error(str(error)) from error
         if kind == frames.FAULT:
-            raise Fault(FAILED, f"{self._route['url']}: {printable(body[:SAID_BYTES_MAX])}")
+            raise Fault(FAILED, f"{self._route['url']}: {printable(body[:STDERR_BYTES_MAX])}")
         return kind, body
 
-    def nonsense(self, what: str) -> Fault:
-        """Return the fault for an answer that no visitor gives."""
+    def protocol_error(self, what: str) -> Fault:
+        """Return the fault for an answer that no importer gives."""
         return Fault(FAILED, f"{self._route['url']} gives an answer that makes no sense: {what}")
 
     def end(self) -> None:
@@ -114,25 +114,25 @@ class SourceConnection:
 
     def _listen(self) -> None:
         with cast(IO[bytes], self._ssh.stderr) as stream:
-            while line := stream.readline(SAID_BYTES_MAX):
-                self._said = (self._said + line)[-SAID_BYTES_MAX:]
+            while line := stream.readline(STDERR_BYTES_MAX):
+                self._stderr = (self._stderr + line)[-STDERR_BYTES_MAX:]
 
     def _explain_end(self) -> Fault:
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._ssh.wait(END_LIMIT_S)
         self._listener.join(END_LIMIT_S)
         url, status = self._route["url"], self._ssh.returncode
-        lines = self._said.strip().splitlines()
+        lines = self._stderr.strip().splitlines()
         reason = printable(b" ".join(lines[-2:]))[-400:]
         if self._is_greeted:
             return Fault(UNREACHABLE, f"the connection to {url} broke: {reason or 'it was closed'}")
-        if status == _SSH_FAILED and b"Host key verification failed" in self._said:
+        if status == _SSH_FAILED and b"Host key verification failed" in self._stderr:
             return Fault(
                 FAILED,
                 f"{url} shows another host key than the one that was confirmed. If the host has "
                 "got a new one, run `novacron import source set NAME --confirm-host-key`",
             )
-        if status == _SSH_FAILED and b"Permission denied (" in self._said:
+        if status == _SSH_FAILED and b"Permission denied (" in self._stderr:
             remedy = "Add this line to .ssh/authorized_keys there"
             return Fault(FAILED, f"{url}: {reason} {remedy}: {self._route['authorized_line']}")
         if status is None or status < 0 or status == _SSH_FAILED:

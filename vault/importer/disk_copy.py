@@ -28,34 +28,34 @@ _ZEROS = bytes(PART_BYTES)
 
 def copy_disks(host: Host, order: Dict[str, Any], link: VaultLink) -> Dict[str, Any]:
     """Send all disks of the order, and return whether they are of many moments."""
-    key, at_rest = order["key"], order["at_rest"]
+    key, is_final = order["key"], order["at_rest"]
     if shutil.which("qemu-nbd") is None:
         raise SourceRequestFailed(NO_QEMU_NBD)
     before = _poll(host, key)
     images = _find_images(host, order, before)
     # A look reads the power and then the stamp. Only a second one shows that the guest was off
     # while it had this stamp.
-    rests = _rests(host, before) and _has_rested(host, before, _poll(host, key))
-    if at_rest and not rests:
+    is_off = _is_off(host, before) and _stayed_off(host, before, _poll(host, key))
+    if is_final and not is_off:
         raise SourceRequestFailed(
             f"{before.name} is not off for certain: its last copy cannot be made"
         )
     for disk in order["disks"]:
         sums = link.receive(frames.SUMS)
-        export = _open(images[disk["ref"]], at_rest, rests)
+        export = _open(images[disk["ref"]], is_final, is_off)
         try:
-            _DiskSender(link, export, disk, sums, forgives=not rests).send()
+            _DiskSender(link, export, disk, sums, tolerates_errors=not is_off).send()
         finally:
             export.close()
-    if not rests:
+    if not is_off:
         return {"many_moments": True}
     after = _poll(host, key)
-    rests = _has_rested(host, before, after)
-    if at_rest and not rests:
+    is_off = _stayed_off(host, before, after)
+    if is_final and not is_off:
         raise SourceRequestFailed(f"{before.name} was started or written to during its last copy")
-    if at_rest and _options(_find_images(host, order, after)) != _options(images):
+    if is_final and _options(_find_images(host, order, after)) != _options(images):
         raise SourceRequestFailed(f"{before.name} has got other disks during its last copy")
-    return {"many_moments": not rests}
+    return {"many_moments": not is_off}
 
 
 def _poll(host: Host, key: str) -> VmState:
@@ -65,12 +65,12 @@ def _poll(host: Host, key: str) -> VmState:
     return state
 
 
-def _rests(host: Host, state: VmState) -> bool:
+def _is_off(host: Host, state: VmState) -> bool:
     return state.power == OFF if host.has_guests else state.power == UNKNOWN and bool(state.stamp)
 
 
-def _has_rested(host: Host, before: VmState, after: VmState) -> bool:
-    return _rests(host, after) and after.stamp == before.stamp
+def _stayed_off(host: Host, before: VmState, after: VmState) -> bool:
+    return _is_off(host, after) and after.stamp == before.stamp
 
 
 def _options(images: Dict[str, Image]) -> Dict[str, Any]:
@@ -97,12 +97,12 @@ def _find_images(host: Host, order: Dict[str, Any], state: VmState) -> Dict[str,
     return described.images
 
 
-def _open(image: Image, at_rest: bool, rests: bool) -> NbdExport:
+def _open(image: Image, is_final: bool, is_off: bool) -> NbdExport:
     """Open an image. Only the last copy locks it: no other one may keep a guest from starting."""
-    if at_rest:
+    if is_final:
         return NbdExport(image.options)
     options = _shared(image.options)
-    if not rests:
+    if not is_off:
         # A guest may write past the page cache. What a reader leaves there at the same moment can
         # stay behind, and the last copy would take it for the disk's content.
         try:
@@ -121,17 +121,22 @@ def _shared(options: Any) -> Any:
 
 
 class _DiskSender:
-    """Sends one disk. With ``forgives``, a part that cannot be read stays as in the last copy."""
+    """Sends one disk. With ``tolerates_errors``, an unreadable part stays as in the last copy."""
 
     def __init__(
-        self, link: VaultLink, export: NbdExport, disk: Dict[str, Any], sums: bytes, forgives: bool
+        self,
+        link: VaultLink,
+        export: NbdExport,
+        disk: Dict[str, Any],
+        sums: bytes,
+        tolerates_errors: bool,
     ) -> None:
         self._link = link
         self._export = export
         self._ref: str = disk["ref"]
         self._size: int = disk["size_bytes"]
         self._sums = sums
-        self._errors_left = READ_ERRORS_MAX if forgives else 0
+        self._errors_left = READ_ERRORS_MAX if tolerates_errors else 0
         self._run_kind, self._run_count = frames.SAME, 0
         self._sent_s = time.monotonic()
 
@@ -143,7 +148,7 @@ class _DiskSender:
             if reply is None:
                 self._count(frames.ZEROS)
             elif reply.error:
-                self._forgive(number, reply.error)
+                self._tolerate_error(number, reply.error)
             else:
                 self._send_part(number, reply.data)
         self._end_run()
@@ -164,7 +169,7 @@ class _DiskSender:
             for number in range(first, after):
                 yield number, next(replies) if number in with_data else None
 
-    def _forgive(self, number: int, error: str) -> None:
+    def _tolerate_error(self, number: int, error: str) -> None:
         if not self._errors_left:
             remedy = "check the image and its storage"
             raise SourceRequestFailed(

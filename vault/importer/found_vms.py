@@ -37,7 +37,7 @@ def describe_all(host: Host, states: Dict[str, VmState]) -> List[Dict[str, Any]]
     return vms
 
 
-def look_at_guests(host: Host, keys: Sequence[str]) -> Dict[str, Dict[str, Any]]:
+def read_guests(host: Host, keys: Sequence[str]) -> Dict[str, Dict[str, Any]]:
     """Return the ``OldGuest`` of each of these VMs, unless it is gone for certain."""
     states = host.states(keys) if keys else {}
     unknown = VmState("", UNKNOWN)

@@ -1,6 +1,6 @@
-"""Defines what a vault and its visitor send each other: frames of a kind, a length and a body.
+"""Defines what a vault and its importer send each other: frames of a kind, a length and a body.
 
-The vault sends the order, and later ``SUMS`` and ``GO``. The visitor greets, may ask ``MAY_I``,
+The vault sends the order, and later ``SUMS`` and ``GO``. The importer greets, may ask ``MAY_I``,
 sends the parts of disks in their order, and ends with ``RESULT`` or ``FAULT``.
 """
 
@@ -14,7 +14,7 @@ COUNT = struct.Struct("!I")
 
 # From the vault. An order is JSON; sums are those of the last copy of one disk, part by part.
 ORDER, SUMS, GO, ALIVE = b"o", b"s", b"g", b"a"
-# From the visitor. A result is JSON, a fault is text.
+# From the importer. A result is JSON, a fault is text.
 MAY_I, RESULT, FAULT = b"?", b"R", b"F"
 # A number of parts that are as in the last copy, or zeros; or one part's sum and its data.
 SAME, ZEROS, DATA = b"S", b"Z", b"D"

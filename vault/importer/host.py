@@ -1,4 +1,4 @@
-"""Defines what the visitor asks of each kind of source."""
+"""Defines what the importer asks of each kind of source."""
 
 import abc
 from typing import Any, Dict, NamedTuple, Sequence, Tuple

@@ -66,8 +66,8 @@ class LibvirtHost(Host):
     def start(self, key: str) -> None:
         programs.change(*self._virsh("start", key))
 
-    def _virsh(self, *words: str) -> Tuple[str, ...]:
-        return ("virsh", "-c", self._uri, *words)
+    def _virsh(self, *arguments: str) -> Tuple[str, ...]:
+        return ("virsh", "-c", self._uri, *arguments)
 
     def _read_state(self, key: str) -> VmState:
         text = self._definitions[key] = programs.run(*self._virsh("dumpxml", key, "--inactive"))

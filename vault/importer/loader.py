@@ -1,4 +1,4 @@
-"""Begins a visit: imports the visitor's modules from standard input, without writing a file.
+"""Starts the importer: loads its modules from standard input, without writing a file.
 
 The vault sends this file first, and then a line of JSON with the source of each module by its path.
 """

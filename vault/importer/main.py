@@ -16,7 +16,7 @@ from vault.importer import frames, mutex, programs
 from vault.importer.disk_copy import copy_disks
 from vault.importer.files_host import FilesHost
 from vault.importer.formats.described import Unfit
-from vault.importer.found_vms import describe_all, look_at_guests
+from vault.importer.found_vms import describe_all, read_guests
 from vault.importer.frames import SourceRequestFailed
 from vault.importer.host import FORBID_SHUTDOWN, OFF, RUNNING, Host, VmState
 from vault.importer.libvirt_host import LibvirtHost
@@ -69,7 +69,7 @@ def _host_of(order: Order) -> Host:
 
 
 @contextlib.contextmanager
-def _turn(order: Order, link: VaultLink) -> Iterator[None]:
+def _vm_lock(order: Order, link: VaultLink) -> Iterator[None]:
     with mutex.acquire_lock(order["source"], order["key"]):
         link.send(frames.MAY_I)
         link.receive(frames.GO, GO_LIMIT_S)
@@ -86,18 +86,18 @@ def _list(host: Host, order: Order, _: VaultLink) -> Any:
 
 def _check(host: Host, order: Order, link: VaultLink) -> Any:
     for key in order["keys"] if order["is_decided"] else ():
-        with _turn({**order, "key": key}, link):
+        with _vm_lock({**order, "key": key}, link):
             pass  # every earlier order has ended now, or will never act
-    return {"guests": look_at_guests(host, order["keys"])}
+    return {"guests": read_guests(host, order["keys"])}
 
 
 def _shut_down(host: Host, order: Order, link: VaultLink) -> Any:
     key = order["key"]
-    with _turn(order, link):
+    with _vm_lock(order, link):
         state = _state_of(host, key)
         if state is not None and host.has_guests and not state.is_stopped:
             _ask_to_shut_down(host, key, state)
-        return {"guests": look_at_guests(host, [key])}
+        return {"guests": read_guests(host, [key])}
 
 
 def _ask_to_shut_down(host: Host, key: str, state: VmState) -> None:
@@ -116,7 +116,7 @@ def _ask_to_shut_down(host: Host, key: str, state: VmState) -> None:
 
 def _lock(host: Host, order: Order, link: VaultLink) -> Any:
     key = order["key"]
-    with _turn(order, link):
+    with _vm_lock(order, link):
         deadline_s = time.monotonic() + (MOMENT_S if host.has_guests else 0)
         state = _state_of(host, key)
         while state is not None and state.power == RUNNING and time.monotonic() < deadline_s:
@@ -134,7 +134,7 @@ def _lock(host: Host, order: Order, link: VaultLink) -> Any:
 
 def _release(host: Host, order: Order, link: VaultLink) -> Any:
     key = order["key"]
-    with _turn(order, link):
+    with _vm_lock(order, link):
         state = _state_of(host, key) if host.has_guests else None
         if state is not None:
             reason = dict(state.obstacles).get("unreadable")
@@ -144,7 +144,7 @@ def _release(host: Host, order: Order, link: VaultLink) -> Any:
         if state is not None and order["start"] and state.is_stopped:
             mutex.end_reader(order["source"], key)
             host.start(key)
-        return {"guests": look_at_guests(host, [key])}
+        return {"guests": read_guests(host, [key])}
 
 
 def _copy(host: Host, order: Order, link: VaultLink) -> Any:

@@ -1,4 +1,4 @@
-"""Lets the visitors of one host take turns for a VM.
+"""Gives one importer of a host at a time access to a VM.
 
 A mutex is an abstract unix socket: it leaves no file, ends with its process, and is not inherited
 by the programs that the process runs.
@@ -24,12 +24,12 @@ _CREDENTIALS = struct.Struct("3i")
 
 
 def acquire_lock(source: str, key: str) -> socket.socket:
-    """Wait until no other request acts on a VM; closing the result ends the turn."""
+    """Wait until no other request acts on a VM; closing the result releases the lock."""
     return _bind(_name("turn", source, key), lambda: None)
 
 
-def hold_disks(source: str, key: str, give_way: Callable[[], None]) -> None:
-    """Mark this process as the one that locks a VM's disks; ``end_reader`` calls ``give_way``."""
+def hold_disks(source: str, key: str, release: Callable[[], None]) -> None:
+    """Mark this process as the one that locks a VM's disks; ``end_reader`` calls ``release``."""
     listener = _bind(_name("disks", source, key), lambda: end_reader(source, key))
     listener.listen()
 
@@ -38,7 +38,7 @@ def hold_disks(source: str, key: str, give_way: Callable[[], None]) -> None:
             with listener.accept()[0] as caller:
                 found = caller.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
                 if _CREDENTIALS.unpack(found)[1] in (0, os.geteuid()):
-                    give_way()
+                    release()
 
     threading.Thread(target=listen, daemon=True).start()
 
@@ -54,7 +54,7 @@ def end_reader(source: str, key: str) -> None:
         connection.recv(1)
 
 
-def _bind(name: bytes, when_taken: Callable[[], None]) -> socket.socket:
+def _bind(name: bytes, when_in_use: Callable[[], None]) -> socket.socket:
     deadline_s = time.monotonic() + WAIT_LIMIT_S
     mutex = socket.socket(socket.AF_UNIX)
     while True:
@@ -69,7 +69,7 @@ def _bind(name: bytes, when_taken: Callable[[], None]) -> socket.socket:
                 "an earlier request for this VM is still being carried out: look there for a "
                 "`virsh` or `qm` that hangs"
             )
-        when_taken()
+        when_in_use()
         time.sleep(PAUSE_S)
 
 

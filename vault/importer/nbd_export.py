@@ -31,7 +31,7 @@ _ALLOCATION = b"base:allocation"
 
 REQUESTS_MAX = 8
 # Hands qemu-nbd its socket as systemd would. So the socket's name is gone before the disk is
-# opened: nobody else can connect, and nothing stays if the visitor is killed.
+# opened: nobody else can connect, and nothing stays if the importer is killed.
 _ACTIVATE = """
 import os, sys
 os.dup2(0, 3)
@@ -59,7 +59,7 @@ class NbdExport:
         self.size = 0
         self._handle = 0
         self._replies: Dict[int, Reply] = {}
-        self._said = tempfile.TemporaryFile()  # noqa: SIM115
+        self._stderr = tempfile.TemporaryFile()  # noqa: SIM115
         self._connection = socket.socket(socket.AF_UNIX)
         with socket.socket(socket.AF_UNIX) as listener:
             with tempfile.TemporaryDirectory(prefix="novacron-") as directory:
@@ -67,17 +67,17 @@ class NbdExport:
                 listener.listen()
                 self._connection.connect(listener.getsockname())
             image = f"json:{json.dumps(options, ensure_ascii=False)}".encode()
-            words = (sys.executable, "-I", "-S", "-c", _ACTIVATE, "--read-only", *flags)
+            argv = (sys.executable, "-I", "-S", "-c", _ACTIVATE, "--read-only", *flags)
             self._process = programs.start(
-                [*words, image], stdin=listener, stdout=self._said, stderr=self._said
+                [*argv, image], stdin=listener, stdout=self._stderr, stderr=self._stderr
             )
-        self._shake_hands()
+        self._handshake()
 
     def close(self) -> None:
         self._process.kill()
         self._process.wait()
         self._connection.close()
-        self._said.close()
+        self._stderr.close()
 
     def data_extents(self, offset: int, end: int) -> List[Tuple[int, int]]:
         """Return beginning and end of each range that may have other than zeros."""
@@ -102,7 +102,7 @@ class NbdExport:
         while waiting:
             yield self._await(waiting.popleft())
 
-    def _shake_hands(self) -> None:
+    def _handshake(self) -> None:
         self._take(18)
         self._send(struct.pack(">I", _FIXED_NEWSTYLE))
         self._option(_STRUCTURED_REPLY, b"")
@@ -119,7 +119,7 @@ class NbdExport:
             body = self._take(length)
             if kind & _OPTION_ERROR:
                 self.close()
-                reason = programs.last_words(bytes(body))
+                reason = programs.stderr_tail(bytes(body))
                 raise SourceRequestFailed(
                     f"qemu-nbd refuses ({reason}): it has to be 2.12 or newer"
                 )
@@ -182,10 +182,10 @@ class NbdExport:
     def _failure(self) -> SourceRequestFailed:
         with contextlib.suppress(Exception):
             self._process.wait(1.0)
-        self._said.seek(0)
+        self._stderr.seek(0)
         # Its messages repeat the whole description of the image.
-        said = self._said.read().rpartition(b"}': ")[2]
+        stderr = self._stderr.read().rpartition(b"}': ")[2]
         self.close()
         return SourceRequestFailed(
-            f"qemu-nbd has ended: {programs.last_words(said) or 'it was killed'}"
+            f"qemu-nbd has ended: {programs.stderr_tail(stderr) or 'it was killed'}"
         )

@@ -1,4 +1,4 @@
-"""Runs the programs of a host, without a shell, and ends those that are left with the visit."""
+"""Runs a host's programs without a shell, and ends those that remain at the importer's exit."""
 
 import contextlib
 import subprocess
@@ -12,14 +12,14 @@ T = TypeVar("T")
 Word = Union[str, bytes]
 
 CHECK_LIMIT_S = 20.0
-SAID_CHARACTERS_MAX = 600
+STDERR_CHARACTERS_MAX = 600
 # So many VMs are looked at together. One that takes longer than ``PATIENCE_S`` no longer counts,
 # so that the VMs of a storage that hangs do not hold up the others.
 AT_ONCE = 6
 PATIENCE_S = 1.5
 
 _running: Set["subprocess.Popen[bytes]"] = set()
-# Held while a program changes a VM. The visitor does not end meanwhile: with it would go the VM's
+# Held while a program changes a VM. The importer does not end meanwhile: with it would go the VM's
 # mutex, and a later request could find a guest off that is about to start.
 _changing = threading.Lock()
 
@@ -32,29 +32,29 @@ class ProgramFailed(SourceRequestFailed):
         self.output = output
 
 
-def start(words: Sequence[Word], **options: Any) -> "subprocess.Popen[bytes]":
+def start(argv: Sequence[Word], **options: Any) -> "subprocess.Popen[bytes]":
     """Start a program that ``end_all`` ends. Raises ProgramFailed."""
-    process = start_detached(words, **options)
+    process = start_detached(argv, **options)
     _running.add(process)
     return process
 
 
-def start_detached(words: Sequence[Word], **options: Any) -> "subprocess.Popen[bytes]":
-    """Start a program that may outlive the visit. Raises ProgramFailed."""
+def start_detached(argv: Sequence[Word], **options: Any) -> "subprocess.Popen[bytes]":
+    """Start a program that may outlive the importer. Raises ProgramFailed."""
     options.setdefault("stdin", subprocess.DEVNULL)
     try:
-        return subprocess.Popen(words, start_new_session=True, **options)
+        return subprocess.Popen(argv, start_new_session=True, **options)
     except OSError as error:
         remedy = "check the kind of source and the user in its URL"
-        raise ProgramFailed(f"{words[0]!s} cannot be run ({error.strerror}): {remedy}") from error
+        raise ProgramFailed(f"{argv[0]!s} cannot be run ({error.strerror}): {remedy}") from error
 
 
-def run(*words: str, limit_s: Optional[float] = CHECK_LIMIT_S) -> str:
+def run(*argv: str, limit_s: Optional[float] = CHECK_LIMIT_S) -> str:
     """Return what a program prints. Raises ProgramFailed with its own words."""
-    process = start(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-    title = " ".join(word for word in words if "\n" not in word)[:200]
+    process = start(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    title = " ".join(word for word in argv if "\n" not in word)[:200]
     try:
-        output, said = process.communicate(timeout=limit_s)
+        output, stderr = process.communicate(timeout=limit_s)
     except subprocess.TimeoutExpired as late:
         process.kill()
         message = f"`{title}` did not answer within {limit_s:g} s"
@@ -62,18 +62,18 @@ def run(*words: str, limit_s: Optional[float] = CHECK_LIMIT_S) -> str:
     finally:
         _running.discard(process)
     if process.returncode != 0:
-        reason = last_words(said) or f"status {process.returncode}"
+        reason = stderr_tail(stderr) or f"status {process.returncode}"
         raise ProgramFailed(f"`{title}` failed: {reason}", _text(output))
     return _text(output)
 
 
-def change(*words: str) -> None:
+def change(*argv: str) -> None:
     """Run a program that changes a VM, to its end. Raises ProgramFailed.
 
     It has no time limit: its daemon would go on with the change after the program was killed.
     """
     with _changing:
-        run(*words, limit_s=None)
+        run(*argv, limit_s=None)
 
 
 def changing() -> threading.Lock:
@@ -90,22 +90,22 @@ def end_all() -> None:
             process.wait(1.0)
 
 
-def last_words(said: bytes) -> str:
-    return " ".join(_text(said).split())[-SAID_CHARACTERS_MAX:]
+def stderr_tail(stderr: bytes) -> str:
+    return " ".join(_text(stderr).split())[-STDERR_CHARACTERS_MAX:]
 
 
 def for_each(
-    keys: Iterable[str], work: Callable[[str], T], limit_s: float = CHECK_LIMIT_S + 5
+    keys: Iterable[str], function: Callable[[str], T], limit_s: float = CHECK_LIMIT_S + 5
 ) -> Dict[str, Union[T, Exception]]:
     """Return the result or the error of some work for each key, also if some of it hangs."""
     results: Dict[str, Union[T, Exception]] = {}
     started_s: Dict[str, float] = {}
     ended = threading.Condition()
 
-    def carry_out(key: str) -> None:
+    def execute(key: str) -> None:
         result: Union[T, Exception]
         try:
-            result = work(key)
+            result = function(key)
         except Exception as error:
             result = error
         with ended:
@@ -121,7 +121,7 @@ def for_each(
             while count_open(PATIENCE_S) >= AT_ONCE:
                 ended.wait(0.1)
             started_s[key] = time.monotonic()
-            threading.Thread(target=carry_out, args=(key,), daemon=True).start()
+            threading.Thread(target=execute, args=(key,), daemon=True).start()
         while count_open(limit_s):
             ended.wait(0.1)
         late = SourceRequestFailed(f"no answer came within {limit_s:g} s: its storage may hang")

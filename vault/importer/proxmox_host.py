@@ -94,22 +94,22 @@ class ProxmoxHost(Host):
 
     def shut_down(self, key: str) -> None:
         """Return once Proxmox has the task: a `qm` that is late would stop a later guest."""
-        if _is_at_work(_tasks().get(key, []), "qmshutdown"):
+        if _has_active_task(_tasks().get(key, []), "qmshutdown"):
             return
-        words = ("qm", "shutdown", key, "--timeout", str(SHUTDOWN_WAIT_S))
+        argv = ("qm", "shutdown", key, "--timeout", str(SHUTDOWN_WAIT_S))
         deadline_s = time.monotonic() + SHUTDOWN_BEGIN_LIMIT_S
-        with programs.changing(), tempfile.TemporaryFile() as said:
-            process = programs.start_detached(words, stdout=said, stderr=said)
-            with contextlib.ExitStack() as unless_begun:
-                unless_begun.callback(process.kill)
+        with programs.changing(), tempfile.TemporaryFile() as stderr:
+            process = programs.start_detached(argv, stdout=stderr, stderr=stderr)
+            with contextlib.ExitStack() as unless_started:
+                unless_started.callback(process.kill)
                 while process.poll() is None and time.monotonic() < deadline_s:
-                    if _is_at_work(_tasks().get(key, []), "qmshutdown"):
-                        unless_begun.pop_all()
+                    if _has_active_task(_tasks().get(key, []), "qmshutdown"):
+                        unless_started.pop_all()
                         return
                     time.sleep(0.1)
             if process.wait() != 0:
-                said.seek(0)
-                reason = programs.last_words(said.read()) or "it did not begin"
+                stderr.seek(0)
+                reason = programs.stderr_tail(stderr.read()) or "it did not begin"
                 raise SourceRequestFailed(f"`qm shutdown {key}` failed: {reason}")
 
     def lock(self, key: str, state: VmState) -> None:
@@ -160,7 +160,7 @@ def _tasks() -> Dict[str, List[Entry]]:
     return tasks
 
 
-def _is_at_work(tasks: List[Entry], *kinds: str) -> bool:
+def _has_active_task(tasks: List[Entry], *kinds: str) -> bool:
     return any(task["type"] in kinds and not task.get("endtime") for task in tasks)
 
 
@@ -178,9 +178,9 @@ def _last_start(tasks: List[Entry]) -> str:
 
 def _state(key: str, here: Entry, in_cluster: Entry, tasks: List[Entry]) -> VmState:
     lock = here.get("lock", "")
-    is_ours = lock == LOCK and not _is_at_work(tasks, "qmigrate")
+    is_ours = lock == LOCK and not _has_active_task(tasks, "qmigrate")
     obstacles: List[Tuple[str, str]] = []
-    if here.get("status") == "stopped" and not _is_at_work(tasks, *_STARTS, "qmreboot"):
+    if here.get("status") == "stopped" and not _has_active_task(tasks, *_STARTS, "qmreboot"):
         power = PAUSED if lock == "suspended" else OFF
     else:
         power = PAUSED if here.get("qmpstatus") in ("paused", "suspended") else RUNNING

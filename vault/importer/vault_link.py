@@ -1,4 +1,4 @@
-"""Connects the visitor with its vault, through the standard input and output that ssh gives it."""
+"""Connects the importer with its vault, through the standard input and output that ssh gives it."""
 
 import os
 import sys
@@ -12,7 +12,7 @@ from vault.importer import frames
 # The sums of a disk of 64 TiB.
 FRAME_BYTES_MAX = 1 << 31
 # A vault gives a sign of life every few seconds; TCP would notice a cut link only after hours.
-SILENCE_LIMIT_S = 90.0
+IDLE_TIMEOUT_S = 90.0
 
 
 class VaultLink:
@@ -26,8 +26,8 @@ class VaultLink:
         self._last_contact_s = time.monotonic()
         self._output.write(b"\n" + frames.GREETING)
         self._output.flush()
-        for work in (self._listen, self._watch):
-            threading.Thread(target=work, daemon=True).start()
+        for function in (self._listen, self._watch):
+            threading.Thread(target=function, daemon=True).start()
 
     def send(self, kind: bytes, *pieces: Union[bytes, bytearray]) -> None:
         self._output.write(frames.HEADER.pack(kind, sum(len(each) for each in pieces)))
@@ -60,6 +60,6 @@ class VaultLink:
             self._on_loss()
 
     def _watch(self) -> None:
-        while time.monotonic() < self._last_contact_s + SILENCE_LIMIT_S:
+        while time.monotonic() < self._last_contact_s + IDLE_TIMEOUT_S:
             time.sleep(frames.ALIVE_PERIOD_S)
         self._on_loss()

@@ -34,7 +34,7 @@ from shared.errors import DomainNotFound, HypervisorError
 from shared.messages.foreign_domains import ForeignDomain
 from shared.model import ObservedPower
 
-_SILENT = (
+_NO_DEFINITION = (
     "libvirt does not return its definition: its QEMU may hang (virsh domstate), or names in it "
     "are not UTF-8 (virsh dumpxml)"
 )
@@ -65,11 +65,11 @@ def mark(connection: libvirt.virConnect, definition: DomainDefinition) -> None:
     if not domain.isPersistent():
         raise HypervisorError(f"domain {definition.name!r} is transient")
     _check_memory(domain)
-    kept = {} if metadata_of(domain) is None else _autostart(domain)
+    preserved = {} if metadata_of(domain) is None else _autostart(domain)
     if domain.autostart():
-        kept = {AUTOSTART: "yes"}
+        preserved = {AUTOSTART: "yes"}
         domain.setAutostart(0)
-    write_metadata(domain, {**metadata_attributes(definition), **kept})
+    write_metadata(domain, {**metadata_attributes(definition), **preserved})
 
 
 def renumber(connection: libvirt.virConnect, definition: DomainDefinition) -> None:
@@ -160,7 +160,7 @@ def _describe(
     if domain is None or info is None:
         return None
     try:
-        described = Described(spec=None, refused=_SILENT)
+        described = Described(spec=None, refused=_NO_DEFINITION)
         if known.texts is not None:
             described = describe_xml(known.texts[0], resources)
         refused = described.refused or "; ".join(_refusals(domain))

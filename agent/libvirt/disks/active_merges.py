@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import libvirt
 
-from agent.libvirt.disks.disk_copies import begin_still, has_length
+from agent.libvirt.disks.disk_copies import has_length, start_job_safely
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.xml.domain import parse_xml
 from shared.errors import HypervisorError
@@ -30,7 +30,7 @@ def merge_down(domain: libvirt.virDomain, target: str, lower: str, *, begins: bo
             # The base is always named: below it may be an image that other VMs read.
             domain.blockCommit(target, lower, None, 0, _FLAGS)
 
-        if not begin_still(domain, target, start):
+        if not start_job_safely(domain, target, start):
             raise HypervisorError(
                 f"disk {target} cannot be merged while the guest runs: its QEMU would leave out "
                 "what the guest writes as the merge begins. Update QEMU on its node, stop the VM "

@@ -27,7 +27,7 @@ from agent.hypervisor.disk_plan import WantedDisk, chain_of_disk
 from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
 from agent.hypervisor.image_pool import RESERVE_BYTES
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
-from agent.libvirt.connection_pool import Work
+from agent.libvirt.connection_pool import LibvirtCall
 from agent.libvirt.disks import checkpoints
 from agent.libvirt.disks.capture_jobs import STUCK, backup_job, is_stuck
 from agent.libvirt.disks.checkpoints import LiveDisk
@@ -70,12 +70,12 @@ _SOCKET_NAME = "novacron-backup.sock"
 # By this name QEMU tells the reader of a disk what has changed.
 _BITMAP = "dirty"
 
-_NOT_MARKED = (
+_NO_BITMAP = (
     "its changes are not marked: the disk is new, or was changed while the VM was off, or QEMU was "
     "killed"
 )
 _BROKEN = "the marks of its changes are broken: QEMU or the node stopped without closing the disk"
-_NO_SPACE = (
+_BITMAPS_UNSUPPORTED = (
     "the format of its file has no room for marks of changes (if it is a qcow2 file of an earlier "
     "release, run qemu-img amend -o compat=1.1 FILE on its node while the VM is stopped)"
 )
@@ -86,7 +86,7 @@ class _Prepared(Struct, frozen=True, kw_only=True):
 
     disks: Mapping[str, LiveDisk]
     sizes_bytes: Mapping[str, int]
-    marked: frozenset[str]
+    incremental: frozenset[str]
     full: Mapping[str, str]
 
 
@@ -118,12 +118,17 @@ class LibvirtBackups:
         if not source.generation:
             domain = await self.start_helper(_HELPER_PREFIX, source.name, source.disks)
 
-        async def on_it(work: Callable[[libvirt.virDomain], T]) -> T:
+        async def call_on_domain(function: Callable[[libvirt.virDomain], T]) -> T:
             return await self._act(
-                functools.partial(on_domain, name=domain, generation=source.generation, work=work)
+                functools.partial(
+                    on_domain, name=domain, generation=source.generation, function=function
+                )
             )
 
-        prefix, suffix = self._own_scratch + source.name[:_NAME_MAX], await on_it(profile_suffix)
+        prefix, suffix = (
+            self._own_scratch + source.name[:_NAME_MAX],
+            await call_on_domain(profile_suffix),
+        )
         scratch = {
             disk.name: PoolFile(pool=disk.pool, name=f"{prefix}.{disk.name}{suffix}")
             for disk in source.disks
@@ -131,17 +136,17 @@ class LibvirtBackups:
         await self._delete(dict.fromkeys((*self._scratch.get(source.name, ()), *scratch.values())))
         self._scratch[source.name] = tuple(scratch.values())
         paths = {disk: await self._path(file) for disk, file in scratch.items()}
-        prepared = await on_it(functools.partial(_prepare, source=source))
+        prepared = await call_on_domain(functools.partial(_prepare, source=source))
         await self._make_scratch(scratch, prepared.sizes_bytes)
-        directory = await on_it(self._directory)
+        directory = await call_on_domain(self._directory)
         socket = str(directory / _SOCKET_NAME)
         begin = functools.partial(
             _begin,
             backup=_backup_xml(prepared, socket, paths, source.base),
             checkpoint=new_checkpoint(prepared.disks.values(), source.checkpoint),
         )
-        quiesced = await self._frozen(source, lambda: on_it(begin))
-        await on_it(checkpoints.forget_records)
+        quiesced = await self._begin_frozen(source, lambda: call_on_domain(begin))
+        await call_on_domain(checkpoints.forget_records)
         return OpenDisks(
             sockets=dict.fromkeys(paths, socket), full=prepared.full, quiesced=quiesced
         )
@@ -177,8 +182,8 @@ class LibvirtBackups:
             except HypervisorError as error:
                 log.info("pool %s is not searched for leftovers of backups: %s", pool, error)
 
-    async def _act(self, work: Work[T]) -> T:
-        return await self._link.call(self._connections, work, CALL_TIMEOUT_S)
+    async def _act(self, function: LibvirtCall[T]) -> T:
+        return await self._link.call(self._connections, function, CALL_TIMEOUT_S)
 
     async def _close(self, name: str, keep: Collection[str] | None) -> None:
         """End a backup, and delete all checkpoints but ``keep``; None keeps them all."""
@@ -215,7 +220,9 @@ class LibvirtBackups:
             await self._act(start)
         return prefix + name
 
-    async def _frozen(self, source: BackupSource, begin: Callable[[], Awaitable[None]]) -> bool:
+    async def _begin_frozen(
+        self, source: BackupSource, begin: Callable[[], Awaitable[None]]
+    ) -> bool:
         """Call ``begin`` while the guest's file systems are frozen, if its agent answers.
 
         Returns whether they were. A guest that cannot be frozen is backed up all the same.
@@ -231,8 +238,8 @@ class LibvirtBackups:
                 raise HypervisorUnavailable(
                     f"the backup has not begun within {FROZEN_LIMIT_S:g} s"
                 ) from error
-            except GuestSilent as silent:
-                log.info("%s: not frozen for its backup: %s", source.name, silent)
+            except GuestSilent as no_answer:
+                log.info("%s: not frozen for its backup: %s", source.name, no_answer)
             except HypervisorError as error:
                 if entered or isinstance(error, HypervisorUnavailable):
                     raise
@@ -328,13 +335,13 @@ def on_domain(
     connection: libvirt.virConnect,
     name: str,
     generation: int,
-    work: Callable[[libvirt.virDomain], T],
+    function: Callable[[libvirt.virDomain], T],
 ) -> T:
-    """Return the result of ``work`` with a domain; a helper has no generation."""
+    """Return the result of ``function`` with a domain; a helper has no generation."""
     results: list[T] = []
 
     def act(domain: libvirt.virDomain) -> None:
-        results.append(work(domain))
+        results.append(function(domain))
 
     if generation:
         act_on(connection, name, generation, act)
@@ -342,7 +349,7 @@ def on_domain(
     helper = find_domain(connection, name)
     if helper is None:
         raise HypervisorError("the VM has started meanwhile")
-    return work(helper)
+    return function(helper)
 
 
 def _prepare(domain: libvirt.virDomain, source: BackupSource) -> _Prepared:
@@ -358,10 +365,10 @@ def _prepare(domain: libvirt.virDomain, source: BackupSource) -> _Prepared:
     checkpoints.delete_all_but(domain, checkpoints.read_disks(domain), {source.base, *source.keep})
     sizes_bytes = {name: int(domain.blockInfo(disk.target)[0]) for name, disk in disks.items()}
     if not source.base:
-        return _Prepared(disks=disks, sizes_bytes=sizes_bytes, marked=frozenset(), full={})
+        return _Prepared(disks=disks, sizes_bytes=sizes_bytes, incremental=frozenset(), full={})
     full = record_base(domain, disks, source.base)
-    marked = frozenset(disks.keys() - full.keys())
-    return _Prepared(disks=disks, sizes_bytes=sizes_bytes, marked=marked, full=full)
+    incremental = frozenset(disks.keys() - full.keys())
+    return _Prepared(disks=disks, sizes_bytes=sizes_bytes, incremental=incremental, full=full)
 
 
 def _check_io_threads(domain: libvirt.virDomain) -> None:
@@ -400,20 +407,20 @@ def record_base(
     """Record a checkpoint for the disks whose changes since then are marked; return why those of
     the others are not.
     """
-    full = {name: reason for name, disk in disks.items() if (reason := _fault(disk, base))}
+    full = {name: reason for name, disk in disks.items() if (reason := _why_full(disk, base))}
     candidates = {disk.target: name for name, disk in disks.items() if name not in full}
-    whole = checkpoints.record(domain, base, tuple(candidates)) if candidates else ()
-    return full | {name: _BROKEN for target, name in candidates.items() if target not in whole}
+    intact = checkpoints.record(domain, base, tuple(candidates)) if candidates else ()
+    return full | {name: _BROKEN for target, name in candidates.items() if target not in intact}
 
 
-def _fault(disk: LiveDisk, base: str) -> str:
+def _why_full(disk: LiveDisk, base: str) -> str:
     """Return why a disk's changes since ``base`` are not known; empty if they seem to be."""
-    if not disk.has_room:
-        return _NO_SPACE
-    is_whole = disk.checkpoints.get(base)
-    if is_whole is None:
-        return _NOT_MARKED
-    return "" if is_whole else _BROKEN
+    if not disk.supports_bitmaps:
+        return _BITMAPS_UNSUPPORTED
+    is_intact = disk.checkpoints.get(base)
+    if is_intact is None:
+        return _NO_BITMAP
+    return "" if is_intact else _BROKEN
 
 
 def _begin(domain: libvirt.virDomain, backup: str, checkpoint: str | None) -> None:
@@ -429,7 +436,7 @@ def _backup_xml(
     for name, found in prepared.disks.items():
         disk = etree.SubElement(disks, "disk", name=found.target, backup="yes", type="file")
         disk.set("exportname", name)
-        if name in prepared.marked:
+        if name in prepared.incremental:
             disk.set("backupmode", "incremental")
             disk.set("incremental", base)
             disk.set("exportbitmap", _BITMAP)
@@ -441,7 +448,7 @@ def _backup_xml(
 
 def new_checkpoint(disks: Iterable[LiveDisk], name: str) -> str | None:
     """Return the XML of the new checkpoint; None if no disk has room for one."""
-    targets = [disk.target for disk in disks if disk.has_room]
+    targets = [disk.target for disk in disks if disk.supports_bitmaps]
     return checkpoints.checkpoint_xml(name, targets) if targets else None
 
 

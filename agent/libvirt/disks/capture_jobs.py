@@ -28,11 +28,11 @@ def is_stuck(domain: libvirt.virDomain) -> bool:
     try:
         domain.jobStats(0)
     except libvirt.libvirtError as error:
-        return tells_of_stuck_job(error)
+        return is_stuck_job_error(error)
     return False
 
 
-def tells_of_stuck_job(error: libvirt.libvirtError) -> bool:
+def is_stuck_job_error(error: libvirt.libvirtError) -> bool:
     """Return whether this is libvirt's answer to a question for the figures of such a job."""
     return "backup job data missing" in str(error)
 

@@ -46,22 +46,22 @@ class LiveDisk(Struct, frozen=True, kw_only=True):
     """A disk of a running domain; ``file`` is the name of the file that the guest writes to, and
     ``below`` are those of its backing chain.
 
-    ``has_room``: its format can hold checkpoints. ``checkpoints`` has, by name, whether each of
-    them is still whole. ``is_covered``: its lowest file is a raw image of its size, as when it
-    reads from a vault, so that no place of it is without data or zeros.
+    ``supports_bitmaps``: its format can hold checkpoints. ``checkpoints`` has, by name, whether
+    each of them is still whole. ``is_fully_allocated``: its lowest file is a raw image of its size,
+    as when it reads from a vault, so that no place of it is without data or zeros.
 
-    ``taken_bytes`` is the room that all its files take, and ``changed_bytes`` has, by checkpoint,
-    how much is marked in the topmost one.
+    ``allocated_bytes`` is the room that all its files take, and ``changed_bytes`` has, by
+    checkpoint, how much is marked in the topmost one.
     """
 
     target: str
     file: str
     below: tuple[str, ...] = ()
-    has_room: bool = False
+    supports_bitmaps: bool = False
     checkpoints: Mapping[str, bool] = {}
-    is_covered: bool = False
+    is_fully_allocated: bool = False
     size_bytes: int = 0
-    taken_bytes: int = 0
+    allocated_bytes: int = 0
     changed_bytes: Mapping[str, int] = {}
 
 
@@ -84,14 +84,15 @@ def read_disks(domain: libvirt.virDomain) -> tuple[LiveDisk, ...]:
                 target=_attribute(disk, "target", "dev"),
                 file=PurePath(layers[-1].path).name,
                 below=tuple(PurePath(layer.path).name for layer in layers[:-1]),
-                has_room=details.get("type") == "qcow2" and details["data"]["compat"] != _OLD,
+                supports_bitmaps=details.get("type") == "qcow2"
+                and details["data"]["compat"] != _OLD,
                 checkpoints={
                     name: each["recording"] and not each.get("inconsistent", False)
                     for name, each in bitmaps.items()
                 },
-                is_covered=_is_covered(image),
+                is_fully_allocated=_is_fully_allocated(image),
                 size_bytes=image.get("virtual-size", 0),
-                taken_bytes=_taken_bytes(image),
+                allocated_bytes=_allocated_bytes(image),
                 changed_bytes={name: each["count"] for name, each in bitmaps.items()},
             )
         )
@@ -213,12 +214,12 @@ def _kind_of(name: str) -> str | None:
     return next((kind for kind in KINDS if name.startswith(kind)), None)
 
 
-def _taken_bytes(image: Mapping[str, Any]) -> int:
+def _allocated_bytes(image: Mapping[str, Any]) -> int:
     below = image.get("backing-image")
-    return int(image.get("actual-size", 0)) + (0 if below is None else _taken_bytes(below))
+    return int(image.get("actual-size", 0)) + (0 if below is None else _allocated_bytes(below))
 
 
-def _is_covered(top: Mapping[str, Any]) -> bool:
+def _is_fully_allocated(top: Mapping[str, Any]) -> bool:
     lowest = top
     while "backing-image" in lowest:
         lowest = lowest["backing-image"]

@@ -63,9 +63,9 @@ def begin(domain: libvirt.virDomain, target: str, path: str, mode: CopyMode = WH
     etree.SubElement(disk, "source", file=path)
     xml = etree.tostring(disk, encoding="unicode")
 
-    def is_covered() -> bool:
+    def is_fully_allocated() -> bool:
         disks = () if mode.shallow else read_disks(domain)
-        return any(disk.is_covered for disk in disks if disk.target == target)
+        return any(disk.is_fully_allocated for disk in disks if disk.target == target)
 
     def start() -> None:
         speed = {libvirt.VIR_DOMAIN_BLOCK_COPY_BANDWIDTH: mode.mib_per_s * MIB}
@@ -73,12 +73,14 @@ def begin(domain: libvirt.virDomain, target: str, path: str, mode: CopyMode = WH
 
     # QEMU 7.2 crashes from a synchronous write that comes before it knows what to copy.
     try:
-        has_begun = begin_still(domain, target, start, is_covered, always=mode.synchronous)
+        has_started = start_job_safely(
+            domain, target, start, is_fully_allocated, always=mode.synchronous
+        )
     except libvirt.libvirtError as error:
         if "O_DIRECT" in str(error):
             raise HypervisorError(_NO_DIRECT_IO) from error
         raise
-    if not has_begun:
+    if not has_started:
         raise CopyNeedsStop(
             f"disk {target} cannot be copied while the guest runs: its QEMU would leave out what "
             "the guest writes as the copy begins. Stop the VM: the disk is copied before its next "
@@ -121,11 +123,11 @@ def keep_spare_threads(domain: libvirt.virDomain) -> None:
         ask_qemu(domain, "object-add", **main_loop)
 
 
-def begin_still(
+def start_job_safely(
     domain: libvirt.virDomain,
     target: str,
     start: Callable[[], None],
-    has_no_new_places: Callable[[], bool] = lambda: False,
+    is_fully_allocated: Callable[[], bool] = lambda: False,
     *,
     always: bool = False,
 ) -> bool:
@@ -140,7 +142,7 @@ def begin_still(
     if not is_running or not (always or loses_writes(qemu_version(domain))):
         start()
         return True
-    is_complete = has_no_new_places()
+    is_complete = is_fully_allocated()
     domain.suspend()
     try:
         start()
@@ -150,16 +152,16 @@ def begin_still(
     try:
         is_complete = _knows_length(domain, target) or is_complete
     except libvirt.libvirtError:
-        _give_up(domain, target)
+        _abort_and_resume(domain, target)
         raise
     if not is_complete:
-        _give_up(domain, target)
+        _abort_and_resume(domain, target)
         return False
     domain.resume()
     return True
 
 
-def _give_up(domain: libvirt.virDomain, target: str) -> None:
+def _abort_and_resume(domain: libvirt.virDomain, target: str) -> None:
     """End a copy that may lack data, and then resume the guest.
 
     If the first fails, the guest stays paused until somebody has ended the copy.
@@ -245,7 +247,7 @@ def end(domain: libvirt.virDomain, target: str) -> None:
         time.sleep(_POLL_PERIOD_S)
 
 
-def copy_marks(domain: libvirt.virDomain, path: str) -> None:
+def copy_bitmaps(domain: libvirt.virDomain, path: str) -> None:
     """Give the copy of a helper's disk the marks of changes that the disk has.
 
     libvirt does that only in a switch, and not for a disk that is only read. It would not notice
@@ -253,18 +255,18 @@ def copy_marks(domain: libvirt.virDomain, path: str) -> None:
     """
     nodes = [each for each in ask_qemu(domain, "query-named-block-nodes") if each["drv"] == "qcow2"]
     (copy,) = (each["node-name"] for each in nodes if each["file"] == path)
-    marks: dict[str, dict[str, dict[str, Any]]] = {}  # by name and node
+    bitmaps: dict[str, dict[str, dict[str, Any]]] = {}  # by name and node
     for node in nodes:
-        for mark in node.get("dirty-bitmaps", ()):
-            if mark["persistent"]:
-                marks.setdefault(mark["name"], {})[node["node-name"]] = mark
-    for name, parts in marks.items():
+        for bitmap in node.get("dirty-bitmaps", ()):
+            if bitmap["persistent"]:
+                bitmaps.setdefault(bitmap["name"], {})[node["node-name"]] = bitmap
+    for name, parts in bitmaps.items():
         # One that is not whole stays so: it marks nothing any more.
-        is_whole = all(m["recording"] and not m.get("inconsistent") for m in parts.values())
-        new = {"persistent": True, "disabled": not is_whole}
+        is_intact = all(m["recording"] and not m.get("inconsistent") for m in parts.values())
+        new = {"persistent": True, "disabled": not is_intact}
         new["granularity"] = next(iter(parts.values()))["granularity"]
         ask_qemu(domain, "block-dirty-bitmap-add", node=copy, name=name, **new)
-        if is_whole:
+        if is_intact:
             originals = [{"node": node, "name": name} for node in parts]
             ask_qemu(domain, "block-dirty-bitmap-merge", node=copy, target=name, bitmaps=originals)
 

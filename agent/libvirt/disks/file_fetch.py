@@ -47,7 +47,7 @@ _BURST_S = 0.5
 # Within a node, streams copy less than this before a helper domain has started.
 _HELPER_BYTES_MIN = 32 * MIB
 # A helper ends within a second.
-_GIVE_WAY_LIMIT_S = 10.0
+_CANCEL_LIMIT_S = 10.0
 
 
 class _Original(Struct, frozen=True):
@@ -92,18 +92,18 @@ class LibvirtFetch:
         finally:
             self._ended.set()
 
-    async def give_way(self, written: Collection[str]) -> None:
+    async def cancel_if_reading(self, written: Collection[str]) -> None:
         """Fail, if this reads one of the files of this node that a guest is about to write to."""
         if self._paths.intersection(written):
             self._cancelled.set()
             with contextlib.suppress(TimeoutError):  # the new pool may hang
-                async with asyncio.timeout(_GIVE_WAY_LIMIT_S):
+                async with asyncio.timeout(_CANCEL_LIMIT_S):
                     await self._ended.wait()
 
     async def _run(self, uri: str, files: tuple[FileCopy, ...]) -> None:
         peer = await asyncio.to_thread(open_connection, uri)
         try:
-            originals = await self._through(peer, lambda _: _look_at(peer, files))
+            originals = await self._through(peer, lambda _: _find_originals(peer, files))
             needed: Counter[str] = Counter()
             for each in originals:
                 needed[each.file.copy.pool] += each.allocated_bytes
@@ -121,9 +121,9 @@ class LibvirtFetch:
         """Raise HypervisorError unless a pool has room for more: guests pause when it is full."""
         free_bytes = await self._pools.call(pool, functools.partial(volumes.free_bytes, pool=pool))
         if free_bytes - RESERVE_BYTES < size_bytes:
-            taken = f", and the files take {size_bytes / GIB:.1f}" if size_bytes else " by now"
+            size_text = f", and the files take {size_bytes / GIB:.1f}" if size_bytes else " by now"
             raise HypervisorError(
-                f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free{taken}; "
+                f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free{size_text}; "
                 f"{RESERVE_BYTES / GIB:g} GiB must stay free for guests"
             )
 
@@ -137,7 +137,7 @@ class LibvirtFetch:
 
         await self._pools.call(pool, make)
         loop = asyncio.get_running_loop()
-        pace = _Throttle(self._mib_per_s, self._cancelled)
+        throttle = _Throttle(self._mib_per_s, self._cancelled)
 
         def count(more_bytes: int) -> None:
             if self._cancelled.is_set():
@@ -149,8 +149,10 @@ class LibvirtFetch:
                 loop.call_soon_threadsafe(self._on_progress, done_bytes, self._total_bytes)
 
         is_large = original.allocated_bytes >= _HELPER_BYTES_MIN
-        work = _copy_by_helper if self._is_local and is_large else _copy
-        await self._through(peer, lambda here: work(here, peer, file, below, count, pace), pool)
+        function = _copy_by_helper if self._is_local and is_large else _copy
+        await self._through(
+            peer, lambda here: function(here, peer, file, below, count, throttle), pool
+        )
         # libvirt takes the file for a raw one until it has read it again.
         with contextlib.suppress(PoolAtWork):
             await self._check_space(pool)
@@ -165,19 +167,19 @@ class LibvirtFetch:
         return str(await self._pools.target(pool) / name)
 
     async def _through(
-        self, peer: libvirt.virConnect, work: Callable[[libvirt.virConnect], T], pool: str = ""
+        self, peer: libvirt.virConnect, function: Callable[[libvirt.virConnect], T], pool: str = ""
     ) -> T:
-        """Run ``work``, which takes long, and watch the room in the pool that it writes to.
+        """Run ``function``, which takes long, and watch the room in the pool that it writes to.
 
         A cancelled caller still waits until it has ended.
         """
-        working = asyncio.ensure_future(self._link.run_long(work))
+        task = asyncio.ensure_future(self._link.run_long(function))
         try:
-            while not (await asyncio.wait({working}, timeout=SPACE_CHECK_PERIOD_S))[0]:
+            while not (await asyncio.wait({task}, timeout=SPACE_CHECK_PERIOD_S))[0]:
                 if pool:
                     with contextlib.suppress(PoolAtWork):
                         await self._check_space(pool)
-            return working.result()
+            return task.result()
         except HypervisorError as error:
             if is_alive(peer):
                 raise
@@ -185,10 +187,10 @@ class LibvirtFetch:
                 f"the connection to the libvirtd that has the files is lost: {error}"
             ) from error
         finally:
-            if not working.done():
+            if not task.done():
                 self._cancelled.set()
                 with contextlib.suppress(HypervisorError):
-                    await working
+                    await task
 
 
 class _Throttle:
@@ -206,7 +208,7 @@ class _Throttle:
             self._cancelled.wait(self._next_s - now_s)
 
 
-def _look_at(peer: libvirt.virConnect, files: Iterable[FileCopy]) -> list[_Original]:
+def _find_originals(peer: libvirt.virConnect, files: Iterable[FileCopy]) -> list[_Original]:
     """Find the originals. Raises HypervisorError for a missing one."""
     found = []
     for file in files:
@@ -230,12 +232,12 @@ def _copy(
     file: FileCopy,
     below: str | None,
     count: Callable[[int], None],
-    pace: _Throttle,
+    throttle: _Throttle,
 ) -> None:
     """Fill the volume created for a file, and verify it. Raises HypervisorError."""
     original, target = _open(here, peer, file)
     head = _with_local_path(read(original, 0, HEAD_BYTES), file, below)
-    if copy(original, target, head, count, pace.wait_after) != digest(target, count):
+    if copy(original, target, head, count, throttle.wait_after) != digest(target, count):
         raise HypervisorError(
             f"volume {file.copy.name!r} differs from the original after the transfer"
         )
@@ -247,12 +249,12 @@ def _copy_by_helper(
     file: FileCopy,
     below: str | None,
     count: Callable[[int], None],
-    pace: _Throttle,
+    throttle: _Throttle,
 ) -> None:
     """Do the same as ``_copy``, within this node."""
     original, target = _open(here, peer, file)
     head = _with_local_path(read(original, 0, HEAD_BYTES), file, below)
-    copy_by_helper(original, target, file.copy, pace.bytes_per_s, lambda more: count(2 * more))
+    copy_by_helper(original, target, file.copy, throttle.bytes_per_s, lambda more: count(2 * more))
     upload(here, target.volume, 0, [head])
 
 

@@ -230,11 +230,11 @@ class LibvirtDisks:
     async def copy_of(self, name: str, generation: int, target: str) -> DiskCopy | None:
         directories = await self._pools.directories(())
 
-        def look(domain: libvirt.virDomain) -> DiskCopy | None:
+        def read(domain: libvirt.virDomain) -> DiskCopy | None:
             found = disk_copies.find(domain, target)
             return found and replace(found, file=file_name(found.file, directories))
 
-        return await self._of(name, generation, look)
+        return await self._of(name, generation, read)
 
     async def switch_to_copy(self, name: str, generation: int, target: str) -> None:
         direct = {
@@ -320,7 +320,7 @@ class LibvirtDisks:
         if local := [fetch for fetch, is_local in self._fetches.items() if is_local]:
             disks = await self._link.read(lambda found: _live_disks(found.lookupByName(name)))
             for fetch in local:
-                await fetch.give_way([disk.paths[0] for disk in disks])
+                await fetch.cancel_if_reading([disk.paths[0] for disk in disks])
 
     async def stamp(self, file: PoolFile) -> str:
         return await self._pools.call(file.pool, partial(volumes.stamp, file=file))
@@ -331,15 +331,17 @@ class LibvirtDisks:
     async def _path(self, pool: str, volume: str) -> str:
         return str(await self._pools.target(pool) / volume)
 
-    async def _of(self, name: str, generation: int, work: Callable[[libvirt.virDomain], T]) -> T:
-        """Call ``work`` with a running domain of exactly that generation."""
+    async def _of(
+        self, name: str, generation: int, function: Callable[[libvirt.virDomain], T]
+    ) -> T:
+        """Call ``function`` with a running domain of exactly that generation."""
 
         def find(connection: libvirt.virConnect) -> T:
             domain = libvirt_domains.find_domain(connection, name)
             if domain is None:
                 raise DomainNotFound(f"this node has no domain {name!r}")
             libvirt_domains.check_generation(domain, name, generation)
-            return work(domain)
+            return function(domain)
 
         return await self._link.read(find)
 
@@ -488,15 +490,15 @@ def _is_blank(connection: libvirt.virConnect, pool: libvirt.virStoragePool, name
 def _content(connection: libvirt.virConnect, pool: str) -> PoolVolumes:
     found = volumes.find_pool(connection, pool)
     volumes.refresh(found)
-    sizes, taken, below = {}, {}, {}
+    sizes, allocated, below = {}, {}, {}
     for name, volume in volumes.volumes_of(found):
         try:
             root = etree.fromstring(volume.XMLDesc(0))
         except UNREADABLE:
             continue  # the name of its backing file is not NovaCron's
         sizes[name] = int(root.findtext("./capacity", "0"))
-        taken[name] = int(root.findtext("./allocation", "0"))
+        allocated[name] = int(root.findtext("./allocation", "0"))
         path = root.findtext("./backingStore/path")
         if path:
             below[name] = Path(path).name
-    return PoolVolumes(sizes_bytes=sizes, taken_bytes=taken, below=below)
+    return PoolVolumes(sizes_bytes=sizes, allocated_bytes=allocated, below=below)

@@ -52,11 +52,11 @@ async def merge(
     )
     relink = partial(_relink, pool=pool, name=over, upper=upper, lower=directory / lower)
 
-    async def work() -> None:
+    async def steps() -> None:
         await link.run_long(commit)
         await pools.call(pool, relink)
 
-    await _until_ended(work(), cancelled)
+    await _until_ended(steps(), cancelled)
 
 
 async def merge_stopped(
@@ -69,25 +69,25 @@ async def merge_stopped(
     if (merge.lower, merge.upper) not in pairwise(disk.files[:-1]):
         raise HypervisorError(f"disk {disk.name!r} does not use {merge.upper!r}")
 
-    def work(connection: libvirt.virConnect) -> None:
+    def steps(connection: libvirt.virConnect) -> None:
         _commit(connection, name, lower, upper, cancelled)
         _check(cancelled)
         top = disk_element(_TARGET, str(directory / disk.files[-1]), "merged", IoLimits())
         with running_helper(connection, name, top, writes_below=True) as domain:
             _bypass(domain, disk.files, merge.upper, lower)
 
-    await _until_ended(link.run_long(work), cancelled)
+    await _until_ended(link.run_long(steps), cancelled)
 
 
-async def _until_ended(work: Awaitable[None], cancelled: asyncio.Event) -> None:
-    """Await ``work``; a cancelled caller sets ``cancelled``, and still waits for its end."""
-    working = asyncio.ensure_future(work)
+async def _until_ended(steps: Awaitable[None], cancelled: asyncio.Event) -> None:
+    """Await ``steps``; a cancelled caller sets ``cancelled``, and still waits for its end."""
+    task = asyncio.ensure_future(steps)
     try:
-        await asyncio.shield(working)
+        await asyncio.shield(task)
     except asyncio.CancelledError:
         cancelled.set()
         with contextlib.suppress(HypervisorError):
-            await working
+            await task
         raise
 
 
@@ -155,12 +155,12 @@ def _copy_bitmaps(
     libvirt would not notice that a checkpoint has lost its lowest part, and increments would lack
     those changes. Until QEMU has stored the bitmaps of ``top``, they count as broken on disk.
     """
-    usable = {each["name"] for each in top.get("dirty-bitmaps", ()) if _is_whole(each)}
+    usable = {each["name"] for each in top.get("dirty-bitmaps", ()) if _is_intact(each)}
     for bitmap in upper.get("dirty-bitmaps", ()):
         name, node = bitmap["name"], top["node-name"]
         if name not in usable:
             continue
-        if _is_whole(bitmap):
+        if _is_intact(bitmap):
             part = {"node": upper["node-name"], "name": name}
             # QEMU refuses this for a disk that has grown since.
             with contextlib.suppress(HypervisorError):
@@ -169,7 +169,7 @@ def _copy_bitmaps(
         ask_qemu(domain, "block-dirty-bitmap-disable", node=node, name=name)
 
 
-def _is_whole(bitmap: Mapping[str, Any]) -> bool:
+def _is_intact(bitmap: Mapping[str, Any]) -> bool:
     return bitmap["recording"] and not bitmap.get("inconsistent")
 
 

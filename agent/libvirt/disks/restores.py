@@ -21,7 +21,7 @@ from agent.hypervisor.disk_plan import CopyMode
 from agent.hypervisor.disks import OnProgress
 from agent.hypervisor.restores import Export, short_name
 from agent.libvirt.connection import LibvirtLink
-from agent.libvirt.connection_pool import Work
+from agent.libvirt.connection_pool import LibvirtCall
 from agent.libvirt.disks import disk_copies
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.disk_domains import HELPER_PREFIX, end_leftover, running_helper
@@ -73,13 +73,13 @@ class LibvirtRestores:
                 raise HypervisorError("the copy was cancelled")
             loop.call_soon_threadsafe(on_progress, done_bytes, total_bytes)
 
-        def work(connection: libvirt.virConnect) -> None:
+        def run(connection: libvirt.virConnect) -> None:
             with running_helper(connection, helper_name(file), disk) as domain:
                 make(int(domain.blockInfo(HELPER_TARGET)[0]))
                 disk_copies.begin(domain, HELPER_TARGET, path, CopyMode(mib_per_s=mib_per_s))
-                wait_for_copy(domain, report, partial(disk_copies.copy_marks, domain, path))
+                wait_for_copy(domain, report, partial(disk_copies.copy_bitmaps, domain, path))
 
-        await self._run(work, copying)
+        await self._run(run, copying)
         await self._grow(file, size_gib)
 
     async def create_overlay(self, source: Export, file: PoolFile, size_gib: int) -> None:
@@ -109,15 +109,15 @@ class LibvirtRestores:
     async def free_bytes(self, pool: str) -> int:
         return await self._pools.call(pool, partial(volumes.free_bytes, pool=pool))
 
-    async def _run(self, work: Work[T], copying: _Copying) -> T:
-        """Run ``work``, which takes long; a cancelled caller still waits until it has ended."""
-        working = asyncio.ensure_future(self._link.run_long(work))
+    async def _run(self, function: LibvirtCall[T], copying: _Copying) -> T:
+        """Run ``function``, which takes long; a cancelled caller still waits until it has ended."""
+        task = asyncio.ensure_future(self._link.run_long(function))
         try:
-            return await asyncio.shield(working)
+            return await asyncio.shield(task)
         except asyncio.CancelledError:
             copying.cancelled = True
             with contextlib.suppress(HypervisorError):
-                await working
+                await task
             raise
 
     async def _source(self, source: Export | PoolFile) -> etree._Element:

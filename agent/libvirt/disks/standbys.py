@@ -24,7 +24,7 @@ from agent.hypervisor.standbys import (
     checkpoint_of,
 )
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
-from agent.libvirt.connection_pool import Work
+from agent.libvirt.connection_pool import LibvirtCall
 from agent.libvirt.disks import backups, checkpoints, offline_merges
 from agent.libvirt.disks.backups import CAPTURE_HELPER_PREFIX, LibvirtBackups
 from agent.libvirt.disks.capture_jobs import is_captured
@@ -135,13 +135,13 @@ class LibvirtStandbys:
     async def end_merge(self, lower: PoolFile) -> None:
         await self._link.act(partial(end_leftover, name=offline_merges.helper_name(lower)))
 
-    async def _act(self, work: Work[T]) -> T:
-        return await self._link.call(self._connections, work, CALL_TIMEOUT_S)
+    async def _act(self, function: LibvirtCall[T]) -> T:
+        return await self._link.call(self._connections, function, CALL_TIMEOUT_S)
 
-    async def _on(self, source: CaptureSource, work: Callable[[libvirt.virDomain], T]) -> T:
+    async def _on(self, source: CaptureSource, function: Callable[[libvirt.virDomain], T]) -> T:
         name = source.name if source.generation else CAPTURE_HELPER_PREFIX + source.name
         return await self._act(
-            partial(backups.on_domain, name=name, generation=source.generation, work=work)
+            partial(backups.on_domain, name=name, generation=source.generation, function=function)
         )
 
 
@@ -163,7 +163,7 @@ def _prepare(domain: libvirt.virDomain, source: CaptureSource) -> dict[str, Disk
         why = why_whole.get(name, "") if name in based else NO_BASE
         # A guest that discards all its free space changes much, and that takes no room.
         changed_bytes = disk.size_bytes if why else disk.changed_bytes[base]
-        needed_bytes = min(changed_bytes, disk.taken_bytes)
+        needed_bytes = min(changed_bytes, disk.allocated_bytes)
         needs[name] = DiskNeed(needed_bytes=needed_bytes, why_whole=why, suffix=suffix)
     return needs
 

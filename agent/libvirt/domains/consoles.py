@@ -103,8 +103,8 @@ class SerialEnd:
 
     async def open(self, link: LibvirtLink, name: str, generation: int) -> None:
         """Return once the serial port is open. Raises the same as ``Consoles.open_serial``."""
-        work = functools.partial(self._serve, name=name, generation=generation)
-        self._serving = asyncio.create_task(link.run_long(work), name="serial-console")
+        serve = functools.partial(self._serve, name=name, generation=generation)
+        self._serving = asyncio.create_task(link.run_long(serve), name="serial-console")
         self._serving.add_done_callback(self._ended)
         try:
             await self._opened
@@ -211,13 +211,13 @@ def _screenshot(connection: libvirt.virConnect, name: str, generation: int) -> b
         kinds.append(domain.screenshot(stream, 0))
 
     libvirt_domains.act_on(connection, name, generation, take)
-    picture = bytearray()
+    image = bytearray()
     while part := stream.recv(PART_BYTES_MAX):
-        picture += part
-        if len(picture) > SCREENSHOT_BYTES_MAX:
+        image += part
+        if len(image) > SCREENSHOT_BYTES_MAX:
             stream.abort()
             raise HypervisorError(f"the screen of {name!r} is too large for a screenshot")
     stream.finish()
     if kinds != [PNG]:
         raise HypervisorError(f"this node's QEMU makes screenshots of type {kinds[0]}, not {PNG}")
-    return bytes(picture)
+    return bytes(image)

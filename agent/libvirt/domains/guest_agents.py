@@ -49,14 +49,14 @@ FREEZE_CALL_TIMEOUT_S = FREEZE_TIMEOUT_S + CALL_TIMEOUT_S
 # A smaller difference is left to the guest: time servers are more exact than this.
 CLOCK_OFF_S = 0.1
 # libvirt reports when an agent connects; this covers a report that was lost.
-SILENCE_TRUSTED_S = 300.0
+UNRESPONSIVE_TTL_S = 300.0
 TEXT_LENGTH_MAX = 255
 LISTED_MAX = 64
 
 # libvirt 11 has separate codes for what 9 calls "unresponsive" and "internal error"; Python
 # bindings built with 9 do not name them.
 _ERR_COMMAND_TIMEOUT, _ERR_COMMAND_FAILED = 112, 113
-_SILENT = frozenset(
+_UNRESPONSIVE_CODES = frozenset(
     {
         libvirt.VIR_ERR_AGENT_UNRESPONSIVE,
         libvirt.VIR_ERR_AGENT_UNSYNCED,
@@ -93,16 +93,16 @@ class LibvirtGuestAgents:
         self._link = link
         self._clock = clock
         # Domains without a connected agent, and until when this is taken for granted.
-        self._silent_until_s: dict[str, float] = {}
+        self._unresponsive_until_s: dict[str, float] = {}
         self._forgotten = 0
 
-    def forget_silence(self, name: str = "") -> None:
+    def forget_unresponsive(self, name: str = "") -> None:
         """Ask the agent of a domain again, or of every domain: one may have connected."""
         self._forgotten += 1
         if name:
-            self._silent_until_s.pop(name, None)
+            self._unresponsive_until_s.pop(name, None)
         else:
-            self._silent_until_s.clear()
+            self._unresponsive_until_s.clear()
 
     async def facts(self, name: str, generation: int) -> GuestFacts:
         return await self._ask(name, generation, _read_facts)
@@ -131,7 +131,7 @@ class LibvirtGuestAgents:
         ask: Callable[[libvirt.virDomain], T],
         timeout_s: float = CALL_TIMEOUT_S,
     ) -> T:
-        def work(connection: libvirt.virConnect) -> T:
+        def run(connection: libvirt.virConnect) -> T:
             answers: list[T] = []
             libvirt_domains.act_on(
                 connection, name, generation, lambda domain: answers.append(_answer(domain, ask))
@@ -139,14 +139,14 @@ class LibvirtGuestAgents:
             return answers[0]
 
         now_s = asyncio.get_running_loop().time()
-        if self._silent_until_s.get(name, 0.0) > now_s:
+        if self._unresponsive_until_s.get(name, 0.0) > now_s:
             raise GuestSilent("no agent answers in the guest: none is connected")
         forgotten = self._forgotten
         try:
-            return await self._link.ask_guest(work, timeout_s)
+            return await self._link.ask_guest(run, timeout_s)
         except _NotConnected:
             if self._forgotten == forgotten:
-                self._silent_until_s[name] = now_s + SILENCE_TRUSTED_S
+                self._unresponsive_until_s[name] = now_s + UNRESPONSIVE_TTL_S
             raise
 
 
@@ -157,10 +157,10 @@ def _answer(domain: libvirt.virDomain, ask: Callable[[libvirt.virDomain], T]) ->
     try:
         return ask(domain)
     except libvirt.libvirtError as error:
-        if error.get_error_code() not in _SILENT:
+        if error.get_error_code() not in _UNRESPONSIVE_CODES:
             raise
-        silent = GuestSilent if _may_be_connected(domain) else _NotConnected
-        raise silent(f"no agent answers in the guest: {error}") from error
+        error_class = GuestSilent if _may_be_connected(domain) else _NotConnected
+        raise error_class(f"no agent answers in the guest: {error}") from error
     except _UNREADABLE as error:
         raise GuestSilent(f"the guest sent an invalid answer: {error!r:.200}") from error
 

@@ -137,7 +137,7 @@ def describe(domain: libvirt.virDomain, before: DomainInfo | None = None) -> Dom
         if error.get_error_code() != libvirt.VIR_ERR_NO_DOMAIN:
             raise
         return None
-    if metadata is not None and not metadata.begun and power in _ENDS:
+    if metadata is not None and not metadata.started and power in _ENDS:
         power = ObservedPower.STOPPED
     return DomainInfo(
         name=domain.name(),
@@ -145,7 +145,7 @@ def describe(domain: libvirt.virDomain, before: DomainInfo | None = None) -> Dom
         vm_id=None if metadata is None else metadata.vm_id,
         generation=0 if metadata is None else metadata.generation,
         power=power,
-        migrated=(state, reason) in _MIGRATED and (metadata is None or metadata.begun or runs),
+        migrated=(state, reason) in _MIGRATED and (metadata is None or metadata.started or runs),
         starting=(state, reason) == _STARTING,
         load=load,
         virtualization=virtualization,
@@ -322,10 +322,10 @@ def start(domain: libvirt.virDomain) -> None:
     destroy_crashed(domain)
     # A start always boots: a saved memory image belongs to another generation.
     domain.createWithFlags(libvirt.VIR_DOMAIN_START_FORCE_BOOT)
-    _note_begun(domain)
+    _record_started(domain)
 
 
-def _note_begun(domain: libvirt.virDomain) -> None:
+def _record_started(domain: libvirt.virDomain) -> None:
     """Record for an adopted domain that its next stop belongs to its current generation."""
     attributes = read_attributes(domain)
     if attributes.pop(BEGUN, None) is not None:

@@ -14,7 +14,7 @@ from typing import Any
 import libvirt
 
 from agent.hypervisor.port import HypervisorFacts, MigrationEnd, MigrationParameters, Transfer
-from agent.libvirt.disks.capture_jobs import STUCK, is_captured, is_stuck, tells_of_stuck_job
+from agent.libvirt.disks.capture_jobs import STUCK, is_captured, is_stuck, is_stuck_job_error
 from agent.libvirt.domains.lifecycle import check_generation, find_domain, metadata_of
 from agent.libvirt.node.facts import ARCHITECTURE
 from agent.libvirt.xml.domain import parse_xml
@@ -56,7 +56,7 @@ def migration_end(connection: libvirt.virConnect, name: str) -> MigrationEnd | N
         operation = _operation(domain)
         state, reason = domain.state()
         end = _end_state(state, reason, operation)
-        if end in (EndState.DOWN, EndState.NEVER_RAN) and not _is_kept(domain):
+        if end in (EndState.DOWN, EndState.NEVER_RAN) and not _still_exists(domain):
             return None
     except libvirt.libvirtError as error:
         if error.get_error_code() != libvirt.VIR_ERR_NO_DOMAIN:
@@ -316,7 +316,7 @@ def _is_untouched_since_arrival(domain: libvirt.virDomain, *, arrived: bool) -> 
     return bool(last.get("operation") == _IN)
 
 
-def _is_kept(domain: libvirt.virDomain) -> bool:
+def _still_exists(domain: libvirt.virDomain) -> bool:
     """Return whether a domain has a definition or a process: without either it is about to
     disappear.
     """
@@ -339,7 +339,7 @@ def _job(domain: libvirt.virDomain) -> dict[str, Any] | None:
         # An incoming migration is the only job without statistics.
         if error.get_error_code() == libvirt.VIR_ERR_OPERATION_UNSUPPORTED:
             return {"operation": _IN}
-        if tells_of_stuck_job(error):
+        if is_stuck_job_error(error):
             return {"operation": libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP}
         raise
     return stats if stats.get("type") in _ACTIVE_JOBS else None

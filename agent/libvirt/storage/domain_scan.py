@@ -47,19 +47,20 @@ class LibvirtDomainTexts:
     def __init__(self, link: LibvirtLink) -> None:
         self._link = link
         self._connections = link.add_connection_pool("definitions", DOMAINS_AT_ONCE_MAX)
-        self._under_way: dict[tuple[str, object], None] = {}
+        self._in_flight: dict[tuple[str, object], None] = {}
         # Without this lock, a concurrent caller would take a domain that is being read for a hung
         # one.
         self._lock = asyncio.Lock()
 
     async def read(self) -> tuple[DomainTexts, ...]:
         """Return every domain, sorted by name. Raises HypervisorUnavailable."""
-        marks = await self._link.read(_list_with_marks)
-        found = await self._ask_each([(name, uuid) for name, uuid, _ in marks], _texts_of)
-        silent = (
-            DomainTexts(name=name, uuid=uuid, vm_id=vm_id, runs=True) for name, uuid, vm_id in marks
+        listed = await self._link.read(_list_with_vm_ids)
+        found = await self._ask_each([(name, uuid) for name, uuid, _ in listed], _texts_of)
+        placeholders = (
+            DomainTexts(name=name, uuid=uuid, vm_id=vm_id, runs=True)
+            for name, uuid, vm_id in listed
         )
-        answers = (found.get(each.name, each) for each in silent)
+        answers = (found.get(each.name, each) for each in placeholders)
         return tuple(each for each in answers if each is not None)
 
     async def sizes(self, names: Collection[str]) -> dict[str, dict[str, DiskSize]]:
@@ -72,19 +73,20 @@ class LibvirtDomainTexts:
         return {name: sizes for name, sizes in found.items() if sizes is not None}
 
     async def _ask_each(
-        self, domains: Collection[tuple[str, str]], work: Callable[[libvirt.virDomain], T]
+        self, domains: Collection[tuple[str, str]], function: Callable[[libvirt.virDomain], T]
     ) -> dict[str, T | None]:
-        """Return the result of ``work`` for each domain; None for one that was deleted meanwhile.
+        """Return the result of ``function`` for each domain; None for one that was deleted
+        meanwhile.
 
         Domains that do not answer are left out.
         """
-        turns = asyncio.Semaphore(DOMAINS_AT_ONCE_MAX)
+        semaphore = asyncio.Semaphore(DOMAINS_AT_ONCE_MAX)
         found: dict[str, T | None] = {}
 
         async def ask(name: str, uuid: str) -> None:
-            async with turns:
+            async with semaphore:
                 try:
-                    found[name] = await self._ask(uuid, work)
+                    found[name] = await self._ask(uuid, function)
                 except DomainNotFound:
                     found[name] = None
                 except HypervisorUnavailable:
@@ -97,18 +99,18 @@ class LibvirtDomainTexts:
             await asyncio.gather(*(ask(name, uuid) for name, uuid in domains))
         return found
 
-    async def _ask(self, uuid: str, work: Callable[[libvirt.virDomain], T]) -> T:
+    async def _ask(self, uuid: str, function: Callable[[libvirt.virDomain], T]) -> T:
         # Also by the kind of call: for a hung QEMU, libvirt answers some calls and blocks others.
-        question = (uuid, work)
-        if question in self._under_way:
+        question = (uuid, function)
+        if question in self._in_flight:
             raise HypervisorError("an earlier call for this domain is still blocked")
 
         def ask(connection: libvirt.virConnect) -> T:
-            self._under_way[question] = None
+            self._in_flight[question] = None
             try:
-                return work(connection.lookupByUUIDString(uuid))
+                return function(connection.lookupByUUIDString(uuid))
             finally:
-                self._under_way.pop(question, None)
+                self._in_flight.pop(question, None)
 
         return await self._link.call(self._connections, ask, DOMAIN_LIMIT_S)
 
@@ -118,7 +120,7 @@ def _list(connection: libvirt.virConnect) -> list[tuple[str, str]]:
     return sorted(each for each in found if not is_internal(each[0]))
 
 
-def _list_with_marks(connection: libvirt.virConnect) -> list[tuple[str, str, str]]:
+def _list_with_vm_ids(connection: libvirt.virConnect) -> list[tuple[str, str, str]]:
     """Return name, UUID and VM of each domain; libvirt knows them even if its QEMU hangs."""
     found = []
     for domain in connection.listAllDomains(0):

@@ -33,7 +33,7 @@ class Claim(Struct, frozen=True, kw_only=True):
     over: PoolFile | None = None
 
 
-class Doubt(Struct, frozen=True, kw_only=True):
+class Uncertainty(Struct, frozen=True, kw_only=True):
     """Something that could not be determined, and may concern any file.
 
     ``volume`` is the only volume name that would match a file created by NovaCron; None for any.
@@ -81,34 +81,34 @@ def judge(
     files: Iterable[FileOnNode],
     claims: Collection[Claim],
     places: Mapping[str, ResolvedFile],
-    doubts: Collection[Doubt],
+    uncertainties: Collection[Uncertainty],
 ) -> dict[PoolFile, KeepReason]:
     """Return why files stay; those that may be deleted are left out.
 
     An overlay that is deleted as well is no reason to keep its backing file; one that stays is.
     """
     files = tuple(files)
-    going = {each.file for each in files}
+    to_delete = {each.file for each in files}
     keep_reasons: dict[PoolFile, KeepReason] = {}
     while True:
-        counted = [claim for claim in claims if claim.over not in going]
+        counted = [claim for claim in claims if claim.over not in to_delete]
         found = {
             each.file: keep_reason
             for each in files
-            if each.file in going
-            if (keep_reason := _judge(each, counted, places, doubts)) is not None
+            if each.file in to_delete
+            if (keep_reason := _judge(each, counted, places, uncertainties)) is not None
         }
         if not found:
             return keep_reasons
         keep_reasons |= found
-        going -= found.keys()
+        to_delete -= found.keys()
 
 
 def _judge(
     file: FileOnNode,
     claims: Collection[Claim],
     places: Mapping[str, ResolvedFile],
-    doubts: Collection[Doubt],
+    uncertainties: Collection[Uncertainty],
 ) -> KeepReason | None:
     if file.loop_device:
         return KeepReason(f"{file.loop_device} is a loop device that uses it", Use.CERTAIN)
@@ -124,10 +124,10 @@ def _judge(
             use = Use.LIKELY if claim.path in file.same_size else Use.OPEN
             reason = f"{claim.by}, if {claim.path} leads to it: {_WHY_UNKNOWN}"
             possible.append(KeepReason(reason, use))
-    for doubt in doubts:
-        is_sign = doubt.volume in (None, file.file.name) or doubt.pool == file.file.pool
+    for uncertainty in uncertainties:
+        is_sign = uncertainty.volume in (None, file.file.name) or uncertainty.pool == file.file.pool
         use = Use.LIKELY if is_sign else Use.OPEN
-        possible.append(KeepReason(doubt.reason, use))
+        possible.append(KeepReason(uncertainty.reason, use))
     return max(possible, key=lambda keep_reason: keep_reason.use, default=None)
 
 

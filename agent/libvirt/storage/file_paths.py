@@ -73,11 +73,11 @@ class FilePlaces:
         """Return the file that each path leads to."""
         found: dict[str, ResolvedFile] = {}
 
-        def look(path: str) -> None:
+        def inspect(path: str) -> None:
             found[path] = place_of(path)
 
         wanted = frozenset(paths)
-        await self._each(wanted, look)
+        await self._each(wanted, inspect)
         # Copied, since an abandoned thread may still add results.
         reported = dict(found)
         return {path: reported.get(path) or ResolvedFile(path) for path in wanted}
@@ -86,30 +86,30 @@ class FilePlaces:
         """Return the backing file of each qcow2 file; empty for none, None if unknown."""
         found: dict[str, str | None] = {}
 
-        def look(path: str) -> None:
+        def inspect(path: str) -> None:
             found[path] = _backing_path(path)
 
         wanted = frozenset(paths)
-        await self._each(wanted, look)
+        await self._each(wanted, inspect)
         reported = dict(found)
         return {path: reported.get(path) for path in wanted}
 
-    async def _each(self, paths: frozenset[str], look: Callable[[str], None]) -> None:
-        """Call ``look`` for each path, except in directories that do not answer."""
+    async def _each(self, paths: frozenset[str], inspect: Callable[[str], None]) -> None:
+        """Call ``inspect`` for each path, except in directories that do not answer."""
         by_directory: dict[str, list[str]] = {}
         for path in sorted(paths):
             by_directory.setdefault(os.path.dirname(path), []).append(path)  # noqa: PTH120
         left = [each for each in by_directory if each not in self._held]
         while left:
             now, left = left[:DIRECTORIES_AT_ONCE_MAX], left[DIRECTORIES_AT_ONCE_MAX:]
-            looks = [self._scan_directory(each, by_directory[each], look) for each in now]
-            waiting = [asyncio.wrap_future(each) for each in looks]
+            scans = [self._scan_directory(each, by_directory[each], inspect) for each in now]
+            waiting = [asyncio.wrap_future(each) for each in scans]
             _, late = await asyncio.wait(waiting, timeout=CHECK_LIMIT_S)
             for each in late:
                 each.cancel()
 
     def _scan_directory(
-        self, directory: str, paths: list[str], look: Callable[[str], None]
+        self, directory: str, paths: list[str], inspect: Callable[[str], None]
     ) -> Future[None]:
         """Read a directory's files in a daemon thread, which does not delay the agent's exit."""
         ended: Future[None] = Future()
@@ -119,7 +119,7 @@ class FilePlaces:
         def run() -> None:
             try:
                 for path in paths:
-                    look(path)
+                    inspect(path)
             finally:
                 self._held.pop(directory, None)
                 ended.set_result(None)

@@ -17,29 +17,29 @@ class FileSize(Struct, frozen=True):
     """The length of a file, and the space that it uses: less if it has holes."""
 
     length_bytes: int
-    taken_bytes: int
+    allocated_bytes: int
 
 
 class DiskSize(Struct, frozen=True):
-    """The size of a disk's file as libvirt reports it. ``taken_bytes`` is None while QEMU has it
-    open.
+    """The size of a disk's file as libvirt reports it. ``allocated_bytes`` is None while QEMU has
+    it open.
 
     Then, depending on QEMU's release, ``physical_bytes`` is the file's length or the space that it
     uses.
     """
 
     physical_bytes: int
-    taken_bytes: int | None
+    allocated_bytes: int | None
 
     def may_be(self, before: FileSize, after: FileSize) -> bool:
         """Return whether this can be the size of a file with the given sizes right before and
         after.
         """
         lengths = _range(before.length_bytes, after.length_bytes)
-        taken = _range(before.taken_bytes, after.taken_bytes)
-        if self.taken_bytes is None:
-            return self.physical_bytes in lengths or self.physical_bytes in taken
-        return self.physical_bytes in lengths and self.taken_bytes in taken
+        allocated = _range(before.allocated_bytes, after.allocated_bytes)
+        if self.allocated_bytes is None:
+            return self.physical_bytes in lengths or self.physical_bytes in allocated
+        return self.physical_bytes in lengths and self.allocated_bytes in allocated
 
 
 def size_of_volume(connection: libvirt.virConnect, pool: str, name: str) -> FileSize:
@@ -48,7 +48,7 @@ def size_of_volume(connection: libvirt.virConnect, pool: str, name: str) -> File
     if volume is None:
         raise HypervisorError(f"pool {pool!r} has no volume {name!r}")
     physical = volume.infoFlags(libvirt.VIR_STORAGE_VOL_GET_PHYSICAL)
-    return FileSize(length_bytes=int(physical[2]), taken_bytes=int(volume.info()[2]))
+    return FileSize(length_bytes=int(physical[2]), allocated_bytes=int(volume.info()[2]))
 
 
 def sizes_of_disks(domain: libvirt.virDomain) -> dict[str, DiskSize]:
@@ -62,11 +62,11 @@ def sizes_of_disks(domain: libvirt.virDomain) -> dict[str, DiskSize]:
     for _, stats in domain.connect().domainListGetStats([domain], kinds, flags):
         is_off = stats.get("state.state") == libvirt.VIR_DOMAIN_SHUTOFF
         for index in range(stats.get("block.count", 0)):
-            path, physical, taken = (
+            path, physical, allocated = (
                 stats.get(f"block.{index}.{each}") for each in ("path", "physical", "allocation")
             )
-            if path and physical and taken is not None:
-                found[path] = DiskSize(int(physical), int(taken) if is_off else None)
+            if path and physical and allocated is not None:
+                found[path] = DiskSize(int(physical), int(allocated) if is_off else None)
     return found
 
 

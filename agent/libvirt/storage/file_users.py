@@ -18,9 +18,9 @@ from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage.domain_scan import DomainTexts, LibvirtDomainTexts
 from agent.libvirt.storage.file_claims import (
     Claim,
-    Doubt,
     FileOnNode,
     KeepReason,
+    Uncertainty,
     is_out_of_sight,
     judge,
 )
@@ -154,7 +154,7 @@ class FileUsers:
         """Return why files stay; unused and missing ones are left out."""
         paths = {file: await self._path(file) for file in files}
         paths = {file: path for file, path in paths.items() if path in node.layers}
-        claims, doubts = await self._claims(node)
+        claims, uncertainties = await self._claims(node)
         parents = {str(each) for path in paths.values() for each in Path(path).parents}
         wanted = {claim.path for claim in claims} | parents | set(paths.values())
         places = await self._places.find(wanted)
@@ -162,7 +162,7 @@ class FileUsers:
         places |= await self._places.find(real - places.keys())
         on_node = [_on_node(file, path, places) for file, path in paths.items()]
         on_node = [await self._with_sizes(each, claims, places) for each in on_node]
-        return judge(on_node, claims, places, doubts)
+        return judge(on_node, claims, places, uncertainties)
 
     async def _with_sizes(
         self, file: FileOnNode, claims: Iterable[Claim], places: Mapping[str, ResolvedFile]
@@ -222,9 +222,12 @@ class FileUsers:
     async def _path(self, file: PoolFile) -> str:
         return str(await self._pools.target(file.pool) / file.name)
 
-    async def _claims(self, node: NodeFiles) -> tuple[list[Claim], list[Doubt]]:
+    async def _claims(self, node: NodeFiles) -> tuple[list[Claim], list[Uncertainty]]:
         """Return which files are needed by what, and what could not be determined."""
-        claims, doubts = list(_claims_of_volumes(node.layers)), list(_doubts_of_pools(node))
+        claims, uncertainties = (
+            list(_claims_of_volumes(node.layers)),
+            list(_pool_uncertainties(node)),
+        )
         # Files whose headers libvirt has not read, with a description of what uses them.
         unread = {
             layer.below: _by_volume(layer)
@@ -234,7 +237,7 @@ class FileUsers:
         for domain in node.domains:
             if domain.files is None:
                 reason = f"domain {domain.name!r} does not answer, so its files are unknown"
-                doubts.append(Doubt(reason=reason, volume=None))
+                uncertainties.append(Uncertainty(reason=reason, volume=None))
                 continue
             for name, use in domain.files.items():
                 path = _path_of(name, node.pools)
@@ -243,20 +246,20 @@ class FileUsers:
                         f"domain {domain.name!r} uses volume {name.volume!r} of pool "
                         f"{name.pool!r}, which is not on this node"
                     )
-                    doubts.append(Doubt(reason=reason, volume=name.volume))
+                    uncertainties.append(Uncertainty(reason=reason, volume=name.volume))
                 if path:
                     by = f"domain {domain.name!r} uses it"
                     claims.append(Claim(path=path, by=by, is_disk=use.is_disk, domain=domain.name))
                 if path and use.may_have_backing_file:
                     unread[path] = f"{path} of domain {domain.name!r}"
         more, unknown = await self._read_headers(unread, node)
-        return claims + more, doubts + unknown
+        return claims + more, uncertainties + unknown
 
     async def _read_headers(
         self, unread: dict[str, str], node: NodeFiles
-    ) -> tuple[list[Claim], list[Doubt]]:
+    ) -> tuple[list[Claim], list[Uncertainty]]:
         """Follow backing files outside all pools; ``unread`` describes what uses each file."""
-        claims, doubts, seen = list[Claim](), list[Doubt](), set[str]()
+        claims, uncertainties, seen = list[Claim](), list[Uncertainty](), set[str]()
         for _ in range(_CHAIN_MAX):
             places = await self._places.find(unread)
             left = {
@@ -268,8 +271,8 @@ class FileUsers:
                 break
             seen |= left.keys()
             below = await self._places.backing_files(left)
-            doubts += [
-                Doubt(
+            uncertainties += [
+                Uncertainty(
                     reason=f"{what} may be an overlay of it: that file is in no storage pool "
                     f"(virsh {_advice(str(Path(path).parent), node)})",
                     # As a disk that has left NovaCron with its VM, and was moved since.
@@ -282,7 +285,7 @@ class FileUsers:
             claims += [
                 Claim(path=path, by=f"{what} is an overlay of it") for path, what in unread.items()
             ]
-        return claims, doubts
+        return claims, uncertainties
 
 
 def _other_use(claim: Claim) -> OtherUse:
@@ -354,10 +357,10 @@ def _by_volume(layer: Layer) -> str:
     return f"volume {layer.name!r} in pool {layer.pool!r}"
 
 
-def _doubts_of_pools(node: NodeFiles) -> Iterator[Doubt]:
+def _pool_uncertainties(node: NodeFiles) -> Iterator[Uncertainty]:
     for layer in node.layers.values():
         if not layer.is_readable:
-            yield Doubt(
+            yield Uncertainty(
                 reason=f"pool {layer.pool!r} has a file whose name is not UTF-8 and that may "
                 "need it"
             )

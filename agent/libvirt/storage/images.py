@@ -116,7 +116,7 @@ class LibvirtImages:
         )
 
     async def disk(self, pool: str, volume: str) -> DiskFacts | None:
-        def look(connection: libvirt.virConnect) -> DiskFacts | None:
+        def read(connection: libvirt.virConnect) -> DiskFacts | None:
             found = self._up_to_date(connection, pool)
             known = known_volume(found, volume)
             if known is None:
@@ -128,17 +128,23 @@ class LibvirtImages:
                 unfinished=bool(_temporary_overlays(found, volume)),
             )
 
-        return await self._pools.call(pool, look)
+        return await self._pools.call(pool, read)
 
     async def create_overlay(self, disk: ImageDisk) -> None:
         await self._pools.call(disk.pool, lambda connection: self._create_overlay(connection, disk))
 
     async def copy_into(self, disk: ImageDisk) -> None:
-        begun = _unfinished_name(disk)
-        await self._pools.call(disk.pool, lambda connection: self._begin(connection, disk, begun))
-        await self._link.run_long(functools.partial(_flatten, disk=disk, begun=begun))
+        unfinished_name = _unfinished_name(disk)
+        await self._pools.call(
+            disk.pool, lambda connection: self._begin(connection, disk, unfinished_name)
+        )
+        await self._link.run_long(
+            functools.partial(_flatten, disk=disk, unfinished_name=unfinished_name)
+        )
         await self.flush()
-        await self._pools.call(disk.pool, functools.partial(_delete_one, disk=disk, name=begun))
+        await self._pools.call(
+            disk.pool, functools.partial(_delete_one, disk=disk, name=unfinished_name)
+        )
 
     async def clear(self, pool: str, volume: str) -> None:
         def clear(connection: libvirt.virConnect) -> None:
@@ -174,16 +180,16 @@ class LibvirtImages:
         if not create(find_pool(connection, disk.pool), xml):
             raise PoolAtWork(f"pool {disk.pool!r} has an unexpected file {disk.volume!r}")
 
-    def _begin(self, connection: libvirt.virConnect, disk: ImageDisk, begun: str) -> None:
+    def _begin(self, connection: libvirt.virConnect, disk: ImageDisk, unfinished_name: str) -> None:
         """Create the temporary overlay to copy from, and delete the unfinished volume.
 
         The overlay also marks the volume as unfinished.
         """
         pool = self._up_to_date(connection, disk.pool)
         earlier = _temporary_overlays(pool, disk.volume)
-        if begun not in earlier:
-            self._create_overlay(connection, disk, begun)
-        for name in (disk.volume, *(each for each in earlier if each != begun)):
+        if unfinished_name not in earlier:
+            self._create_overlay(connection, disk, unfinished_name)
+        for name in (disk.volume, *(each for each in earlier if each != unfinished_name)):
             existing = known_volume(pool, name)
             if existing is not None:
                 delete(pool, existing)
@@ -205,11 +211,11 @@ def _temporary_overlays(pool: libvirt.virStoragePool, volume: str) -> list[str]:
     return [name for name, _ in volumes_of(pool) if name.startswith(f"{volume}.")]
 
 
-def _flatten(connection: libvirt.virConnect, disk: ImageDisk, begun: str) -> None:
+def _flatten(connection: libvirt.virConnect, disk: ImageDisk, unfinished_name: str) -> None:
     """Convert the temporary overlay, with its backing file, into a new volume."""
     pool = find_pool(connection, disk.pool)
     pool.createXMLFrom(
-        volume_xml(disk.volume, disk.size_gib), pool.storageVolLookupByName(begun), 0
+        volume_xml(disk.volume, disk.size_gib), pool.storageVolLookupByName(unfinished_name), 0
     )
 
 

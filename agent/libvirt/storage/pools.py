@@ -21,7 +21,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
-from agent.libvirt.connection_pool import ConnectionPool, Work
+from agent.libvirt.connection_pool import ConnectionPool, LibvirtCall
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.direct_io import file_system_of, takes_direct_io
 from agent.libvirt.storage.pool_check import write_fault
@@ -33,7 +33,7 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 T = TypeVar("T")
 
 # Creating, deleting or reading volumes takes well below a second, on a busy disk a few.
-SILENT_AFTER_S = 10.0 * TIMEOUT_FACTOR
+UNRESPONSIVE_AFTER_S = 10.0 * TIMEOUT_FACTOR
 # The agent's first message to a new leader waits for the pools' facts, and so does its first call.
 GREETING_WAIT_S = 3.0
 # Not stretched on slow machines: the greeting has a fixed time limit.
@@ -82,20 +82,20 @@ class LibvirtPools:
         once.
         """
         self._directories = {}  # a pool may have moved while libvirtd was away
-        begun = {}
+        submitted = {}
         for name, target in self._targets.items():
             connections = self._pools[name].connections
-            if connections.busy_s() < SILENT_AFTER_S:
+            if connections.busy_s() < UNRESPONSIVE_AFTER_S:
                 ensure = functools.partial(self._ensure, name=name, target=target)
-                begun[connections.submit(ensure)] = name
-        ended, late = wait(begun, timeout=GREETING_WAIT_S)
+                submitted[connections.submit(ensure)] = name
+        ended, late = wait(submitted, timeout=GREETING_WAIT_S)
         for each in ended:
             error = each.exception()
             if error is not None:
-                _log.warning("pool %s is not usable: %s", begun[each], error)
+                _log.warning("pool %s is not usable: %s", submitted[each], error)
         for each in late:
             _log.warning(
-                "pool %s does not answer: VMs that do not use it are not affected", begun[each]
+                "pool %s does not answer: VMs that do not use it are not affected", submitted[each]
             )
 
     def _ensure(self, connection: libvirt.virConnect, name: str, target: Path) -> None:
@@ -108,8 +108,8 @@ class LibvirtPools:
         self._directories[name] = directory
         return directory
 
-    async def call(self, pool: str, work: Work[T]) -> T:
-        """Run ``work``, which uses one pool, in a thread.
+    async def call(self, pool: str, function: LibvirtCall[T]) -> T:
+        """Run ``function``, which uses one pool, in a thread.
 
         Raises PoolSilent if its storage does not answer, or its file system is not mounted.
         """
@@ -118,7 +118,7 @@ class LibvirtPools:
             directory = self._directories.get(pool)
             if directory is not None:
                 self._mounts.check(connection, pool, directory)
-            return work(connection)
+            return function(connection)
 
         try:
             return await self._call(self._pools.get(pool, self._all), mounted)
@@ -126,9 +126,9 @@ class LibvirtPools:
             self._writable.discard(pool)
             raise
 
-    async def ask_all(self, work: Work[T]) -> T:
-        """Run ``work``, which uses all of libvirt's pools, in a thread. Raises PoolSilent."""
-        return await self._call(self._all, work)
+    async def ask_all(self, function: LibvirtCall[T]) -> T:
+        """Run ``function``, which uses all of libvirt's pools, in a thread. Raises PoolSilent."""
+        return await self._call(self._all, function)
 
     async def target(self, pool: str) -> Path:
         """Return the directory that holds a pool's volumes."""
@@ -197,29 +197,29 @@ class LibvirtPools:
         # The check has started a pool that was stopped.
         return volumes.read_pool(connection, name, shared=shared)
 
-    async def _call(self, pool: _Pool, work: Work[T]) -> T:
+    async def _call(self, pool: _Pool, function: LibvirtCall[T]) -> T:
         await self._acquire(pool)
         try:
-            return await self._link.call(pool.connections, work, CALL_TIMEOUT_S)
+            return await self._link.call(pool.connections, function, CALL_TIMEOUT_S)
         except HypervisorUnavailable as error:
             if pool.connections.busy_s() < CALL_TIMEOUT_S:
                 raise
-            raise _pool_silent(pool) from error
+            raise _unresponsive_error(pool) from error
         finally:
             pool.lock.release()
 
     async def _acquire(self, pool: _Pool) -> None:
         """Wait for the pool's lock, as long as the pool answers other callers."""
         while True:
-            if pool.connections.busy_s() > SILENT_AFTER_S:
-                raise _pool_silent(pool)
+            if pool.connections.busy_s() > UNRESPONSIVE_AFTER_S:
+                raise _unresponsive_error(pool)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(SILENT_AFTER_S):
+                async with asyncio.timeout(UNRESPONSIVE_AFTER_S):
                     await pool.lock.acquire()
                     return
 
 
-def _pool_silent(pool: _Pool) -> PoolSilent:
+def _unresponsive_error(pool: _Pool) -> PoolSilent:
     return PoolSilent(
         f"storage pool {pool.name!r} does not answer: check on the node whether its files can be "
         "read"

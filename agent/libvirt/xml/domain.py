@@ -94,14 +94,14 @@ class DomainLayout(Struct, frozen=True, kw_only=True):
 class DomainMetadata(Struct, frozen=True):
     """The content of NovaCron's metadata element in a domain.
 
-    ``begun`` is False for an adopted domain that was not started under its generation yet:
+    ``started`` is False for an adopted domain that was not started under its generation yet:
     libvirt's reason for its last stop belongs to an earlier one. ``uuid`` is the UUID of the domain
     that it was written for; agents before 0.4 wrote none.
     """
 
     vm_id: str
     generation: int
-    begun: bool = True
+    started: bool = True
     uuid: str = ""
     size: tuple[int, int] | None = None
 
@@ -146,8 +146,10 @@ def read_metadata(xml: str) -> DomainMetadata | None:
     # 18 digits hold every etcd revision; isdigit() alone accepts digits of other scripts.
     if not vm_id or not (generation.isascii() and generation.isdigit() and len(generation) <= 18):
         return None
-    begun = element.get(BEGUN) != NOT_BEGUN
-    return DomainMetadata(vm_id, int(generation), begun, element.get("uuid", ""), _size_in(element))
+    started = element.get(BEGUN) != NOT_BEGUN
+    return DomainMetadata(
+        vm_id, int(generation), started, element.get("uuid", ""), _size_in(element)
+    )
 
 
 def given_size(root: etree._Element) -> tuple[int, int] | None:
@@ -235,8 +237,8 @@ def has_free_port(xml: str) -> bool:
         return False
     ports = root.iterfind("./devices/controller[@model='pcie-root-port']")
     buses = {int(port.get("index", "0")) for port in ports}
-    taken = {int(each.get("bus", "0"), 0) for each in root.iterfind(".//address[@type='pci']")}
-    return bool(buses - taken)
+    used = {int(each.get("bus", "0"), 0) for each in root.iterfind(".//address[@type='pci']")}
+    return bool(buses - used)
 
 
 def parse_xml(xml: str) -> etree._Element | None:
@@ -388,8 +390,8 @@ def _ports(devices: etree._Element, free: int, placed: list[etree._Element]) -> 
     A port cannot be added while the guest runs. ``placed`` NICs have their places elsewhere.
     """
     found = (each for path in _BEHIND_PORTS for each in devices.iterfind(path))
-    taken = sum(each.getparent() not in placed for each in found)
-    for _ in range(taken + free):
+    used = sum(each.getparent() not in placed for each in found)
+    for _ in range(used + free):
         etree.SubElement(devices, "controller", type="pci", model="pcie-root-port")
 
 

@@ -69,7 +69,7 @@ def departures_are_forgotten() -> AbstractContextManager[Any]:
     """That a guest has set out is in the agent's memory only."""
 
     async def remember(self: Fence, vm_id: str, outgoing: OutgoingMigration) -> None:
-        self._take(replace(self.facts(vm_id), outgoing=outgoing))
+        self._apply(replace(self.facts(vm_id), outgoing=outgoing))
 
     return patch.object(Fence, "record_outgoing", remember)
 

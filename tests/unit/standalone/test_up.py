@@ -104,10 +104,10 @@ def test_a_taken_port_is_told_with_who_has_it() -> None:
 
 
 def test_a_full_disk_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert list(requirements.room([tmp_path / "not" / "yet"])) == []
+    assert list(requirements.free_space([tmp_path / "not" / "yet"])) == []
 
     monkeypatch.setattr(requirements, "FREE_SPACE_MIB", 2**40)
-    (found,) = requirements.room([tmp_path / "not" / "yet"])
+    (found,) = requirements.free_space([tmp_path / "not" / "yet"])
 
     assert str(tmp_path) in found.detail
 

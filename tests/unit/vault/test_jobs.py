@@ -48,17 +48,17 @@ def works(directory: Path) -> Jobs:
 
 def test_a_token_that_was_used_is_told_to_no_other_agent(tmp_path: Path) -> None:
     made = works(tmp_path)
-    tokens = made.look("backup-2", SAVE).tokens
+    tokens = made.poll("backup-2", SAVE).tokens
     made.admit(bytes.fromhex(tokens["root"]))
-    assert made.look("backup-2", SAVE).tokens == {"data": tokens["data"]}
+    assert made.poll("backup-2", SAVE).tokens == {"data": tokens["data"]}
     made.admit(bytes.fromhex(tokens["data"]))
-    assert made.look("backup-2", SAVE).tokens == {}
+    assert made.poll("backup-2", SAVE).tokens == {}
 
 
 def test_backups_read_by_a_restore_are_known_until_it_ends(tmp_path: Path) -> None:
     made = works(tmp_path)
-    made.look("backup-2", SAVE)
-    made.look("op-1", OFFER)
+    made.poll("backup-2", SAVE)
+    made.poll("op-1", OFFER)
     assert made.read_now("target-1", "vm-1") == {"backup-1"}
     assert made.read_now("target-1", "vm-2") == set()
     # A guest still reads from there after the vault has restarted.

@@ -97,7 +97,7 @@ async def finish(node: Node, order: StandbyOrder) -> StandbyWork:
     """Repeat an order as the leader does; each answer comes within a second."""
     for _ in range(200):
         async with asyncio.timeout(1.0):
-            work = await node.standbys.carry_out(order)
+            work = await node.standbys.execute(order)
         if work.stage in (Stage.DONE, Stage.FAILED):
             return work
         await asyncio.sleep(0.5)
@@ -141,7 +141,7 @@ class Pair:
     async def begin_long_capture(self, **changes: Any) -> CaptureDisks:
         self.fabric.times = MigrationTimes(capture_s=CAPTURE_S)
         order = capture(1, **changes)
-        await self.source.standbys.carry_out(order)
+        await self.source.standbys.execute(order)
         assert VM in self.source.state.captures
         return order
 

@@ -10,7 +10,7 @@ from vault.importer.formats.source_file import MIB, SourceFile
 
 # An OVF with licence texts in many languages has a few hundred KiB.
 BYTES_MAX = 4 * MIB
-_MARKS = (
+_BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF8, "utf-8-sig"),
@@ -31,7 +31,7 @@ def decode(content: bytes) -> str:
 
 
 def _encoding(content: bytes) -> str:
-    for mark, name in _MARKS:
+    for mark, name in _BYTE_ORDER_MARKS:
         if content.startswith(mark):
             return name
     if b"\0" in content[:2]:

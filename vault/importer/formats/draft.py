@@ -202,12 +202,12 @@ class Draft:
         for position, nic in enumerate(self._nics, start=1):
             # Without a slot, a PCIe card gets the next port here, and its name from that.
             by_port = f"enp{position}s0" if nic["model"] in ("virtio-net", "e1000e") else None
-            kept = by_port if nic["slot"] is None else f"ens{nic['slot']}"
+            name_here = by_port if nic["slot"] is None else f"ens{nic['slot']}"
             if self.windows:
                 nic["guest_name"] = ""
             elif nic["slot"] is not None and not nic["guest_name"]:
-                self.lose(losses.CARD_NAME.of(f"{position}, unless it is {kept}"))
-            elif nic["guest_name"] != kept:
+                self.lose(losses.CARD_NAME.of(f"{position}, unless it is {name_here}"))
+            elif nic["guest_name"] != name_here:
                 self.lose(losses.CARD_NAME.of(nic["guest_name"] or position))
 
     def finish(self) -> Described:

@@ -161,9 +161,9 @@ async def test_backup_ends_a_capture_and_keeps_others_from_beginning(world: Worl
         assert not world.fabric.open_disks
 
     await world.until(Stage.DONE)
-    assert world.precedence.rival(NAME) == "the VM is backed up"
+    assert world.precedence.busy_reason(NAME) == "the VM is backed up"
     await world.until(Stage.DONE, END)
-    assert not world.precedence.rival(NAME)
+    assert not world.precedence.busy_reason(NAME)
 
 
 async def test_an_order_of_a_work_that_was_replaced_ends_nothing(world: World) -> None:

@@ -129,7 +129,7 @@ def test_a_volume_over_a_disk_is_found_without_a_definition() -> None:
     sizes = {ROOT: GIB, "1": GIB}
 
     def above(name: str) -> object:
-        pool = PoolVolumes(sizes_bytes=sizes, taken_bytes=sizes, below={name: ROOT})
+        pool = PoolVolumes(sizes_bytes=sizes, allocated_bytes=sizes, below={name: ROOT})
         return volume_above(WANTED, {"default": pool})
 
     assert above("1") == (WANTED[0], PoolFile(pool="default", name="1"))

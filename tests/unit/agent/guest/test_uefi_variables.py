@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from agent.guest.uefi_variables import PERIOD_S, UefiKeeper
+from agent.guest.uefi_variables import PERIOD_S, UefiVariableWatcher
 from controlplane.sessions.desired import desired_of
 from shared.errors import HypervisorError
 from shared.journals.migration import MigrationStage
@@ -23,10 +23,12 @@ pytestmark = pytest.mark.virtual_clock
 UEFI = spec(boot=BootSpec(kernel="tiny-kernel", firmware=Firmware.UEFI))
 
 
-async def looked(there: Node, times: int = 1) -> tuple[UefiKeeper, list[str]]:
+async def looked(there: Node, times: int = 1) -> tuple[UefiVariableWatcher, list[str]]:
     """Return what has looked at the node so often, and the VMs that it wants to report again."""
     again: list[str] = []
-    keeper = UefiKeeper(there.driver, there.agent.desired, there.agent.is_paused, again.append)
+    keeper = UefiVariableWatcher(
+        there.driver, there.agent.desired, there.agent.is_paused, again.append
+    )
     looking = asyncio.ensure_future(keeper.run())
     await asyncio.sleep((times - 0.5) * PERIOD_S)
     looking.cancel()
@@ -93,7 +95,7 @@ async def test_the_file_of_a_guest_that_is_arriving_is_not_looked_at() -> None:
         )
         arriving = desired(spec=UEFI, intent=Intent.RECEIVE, permitted=False, migration=order)
         again: list[str] = []
-        keeper = UefiKeeper(
+        keeper = UefiVariableWatcher(
             there.driver, lambda: {VM: arriving}, there.agent.is_paused, again.append
         )
         looking = asyncio.ensure_future(keeper.run())

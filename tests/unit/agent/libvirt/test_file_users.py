@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import file_users as libvirt_file_users
-from agent.libvirt.storage.file_claims import Claim, Doubt, FileOnNode, Use, judge
+from agent.libvirt.storage.file_claims import Claim, FileOnNode, Uncertainty, Use, judge
 from agent.libvirt.storage.file_paths import FilePlaces, ResolvedFile, place_of
 from agent.libvirt.storage.layers import Layer, PoolPlace
 from agent.libvirt.xml.domain_files import FileName, files_of_domain
@@ -81,13 +81,16 @@ def test_a_doubt_counts_for_files_of_novacron_only_with_a_sign(
     volume: str | None, use: Use
 ) -> None:
     verdicts = judge(
-        [on_node(ROOT, 10)], (), {}, [Doubt(reason="?"), Doubt(reason="!", volume=volume)]
+        [on_node(ROOT, 10)],
+        (),
+        {},
+        [Uncertainty(reason="?"), Uncertainty(reason="!", volume=volume)],
     )
     assert verdicts[ROOT].use is use
 
 
 def test_a_copy_of_an_image_stays_while_an_unreadable_disk_may_lie_over_it() -> None:
-    doubt = Doubt(reason="/home/a of domain 'a' may be an overlay of it", pool="images")
+    doubt = Uncertainty(reason="/home/a of domain 'a' may be an overlay of it", pool="images")
     image = PoolFile(pool="images", name="img-1.img")
     verdicts = judge([on_node(ROOT, 10), on_node(image, 11)], (), {}, [doubt])
     assert {file: verdict.use for file, verdict in verdicts.items()} == {

@@ -12,7 +12,7 @@ import pytest
 
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.domains.guest_agents import (
-    SILENCE_TRUSTED_S,
+    UNRESPONSIVE_TTL_S,
     LibvirtGuestAgents,
     _answer,
     _NotConnected,
@@ -135,15 +135,15 @@ def test_a_guest_without_an_agent_is_asked_again_once_one_may_have_connected() -
             return link.calls - before
 
         assert await calls_after_asking_twice() == 1
-        agents.forget_silence("vm-2")
+        agents.forget_unresponsive("vm-2")
         assert await calls_after_asking_twice() == 0
-        agents.forget_silence("vm-1")
+        agents.forget_unresponsive("vm-1")
         assert await calls_after_asking_twice() == 1
-        await asyncio.sleep(SILENCE_TRUSTED_S)
+        await asyncio.sleep(UNRESPONSIVE_TTL_S)
         assert await calls_after_asking_twice() == 1
-        agents.forget_silence()
+        agents.forget_unresponsive()
         # One connects while libvirt is still being asked.
-        link.during = lambda: agents.forget_silence("vm-1")
+        link.during = lambda: agents.forget_unresponsive("vm-1")
         assert await calls_after_asking_twice() == 2
 
     run_virtual(play())

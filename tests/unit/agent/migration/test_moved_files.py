@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import AttachedDisk
-from agent.migration.migrations import MERGE_PATIENCE_S
+from agent.migration.migrations import MERGE_RETRY_LIMIT_S
 from shared.errors import HypervisorError
 from shared.journals.migration import EndState, MigrationStage
 from shared.messages.protocol import FilesOffer
@@ -109,7 +109,7 @@ async def test_files_that_cannot_be_merged_move_as_they_are() -> None:
         await over_files_to_merge(it)
         it.one.hooks.refuse["merge_files"] = HypervisorError("Permission denied")
         it.tell(SOURCE, Stage.PREPARE)
-        await asyncio.sleep(MERGE_PATIENCE_S + 60)
+        await asyncio.sleep(MERGE_RETRY_LIMIT_S + 60)
         offer = it.report(SOURCE).files
         assert offer is not None
         it.one.hooks.refuse.clear()

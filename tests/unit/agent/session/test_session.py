@@ -7,11 +7,11 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from agent.node_health import SILENT_AFTER_S
+from agent.node_health import UNRESPONSIVE_AFTER_S
 from agent.session.session import (
-    FAREWELL_LIMIT_S,
     FOREIGN_GAP_S,
     INVENTORY_PERIOD_S,
+    SHUTDOWN_NOTICE_LIMIT_S,
     ReportQueue,
 )
 from shared.derived.problems import problem_of
@@ -239,13 +239,13 @@ async def test_a_libvirt_that_restarts_is_no_fault_and_a_silent_one_is_told() ->
         leader, hello = await it.welcome()
         assert hello.faults == ()
         it.state.libvirtd_dies()
-        await asyncio.sleep(SILENT_AFTER_S - 2)
+        await asyncio.sleep(UNRESPONSIVE_AFTER_S - 2)
         it.state.libvirtd_returns()
-        await asyncio.sleep(SILENT_AFTER_S)
+        await asyncio.sleep(UNRESPONSIVE_AFTER_S)
         assert not [m for m in leader.peer.sent if isinstance(m, InventoryReport)]
 
         it.state.libvirtd_dies()
-        async with asyncio.timeout(SILENT_AFTER_S + 2):
+        async with asyncio.timeout(UNRESPONSIVE_AFTER_S + 2):
             report = await leader.expect(InventoryReport)
         assert [each.kind for each in report.faults] == [NodeFaultKind.LIBVIRT_SILENT]
         assert report.inventory == hello.inventory, "what it said last"
@@ -260,7 +260,7 @@ async def test_a_new_leader_hears_of_a_node_whose_libvirt_is_silent() -> None:
     async with site() as it:
         leader, before = await it.welcome()
         it.state.libvirtd_dies()
-        await asyncio.sleep(2 * SILENT_AFTER_S)
+        await asyncio.sleep(2 * UNRESPONSIVE_AFTER_S)
         await leader.close()
         leader, hello = await it.welcome(Term(2, 2))
         assert [each.kind for each in hello.faults] == [NodeFaultKind.LIBVIRT_SILENT]
@@ -313,7 +313,7 @@ async def test_an_orderly_stop_is_announced_and_waits_until_it_is_recorded() -> 
 @pytest.mark.virtual_clock
 async def test_a_stop_waits_neither_for_a_slow_leader_nor_for_one_of_0_4() -> None:
     loop = asyncio.get_running_loop()
-    for stopping, limit_s in ((True, FAREWELL_LIMIT_S), (False, 0.1)):
+    for stopping, limit_s in ((True, SHUTDOWN_NOTICE_LIMIT_S), (False, 0.1)):
         async with site() as it:
             await it.welcome(stopping=stopping)
             began_s = loop.time()

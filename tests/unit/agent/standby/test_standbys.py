@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from agent.disk_precedence import INTERRUPT_LIMIT_S
 from agent.hypervisor.disk_plan import WantedDisk, chain_of_disk
 from agent.hypervisor.standbys import checkpoint_of
-from agent.standby.captures import UNASKED_LIMIT_S
+from agent.standby.captures import ABANDONED_AFTER_S
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.journals.migration import MigrationStage
 from shared.messages.protocol import Intent
@@ -205,7 +205,7 @@ async def test_no_capture_begins_for_an_order_of_another_state(
 
 async def test_no_capture_begins_while_a_rival_has_the_vm() -> None:
     async with running() as pair:
-        pair.source.vms.disks.changes.precedence.add_rival(
+        pair.source.vms.disks.changes.precedence.add_competitor(
             "it is copied", lambda vm_id: vm_id == VM
         )
 
@@ -262,9 +262,9 @@ async def test_next_agent_ends_a_capture_and_does_not_repeat_it() -> None:
 async def test_captured_files_go_when_no_leader_asks_for_them() -> None:
     async with running() as pair:
         await finish(pair.source, capture(1))
-        await asyncio.sleep(UNASKED_LIMIT_S - 10)
+        await asyncio.sleep(ABANDONED_AFTER_S - 10)
         assert (await finish(pair.source, capture(1))).stage is Stage.DONE
-        await asyncio.sleep(UNASKED_LIMIT_S - 10)
+        await asyncio.sleep(ABANDONED_AFTER_S - 10)
         assert len(pair.source.state.pools["default"]) == 2
 
         await asyncio.sleep(20)
@@ -297,7 +297,7 @@ async def test_half_a_copy_is_not_done_for_the_next_agent_and_is_deleted() -> No
     async with running() as pair:
         await pair.copies(1)
         order = receive(capture(2, 1), await finish(pair.source, capture(2, 1)))
-        await pair.standby.standbys.carry_out(order)
+        await pair.standby.standbys.execute(order)
         assert pair.standby.state.storage.partial
 
         await pair.standby.start_agent()
@@ -440,7 +440,7 @@ async def test_salvage_waits_for_the_guests_end_and_covers_its_newest_file() -> 
     async with running() as pair:
         node = pair.source
         pair.write(1, 1)
-        assert (await node.standbys.carry_out(SALVAGE)).stage is Stage.WAITING
+        assert (await node.standbys.execute(SALVAGE)).stage is Stage.WAITING
         await node.wants(spec=SPEC, revision=11, intent=Intent.LEAVE, migration=LEAVING)
 
         for _ in range(2):

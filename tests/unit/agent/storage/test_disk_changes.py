@@ -238,7 +238,7 @@ async def test_a_merge_has_ended_only_once_libvirt_knows(monkeypatch: pytest.Mon
         state = DiskState(change=2, files=(DiskFiles(disk="root", files=(ROOT, NEW, NEWER)),))
         changes, wish = it.vms.disks.changes, desired(disks=state, **GIVEN)
         before = await it.driver.disks.attached(VM, 1)
-        assert not await changes.tidy(wish), "it has begun"
+        assert not await changes.merge_unneeded(wish), "it has begun"
         assert it.hooks.acts.count("merge_files") == 1
 
         async def attached(*arguments: Any) -> tuple[AttachedDisk, ...]:
@@ -246,8 +246,8 @@ async def test_a_merge_has_ended_only_once_libvirt_knows(monkeypatch: pytest.Mon
 
         with monkeypatch.context() as patch:
             patch.setattr(it.driver.disks, "attached", attached)
-            assert not await changes.tidy(wish)
-        assert await changes.tidy(wish)
+            assert not await changes.merge_unneeded(wish)
+        assert await changes.merge_unneeded(wish)
         assert changes.outcome(VM).merged == (PoolFile(pool="default", name=NEW),)
         assert it.hooks.acts.count("merge_files") == 1
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from agent.hypervisor.backing_files import backing_files
-from agent.hypervisor.disk_plan import PoolVolumes, kept_gib
+from agent.hypervisor.disk_plan import PoolVolumes, retained_gib
 from agent.libvirt.storage.qcow2_header import HEAD_BYTES, backing_name, with_backing
 from shared.derived.vm_properties import moves_by_file
 from shared.errors import HypervisorError
@@ -53,9 +53,9 @@ def test_only_disks_that_a_snapshot_needs_come_file_by_file() -> None:
 
 def test_space_of_snapshots_is_rounded_up_to_whole_gib() -> None:
     sizes = {"a": GIB, "b": 1, "c": GIB, "d": 9 * GIB, "e": 1, "f": 9 * GIB}
-    volumes = PoolVolumes(sizes_bytes={}, taken_bytes=sizes, below={})
+    volumes = PoolVolumes(sizes_bytes={}, allocated_bytes=sizes, below={})
     pools = {"default": volumes, "shared": volumes}
-    assert kept_gib("vm-1", spec(disks=DISKS), STATE, pools) == {"default": 3, "shared": 1}
+    assert retained_gib("vm-1", spec(disks=DISKS), STATE, pools) == {"default": 3, "shared": 1}
 
 
 def laid_over(path: str) -> bytes:

@@ -21,7 +21,7 @@ def filled(batches: int, retention_batches: int = 30) -> SampleBuffer:
     buffer = SampleBuffer(batch_period_s=1.0, retention_s=float(retention_batches))
     for i in range(1, batches + 1):
         buffer.add(samples(2, at=float(i)))
-        buffer.seal()
+        buffer.close_batch()
     return buffer
 
 
@@ -49,7 +49,7 @@ async def test_batches_come_in_order_and_once() -> None:
 
 async def test_an_empty_batch_is_not_sent() -> None:
     buffer = filled(0)
-    buffer.seal()
+    buffer.close_batch()
     assert len(buffer) == 0
     assert read_next(buffer) is None
 
@@ -60,7 +60,7 @@ async def test_the_reader_waits_for_the_next_batch() -> None:
     buffer.add(samples(1))
     await asyncio.sleep(0)
     assert not reader.done(), "the batch is still open"
-    buffer.seal()
+    buffer.close_batch()
     assert (await reader).samples == tuple(samples(1))
 
 
@@ -99,7 +99,7 @@ async def test_dropping_what_was_handed_out_does_not_repeat_or_skip() -> None:
     await numbers(buffer, 2)
     for _ in range(2):
         buffer.add(samples(1))
-        buffer.seal()
+        buffer.close_batch()
     assert await numbers(buffer, 3) == [3, 4, 5]
     buffer.rewind()
     assert await numbers(buffer, 3) == [3, 4, 5]
@@ -115,7 +115,7 @@ async def test_a_full_batch_is_sealed_early(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(module, "BATCH_SAMPLES_MAX", 3)
     buffer = filled(0)
     buffer.add(samples(7))
-    buffer.seal()
+    buffer.close_batch()
     sizes = [len((await buffer.next_batch()).samples) for _ in range(3)]
     assert sizes == [3, 3, 1]
 
@@ -133,7 +133,7 @@ def test_every_sample_is_acknowledged_waiting_or_counted_as_dropped(steps: list[
             if step == "fill":
                 made += 1
                 buffer.add(samples(1))
-                buffer.seal()
+                buffer.close_batch()
             elif step == "rewind":
                 buffer.rewind()
                 read = []

@@ -57,7 +57,7 @@ class Site:
 
     def sample(self) -> None:
         self.outbox.add([Sample(object="node-1", at=1.0)])
-        self.outbox.seal()
+        self.outbox.close_batch()
 
 
 async def test_unacknowledged_samples_are_sent_again_after_a_reconnect() -> None:
