@@ -1,9 +1,11 @@
-"""Gives all other work on a VM's disks precedence over its background work: a capture for its
-standby, or a merge of its files while it is stopped.
+"""Makes background jobs on a VM's disks yield to every other use of those disks.
 
-libvirt runs one job on a guest at a time, and a helper that has a stopped VM's files open locks and
-changes them. So other work calls ``interrupt`` first. A capture begins only while the reconciler
-does not work on the VM, and no part of the agent that ``add_competitor`` has named does.
+A *background job* is a capture for the VM's standby, or a merge of a stopped VM's files. libvirt
+runs one job on a guest at a time, and a helper domain locks and changes the files it has open. So
+every other user of the disks calls ``interrupt`` first.
+
+A *competitor* is such a user outside the reconciler, like a backup. A capture begins only while
+neither the reconciler nor a competitor is busy with the VM.
 """
 
 from __future__ import annotations
@@ -20,15 +22,15 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
-# QEMU ends a capture within milliseconds. One that hangs must not keep its VM from being stopped.
+# QEMU ends a capture within milliseconds. A hung capture must not prevent the VM's stop.
 INTERRUPT_LIMIT_S = 10.0 * TIMEOUT_FACTOR
-# The reconciler looks at a VM in milliseconds.
+# Reconciling a settled VM takes milliseconds.
 RECONCILED_LIMIT_S = 0.4
 _RECONCILED_PERIOD_S = 0.05
 
 
 class _Use:
-    """Background work of QEMU, a capture if there is an ``order``; ``end(why)`` ends it."""
+    """A background job; a capture if it has an ``order``. ``end(why)`` cancels the job."""
 
     def __init__(self, end: Callable[[str], None], order: CaptureDisks | None = None) -> None:
         self.end = end
@@ -40,7 +42,7 @@ class _Use:
         self._over.set()
 
     async def wait(self) -> None:
-        """Return once it is over, or INTERRUPT_LIMIT_S after the first call."""
+        """Return once the job has ended, or INTERRUPT_LIMIT_S after the first call."""
         if self._until_s is None:
             self._until_s = asyncio.get_running_loop().time() + INTERRUPT_LIMIT_S
         with contextlib.suppress(TimeoutError):
@@ -59,9 +61,10 @@ class Precedence:
         self.on_vm_gone: Callable[[str], None] = lambda vm_id: None
 
     async def interrupt(self, vm_id: str, why: str) -> None:
-        """Return once a VM's background work has ended; captured files travel on.
+        """Cancel a VM's background job, and wait up to INTERRUPT_LIMIT_S for its end.
 
-        Never fails. The caller has the VM's lock, or is a rival that has the VM by now.
+        Never fails, and does not stop the transfer of files that are already captured. The caller
+        holds the VM's lock, or is a competitor whose ``has_vm`` is already true.
         """
         if self._leftovers is not None:
             await self._leftovers.wait()
@@ -72,27 +75,27 @@ class Precedence:
             await use.wait()
 
     async def interrupt_conflicting(self, desired: Desired) -> None:
-        """Interrupt background work that does not go with a VM's desired state."""
+        """Interrupt a background job that conflicts with the VM's desired state."""
         use = self._uses.get(desired.vm_id)
         if why := obstacle(desired, None if use is None else use.order):
             await self.interrupt(desired.vm_id, why)
 
     def is_used(self, vm_id: str) -> bool:
-        """Return whether a VM has background work."""
+        """Return whether a VM has a background job."""
         return vm_id in self._uses
 
     def add_competitor(self, what: str, has_vm: Callable[[str], bool]) -> None:
-        """Begin no capture of a VM while ``has_vm(vm_id)``; ``what`` says what happens then."""
+        """Block a VM's background jobs while ``has_vm(vm_id)``; ``what`` is the reason shown."""
         self._competitors[what] = has_vm
 
     def busy_reason(self, vm_id: str) -> str:
-        """Return what else works on a VM's disks at this moment; empty if nothing does."""
+        """Return why a VM's disks are busy now; empty if they are idle."""
         if self._queue.is_processing(vm_id) or vm_id in self._uses:
             return "its node's agent works on it"
         return self.other_activity(vm_id)
 
     def other_activity(self, vm_id: str) -> str:
-        """Return what a part that ``add_competitor`` has named does with a VM; empty if nothing."""
+        """Return what a competitor is doing with a VM; empty if none uses it."""
         return next((what for what, has_vm in self._competitors.items() if has_vm(vm_id)), "")
 
     async def until_reconciled(self, vm_id: str) -> None:
@@ -106,9 +109,9 @@ class Precedence:
     def using(
         self, vm_id: str, end: Callable[[str], None], order: CaptureDisks | None = None
     ) -> Iterator[None]:
-        """Let QEMU do background work, right after ``busy_reason`` has found nothing.
+        """Register a background job for the block; ``end(why)`` must make the block end soon.
 
-        ``end(why)`` makes the block end soon.
+        The caller has just checked that the disks are idle, with no await in between.
         """
         use = self._uses[vm_id] = _Use(end, order)
         try:
@@ -129,7 +132,7 @@ class Precedence:
 
 
 def obstacle(desired: Desired | None, order: CaptureDisks | None = None) -> str:
-    """Return why a VM's desired state allows no capture, or not this one; empty if it does."""
+    """Return why a VM's desired state forbids any capture, or ``order``; empty if it does not."""
     if desired is None or desired.intent not in (Intent.RUN, Intent.PAUSE, Intent.STOP):
         return "the VM is not on this node, or leaves it"
     if desired.migration is not None:

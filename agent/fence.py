@@ -1,9 +1,15 @@
-"""Keeps durable facts of the agent: the highest term, and per VM the accepted revision and the used
-generations.
+"""Persists the facts that keep an agent from obeying stale orders, or repeating an action.
 
-The agent writes each fact to disk before it acts on it. It refuses lower terms and revisions, and
-uses a start permit at most once, whatever crashes in between. Revisions start again with each
-epoch, after a restore of etcd, so each is compared together with its epoch.
+The fence applies fencing tokens; it has no part in powering off nodes. It stores:
+
+- the highest *term* seen, so that a deposed leader's orders are refused;
+- each VM's highest accepted *revision*, so that a delayed desired state is refused;
+- each VM's highest used *generation*, so that a start permit is used at most once;
+- the progress of migrations, disk moves and file fetches, for recovery after a crash.
+
+Invariant: a fact is on disk before the agent acts on it. Facts are appended to a log, which is
+replayed at startup and compacted now and then. A restore of etcd begins a new *epoch*, in which
+revisions may be lower, so a revision is always compared together with its epoch.
 """
 
 from __future__ import annotations
@@ -27,7 +33,7 @@ from shared.runtime.executor import Offload
 
 log = logging.getLogger(__name__)
 
-# A rewrite when the file holds each fact about four times keeps it short and rewrites rare.
+# The log is compacted at about four records for each VM: it stays short, and rewrites are rare.
 REWRITE_FACTOR = 4
 REWRITE_RECORDS_MIN = 256
 # A restored record may name files from before several moves of a disk with all its snapshots.
@@ -39,10 +45,10 @@ class TermSeen(Struct, frozen=True, tag="term"):
 
 
 class OutgoingMigration(Struct, frozen=True, kw_only=True):
-    """A migration that this node has begun as its source, under a claim's generation.
+    """A migration that this node has begun as the source, and must not begin again.
 
-    It is begun once. Until the claim is over, a guest that libvirt resumes here by itself has to be
-    paused: it may run on its new node, too.
+    ``generation`` is the destination's. Until the migration is over, the agent pauses the guest if
+    libvirt resumes it here: the guest may also run on the destination.
     """
 
     generation: int
@@ -51,54 +57,52 @@ class OutgoingMigration(Struct, frozen=True, kw_only=True):
 
 
 class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
-    """Per VM: the highest accepted revision, the highest used generation, the last answered
-    request.
-
-    A generation is used once a start under it was begun, or it was revoked. ``arrival`` is the last
-    one for which disks were made here: files that are older do not belong to that claim, and it may
-    not delete them. ``epoch`` is the revision's; 0 in files of agents that did not write it (see
-    ``Fence._apply``). ``asked_for`` are disks that the guest was asked to release, and may still
-    release. ``foreign_files`` are disks that were in files of other tools when last compared.
-    ``ran_change`` is the last change of its disks with which the guest ran here. ``complete_files``
-    have replaced files that lacked data of a backup (see ``agent/storage/disk_following.py``).
-    ``begun_moves`` of disks may have copies here to which no guest has written. ``made_moves`` has
-    the last one of each disk that the guest went on in, with the files of earlier ones.
-    ``rests`` is the generation under which the stopped VM came here with its files.
-    ``reboot_until_s`` is the deadline of the last answered request, if that is a reboot which may
-    still be under way; on the monotonic clock. ``restarting`` is a generation that was started
-    again after its guest's reboot, until the guest is seen to run. ``departed`` is a generation
-    that another tool has migrated away, until the guest is back or the VM has a later one.
-    ``sent`` is the generation of the last migration that this node began, until it is seen to run.
-    """
+    """The durable facts about one VM. The field names are part of the log's format."""
 
     vm_id: str
+    # The epoch of ``revision``; 0 in logs of older agents (see ``Fence._apply``).
     epoch: int = 0
     revision: int = 0
+    # The highest generation that was started, revoked, or assigned to an incoming migration.
     used_generation: int = 0
     answered_request: int = 0
     outgoing: OutgoingMigration | None = field(name="departure", default=None)
+    # The generation of the last incoming migration that may have created disks here. Other
+    # migrations do not own the files here, and must not delete them.
     arrival: int = 0
+    # Disks that the guest was asked to detach, and may still release.
     asked_for: tuple[str, ...] = ()
+    # Files of other tools that held disks at the last comparison.
     foreign_files: tuple[ForeignFile, ...] = field(name="covers", default=())
+    # The number of the last disk change with which the guest ran here.
     ran_change: int = -1
+    # Copies that have all of a disk's data (see ``agent/storage/disk_following.py``).
     complete_files: tuple[str, ...] = ()
+    # Started disk moves: they may have copies here to which no guest has written.
     begun_moves: tuple[DiskMove, ...] = ()
+    # Each disk's last completed move, with the files of its earlier moves.
     made_moves: tuple[DiskMove, ...] = ()
+    # The generation under which the VM was moved here while it was stopped.
     rests: int = 0
+    # The deadline, on the monotonic clock, of a requested reboot that may still be in progress.
     reboot_until_s: float = 0.0
+    # A generation that was restarted after its guest's reboot, until the guest is seen to run.
     restarting: int = 0
+    # A generation that another tool has migrated away, until the guest is back or the VM has a
+    # later generation.
     departed: int = 0
+    # The source generation of the last outgoing migration, until the guest is seen to run here.
     sent: int = 0
 
 
 class VmForgotten(Struct, frozen=True, tag="forgotten"):
-    """This node has nothing left of the VM. Its id never comes back."""
+    """A tombstone: this node has nothing left of the VM, and drops its facts."""
 
     vm_id: str
 
 
 class FetchFact(Struct, frozen=True, tag="fetch"):
-    """While a fetch of files is ``begun``, the files with the names of its copies are its own."""
+    """While ``begun``, the fetch job with the id ``work`` owns the files at its target names."""
 
     work: str
     begun: bool
@@ -109,9 +113,7 @@ FenceRecord = TermSeen | VmFacts | VmForgotten | FetchFact
 
 class Fence:
     def __init__(self, log: AppendLog, offload: Offload) -> None:
-        """Read the log; raise RecordUnreadable if it is damaged, rather than act on part of the
-        facts.
-        """
+        """Replay the log. Raises RecordUnreadable if it is damaged: partial facts are unsafe."""
         self._log = log
         self._offload = offload
         self._vms: dict[str, VmFacts] = {}
@@ -137,7 +139,7 @@ class Fence:
 
         def accepted(facts: VmFacts) -> VmFacts:
             self.check(term, vm_id, revision)
-            # After a restore the cluster counts the changes again from an earlier number.
+            # After a restore, the cluster reuses the numbers of disk changes.
             ran_change = facts.ran_change if term.epoch == facts.epoch else -1
             return replace(facts, epoch=term.epoch, revision=revision, ran_change=ran_change)
 
@@ -186,17 +188,17 @@ class Fence:
         return [facts for facts in self._vms.values() if facts.departed]
 
     async def ask_for_disks(self, vm_id: str, disks: tuple[str, ...]) -> None:
-        """Persist which disks a guest is asked to release; empty once that has no effect."""
+        """Persist which disks a guest is asked to detach; empty when no request is pending."""
         await self._change(vm_id, lambda facts: replace(facts, asked_for=disks))
 
     async def remember_foreign_files(
         self, vm_id: str, foreign_files: tuple[ForeignFile, ...]
     ) -> None:
-        """Persist which disks lie in another owner's files: a domain may be undefined later."""
+        """Persist which disks are in other tools' files, in case the domain is undefined later."""
         await self._change(vm_id, lambda facts: replace(facts, foreign_files=foreign_files))
 
     async def remember_run(self, vm_id: str, change: int) -> None:
-        """Persist with which change of its disks a guest runs."""
+        """Persist the number of the disk change with which a guest runs."""
         await self._change(vm_id, lambda facts: replace(facts, ran_change=change))
 
     async def record_complete_file(self, vm_id: str, name: str) -> None:
@@ -206,7 +208,7 @@ class Fence:
             if name in facts.complete_files:
                 return facts
             own = disk_of_file(name)
-            others = (each for each in facts.complete_files if disk_of_file(each) != own)
+            others = (file for file in facts.complete_files if disk_of_file(file) != own)
             return _with_made_move(replace(facts, complete_files=(*others, name)), name)
 
         await self._change(vm_id, completed)
@@ -237,7 +239,7 @@ class Fence:
         }
 
     async def record_outgoing(self, vm_id: str, outgoing: OutgoingMigration) -> None:
-        """Persist that a migration has begun or was given up, so that it never begins (again)."""
+        """Persist that a migration has begun or was aborted, so that it cannot begin afterwards."""
 
         def begun(facts: VmFacts) -> VmFacts:
             known = facts.outgoing
@@ -258,19 +260,19 @@ class Fence:
         return [facts for facts in self._vms.values() if facts.rests]
 
     async def record_stopped(self, vm_id: str, generation: int) -> None:
-        """Persist that a stopped VM has come with its files: no domain tells that."""
+        """Persist that a stopped VM was moved here; it has no domain until its next start."""
         await self._change(vm_id, lambda facts: replace(facts, rests=max(generation, facts.rests)))
 
     def has_started_fetch(self, work: str) -> bool:
         return work in self._fetches
 
     async def begin_fetch(self, work: str) -> None:
-        """Persist that no file had the name of one of a fetch's copies, before it makes them."""
+        """Persist that a fetch found its target names unused, before it creates the files."""
         async with self._writing:
             await self._write(FetchFact(work, begun=True))
 
     async def end_fetch(self, work: str) -> None:
-        """Persist that a fetch may delete no file any more."""
+        """Persist that a fetch no longer owns its files, and must not delete them."""
         async with self._writing:
             await self._write(FetchFact(work, begun=False))
 
@@ -284,7 +286,7 @@ class Fence:
             raise StaleTerm(f"term {term} is below {self.term}, which this node has accepted")
 
     def check(self, term: Term, vm_id: str, revision: int) -> None:
-        """Raise StaleTerm or StaleRevision if this is older than what was last accepted."""
+        """Raise StaleTerm or StaleRevision if a later term or revision has been accepted."""
         self.check_term(term)
         known = self.facts(vm_id)
         if (term.epoch, revision) < (known.epoch, known.revision):
@@ -332,14 +334,14 @@ class Fence:
             if not record.begun:
                 del self._fetches[record.work]
         elif record.epoch == 0 and record.revision:
-            # Written by an agent without epochs: it accepted the revision under the term before it.
+            # An older agent wrote no epoch: the revision belongs to the preceding term in the log.
             self._vms[record.vm_id] = replace(record, epoch=self.term.epoch)
         else:
             self._vms[record.vm_id] = record
 
 
 def used_generations(records: Iterable[bytes]) -> dict[str, int]:
-    """Return the highest used generation of each VM in a log, the last written one last."""
+    """Return the highest used generation of each VM in a log, ordered by the VM's last record."""
     used: dict[str, int] = {}
     for data in records:
         record: FenceRecord = unpack(data, FenceRecord)  # type: ignore[arg-type]
@@ -351,21 +353,24 @@ def used_generations(records: Iterable[bytes]) -> dict[str, int]:
 
 
 def _without_move(moves: tuple[DiskMove, ...], operation: str) -> tuple[DiskMove, ...]:
-    return tuple(each for each in moves if each.operation != operation)
+    return tuple(move for move in moves if move.operation != operation)
 
 
 def _with_made_move(facts: VmFacts, written: str) -> VmFacts:
-    """Return the facts after a guest has gone on in a file, which may be the copy of a move."""
-    move = next((each for each in facts.begun_moves if each.files[-1].copy == written), None)
+    """Return the facts with a move completed, if ``written`` is that move's new top file.
+
+    The files of the disk's earlier moves are mapped to their newest copies.
+    """
+    move = next((other for other in facts.begun_moves if other.files[-1].copy == written), None)
     if move is None:
         return facts
     own, names = disk_of_file(written), move.names
-    others = tuple(each for each in facts.made_moves if disk_of_file(each.files[-1].copy) != own)
+    others = tuple(other for other in facts.made_moves if disk_of_file(other.files[-1].copy) != own)
     earlier = (
         MovedFile(original=file.original, copy=names.get(file.copy, file.copy))
-        for each in facts.made_moves
-        if each not in others
-        for file in each.files
+        for other in facts.made_moves
+        if other not in others
+        for file in other.files
     )
     made = replace(move, files=(*earlier, *move.files)[-MOVED_FILES_MAX:])
     begun = _without_move(facts.begun_moves, move.operation)

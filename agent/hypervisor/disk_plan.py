@@ -1,8 +1,16 @@
 """Computes the next step that brings a VM's disks to the desired state. Pure.
 
-The caller takes one step, reads the disks again and asks for the next, so an agent that restarts
-repeats nothing. A running guest never goes back to an older file: after a power loss, it would be
-unclear which of the two holds the latest data. Files that a snapshot needs never change.
+A disk is a *backing chain* of files, listed lowest first. The guest writes to the last file, the
+*top*; each *overlay* reads what it lacks from the backing file below it. A snapshot adds an
+overlay, and a *merge* (libvirt's block commit) writes an overlay into its backing file. Desired and
+actual disks are matched by the prefix of their file names (``disk_of_file``).
+
+The caller executes one step, reads the disks again and asks for the next, so an agent that restarts
+repeats nothing. Invariants:
+
+- A running guest never reverts to an older file: after a power loss, it would be unclear which of
+  the two files holds the latest data.
+- Files that a snapshot needs never change.
 """
 
 from __future__ import annotations
@@ -38,9 +46,11 @@ class WantedDisk(Struct, frozen=True, kw_only=True):
 
 
 class AttachedDisk(Struct, frozen=True, kw_only=True):
-    """A disk of a running guest. ``target`` is its device name in the guest; ``files`` is its
-    backing chain, which may start with a copy of an image. ``busy``: libvirt runs a block job on
-    it; ``job`` names the job if another tool started it.
+    """A disk of a running guest.
+
+    ``target`` is the device name, such as vda. ``files`` is the backing chain, which may start with
+    a cached image. ``busy``: libvirt runs a block job on the disk; ``job`` names that job if
+    another tool started it.
     """
 
     target: str
@@ -51,10 +61,9 @@ class AttachedDisk(Struct, frozen=True, kw_only=True):
 
 
 class DiskCopy(Struct, frozen=True, kw_only=True):
-    """The copy of a running guest's disk to ``file``, a volume's name or any other path.
+    """The progress of a block copy of a running guest's disk to ``file``, a volume or a path.
 
-    ``total_bytes`` grows with what the guest writes meanwhile. ``has_all``: nothing else is left to
-    be copied.
+    ``total_bytes`` grows with the guest's writes. ``has_all``: the job is ready to pivot.
     """
 
     file: str
@@ -64,14 +73,16 @@ class DiskCopy(Struct, frozen=True, kw_only=True):
 
     @property
     def has_length(self) -> bool:
-        """Whether QEMU knows what to copy; before, libvirt says that 0 of 1 bytes are done."""
+        """Whether QEMU has determined what to copy; until then libvirt reports 0 of 1 bytes."""
         return self.done_bytes > 0 or self.total_bytes > 1
 
 
 class CopyMode(Struct, frozen=True, kw_only=True):
-    """``shallow``: only the file that the guest writes to is copied. Its copy lies over ``below``,
-    in the copy's pool, or else over the original's backing file. ``mib_per_s``: 0 for no limit.
-    ``synchronous``: each write of the guest ends only when the copy has it too.
+    """The options of a block copy.
+
+    ``shallow``: only the top file is copied. The copy's backing file is ``below``, in the copy's
+    pool, or else the original's backing file. ``mib_per_s``: 0 for no limit. ``synchronous``: a
+    write of the guest completes only when it has reached the copy too.
     """
 
     shallow: bool = False
@@ -88,22 +99,20 @@ class Attach(Struct, frozen=True):
 
 
 class Detach(Struct, frozen=True):
-    """Ask a guest to release a disk, which may take time. ``disk`` is the prefix of its
-    file names.
-    """
+    """Ask a guest to release a disk, which may take time. ``disk`` is its files' name prefix."""
 
     target: str
     disk: str
 
 
 class SwitchToOverlays(Struct, frozen=True):
-    """Make a running guest write to new overlays, all from the same moment; ``files`` by target."""
+    """Switch a running guest to new overlays, atomically for all disks; ``files`` is by target."""
 
     files: Mapping[str, PoolFile]
 
 
 class CreateOverlay(Struct, frozen=True):
-    """Create the last file of an unused disk as an overlay of the one before it."""
+    """Create the top file of a stopped VM's disk, as an overlay of the file before it."""
 
     disk: WantedDisk
 
@@ -135,7 +144,10 @@ class PoolVolumes(Struct, frozen=True, kw_only=True):
 
 
 class FollowedDisk(Struct, frozen=True):
-    """A disk that goes over from ``old``, which lacks data or is in another pool, to ``new``."""
+    """A disk that switches from the file ``old`` to its copy ``new``.
+
+    ``old`` is in the pool that the disk leaves, or still reads part of its data from a backup.
+    """
 
     disk: WantedDisk
     old: PoolFile
@@ -143,13 +155,16 @@ class FollowedDisk(Struct, frozen=True):
 
 
 def followed_disks(wanted: tuple[WantedDisk, ...], state: DiskState) -> tuple[FollowedDisk, ...]:
-    """Return the disks that the last change gives a complete file, or another pool."""
+    """Return the disks that the latest change switches to a complete file, or to another pool."""
     if (move := state.move) is not None and move.switching:
-        disk, last = next(each for each in wanted if each.name == move.disk), move.files[-1]
+        disk, last = (
+            next(candidate for candidate in wanted if candidate.name == move.disk),
+            move.files[-1],
+        )
         left = PoolFile(pool=move.source, name=last.original)
         return (FollowedDisk(disk, left, PoolFile(pool=move.pool, name=last.copy)),)
     if state.rewound == state.change:
-        return ()  # it gave them the incomplete ones; what it discards is older
+        return ()  # this change created the incomplete files; those it discards are older
     old = {disk_of_file(file.name): file for file in state.discarded}
     return tuple(
         FollowedDisk(disk, old[own], PoolFile(pool=disk.pool, name=disk.files[-1]))
@@ -166,7 +181,7 @@ def wanted_disks(vm_id: str, spec: VmSpec, state: DiskState) -> tuple[WantedDisk
 
 
 def chain_of(name: str, pool: PoolVolumes) -> tuple[str, ...]:
-    """Return a file and those below it as far as the pool has them, lowest first."""
+    """Return a file's backing chain, lowest first, as far as the chain is within the pool."""
     chain: list[str] = []
     while name in pool.sizes_bytes and name not in chain:
         chain.insert(0, name)
@@ -175,10 +190,11 @@ def chain_of(name: str, pool: PoolVolumes) -> tuple[str, ...]:
 
 
 def chain_of_disk(disk: WantedDisk, chains: Collection[tuple[str, ...]]) -> tuple[str, ...]:
-    """Return which of a guest's backing chains, lowest file first, is a disk; empty if none is.
+    """Return the backing chain, among a guest's ``chains``, that belongs to ``disk``; or ().
 
-    Another tool may have put a file over the recorded one. A volume that was salvaged from this
-    very disk has files with like names below its own.
+    The recorded top file may be anywhere in the chain, since another tool may have added an
+    overlay. If no chain has that file, the name prefix decides. Chains of other volumes are then
+    skipped: a volume that was salvaged from this disk has backing files with the same prefix.
     """
     own = disk_of_file(disk.files[-1])
     similar = (
@@ -195,7 +211,8 @@ def next_step_running(
 ) -> DiskStep | None:
     """Return the next step for a running guest's disks; None when they are as desired.
 
-    Raises HypervisorError when the guest writes to a file that it must keep.
+    Raises HypervisorError if the guest writes to neither the desired top file nor its backing file:
+    only a stopped VM can revert.
     """
     by_identity = {disk_of_file(disk.files[-1]): disk for disk in attached if disk.files}
     names = {disk_of_file(disk.files[-1]) for disk in wanted}
@@ -240,14 +257,15 @@ def next_step_stopped(
 def next_deletion(
     discarded: Collection[PoolFile], pools: Mapping[str, PoolVolumes]
 ) -> PoolFile | None:
-    """Return the next file to delete; None when none is left.
+    """Return the next discarded file to delete, overlays first; None when none is left.
 
-    Raises HypervisorError, before the first deletion, when one of the files is still needed.
+    Raises HypervisorError, before the first deletion, if a discarded file backs a file that is not
+    discarded.
     """
     left = [file for file in discarded if file.name in pools[file.pool].sizes_bytes]
     for file in left:
         over = {name for name, below in pools[file.pool].below.items() if below == file.name}
-        if over - {each.name for each in left}:
+        if over - {other.name for other in left}:
             raise HypervisorError(
                 f"cannot delete volume {file.name!r} in pool {file.pool!r}: {min(over)!r} is an "
                 "overlay of it"
@@ -267,13 +285,13 @@ def without_needed(
         needed.add(name)
         name = pools[retained.pool].below.get(name, "")
     return tuple(
-        each for each in discarded if each.pool != retained.pool or each.name not in needed
+        file for file in discarded if file.pool != retained.pool or file.name not in needed
     )
 
 
 def new_files(vm_id: str, spec: VmSpec, state: DiskState) -> tuple[PoolFile, ...]:
-    """Return the files that the last change of a VM's disks added and that the guest writes to."""
-    recorded = {each.disk for each in state.files}
+    """Return the top files that the latest change of a VM's disks has added."""
+    recorded = {chain.disk for chain in state.files}
     return tuple(
         file
         for disk, file in zip(spec.disks, written_files(vm_id, spec, state), strict=True)
@@ -287,7 +305,7 @@ def newer_file(
     pools: Mapping[str, PoolVolumes],
     discarded: Collection[PoolFile],
 ) -> PoolFile | None:
-    """Return an overlay of the file that a VM's guest is to write to: it may hold newer data."""
+    """Return an unrecorded overlay of a disk's top file, if any: it may hold newer data."""
     discarded_names = {file.name for file in discarded}
     for disk in wanted:
         last = disk.files[-1]
@@ -313,10 +331,10 @@ def retained_gib(
 def merged_files(
     wanted: tuple[WantedDisk, ...], attached: tuple[AttachedDisk, ...]
 ) -> tuple[PoolFile, ...]:
-    """Return the recorded files of disks that are no longer in their backing chains.
+    """Return the recorded files that a merge has removed from their backing chains.
 
-    Their data is in a file below them, which is still there. If none is, another tool has pulled
-    the data up (virsh blockpull), and a snapshot may need the file unchanged.
+    A file counts only if a lower file, which received its data, is still in the chain. Otherwise
+    another tool has pulled the data up (virsh blockpull), and a snapshot may still need the file.
     """
     by_identity = {disk_of_file(disk.files[-1]): disk for disk in attached}
     return tuple(
@@ -330,15 +348,16 @@ def merged_files(
 
 
 def merges(state: DiskState, attached: tuple[AttachedDisk, ...]) -> Iterator[Merge]:
-    """Yield each two neighbouring files that no snapshot needs to be separate."""
+    """Yield a merge for each pair of adjacent files that no snapshot needs to be separate."""
     for disk in attached:
         for lower, upper in mergeable_pairs(state, disk.files):
             yield Merge(disk.target, upper, lower)
 
 
 def others_over(merge: Merge, pools: Mapping[str, PoolVolumes]) -> set[str]:
-    """Return the other files that lie over the one which a merge would change, as that of a clone
-    that somebody has made.
+    """Return the other overlays of ``merge.lower``, such as a linked clone made by hand.
+
+    The merge would corrupt them, since it changes their backing file.
     """
     return {
         name
@@ -349,14 +368,14 @@ def others_over(merge: Merge, pools: Mapping[str, PoolVolumes]) -> set[str]:
 
 
 def is_quiesced_snapshot(state: DiskState) -> bool:
-    """Return whether the guest switches to new files for a snapshot that requires a freeze.
+    """Return whether the new overlays are for a snapshot that needs frozen file systems.
 
-    In that case the new files are overlays of the snapshot's own. Deleting a snapshot also creates
-    new files.
+    Deleting a snapshot also creates overlays, so their backing files must be the top files of the
+    latest snapshot.
     """
-    below = {each.files[-2] for each in state.files if len(each.files) > 1}
+    below = {chain.files[-2] for chain in state.files if len(chain.files) > 1}
     return any(
-        snapshot.quiesced and below.issuperset(each.files[-1] for each in snapshot.files)
+        snapshot.quiesced and below.issuperset(chain.files[-1] for chain in snapshot.files)
         for snapshot in state.snapshots[-1:]
     )
 

@@ -1,6 +1,12 @@
-"""Prepares a migration's destination, admits the source, and cleans up if the migration fails.
+"""Prepares this node as a migration's destination, and cleans up if the migration fails.
 
-Works under the VM's lock. It never starts a guest, and never ends one that has run here.
+``prepare`` creates the volumes and *admits* the source: the node's relay issues a one-time token
+with which the source reaches this libvirtd. The token and the local paths form the *target*, which
+the leader passes to the source. ``clean`` undoes the preparation.
+
+Invariants: this module never starts a guest, and never removes a domain whose guest has run here.
+It deletes volumes only if the fence shows that this migration has created them. Runs under the VM's
+lock.
 """
 
 from __future__ import annotations
@@ -61,11 +67,10 @@ class MigrationDestination:
             await self._relays.withdraw(relay_name(vm_id, known[0]))
 
     async def prepare(self, desired: Desired, order: MigrationOrder) -> bool:
-        """Prepare the node: volumes of the exact size, a relay for this one migration, no old
-        domain.
+        """Undefine an earlier domain, create volumes of the exact size, and admit the source.
 
-        Return False while files are fetched first; the VM is woken afterwards. Raises NovacronError
-        with the reason if the node cannot take the VM.
+        Returns False while files are being fetched; the VM is queued again afterwards. Raises
+        NovacronError with the reason if this node cannot receive the VM.
         """
         if order.boot_id != self._node.boot_id:
             raise StateConflict("this node has rebooted since it was chosen")
@@ -78,7 +83,7 @@ class MigrationDestination:
         # The guest arrives running, so from here on nothing may start this generation here.
         await self._fence.expect_arrival(desired.vm_id, order.generation)
         await self._undefine_earlier(desired, order)
-        # The log of an earlier stay would look like a present one.
+        # A console log from an earlier run on this node would be mistaken for current output.
         await self._hypervisor.delete_console_log(desired.domain_name)
         if not await self._make_volumes(desired, order, started=started):
             return False
@@ -94,10 +99,10 @@ class MigrationDestination:
                 await self._admit(desired, order)
 
     async def clean(self, desired: Desired, order: MigrationOrder) -> bool:
-        """Refuse the source and delete all that was prepared, unless the guest has run here; return
-        whether that is done.
+        """Revoke the source's access, and delete what was prepared; return whether that is done.
 
-        Raises StateConflict for a newer generation.
+        The domain and disks stay if the guest has run here. Raises StateConflict if the domain has
+        a newer generation.
         """
         await self._relays.revoke(relay_name(desired.vm_id, order.generation))
         await self.forget(desired.vm_id)
@@ -107,7 +112,8 @@ class MigrationDestination:
             raise StateConflict("a newer generation of this VM is here and uses these disks")
         if not await self._destroy_unstarted(desired, order):
             return False
-        # This order stays the last one for its VM, while a later migration may bring files.
+        # Delete only once: this order is repeated until the VM gets another, and meanwhile a later
+        # migration may copy files here.
         if (
             self._has_started(desired, order)
             and self._cleaned.get(desired.vm_id) != order.generation
@@ -121,9 +127,7 @@ class MigrationDestination:
     async def _make_volumes(
         self, desired: Desired, order: MigrationOrder, *, started: bool
     ) -> bool:
-        """Make the volumes that the guest's disks are copied into; False while other files are
-        fetched.
-        """
+        """Create the volumes that receive the disks; return False while files are being fetched."""
         if not await self._files.have_cds(desired):
             return False
         if moves_by_file(desired.disks, order.copied):
@@ -132,7 +136,7 @@ class MigrationDestination:
         if images is None:
             return False
         for disk, pool, volume, size_gib in copied_volumes(desired, order):
-            if started:  # an earlier agent may have made it with less than its size
+            if started:  # a crashed agent may have left the volume too small
                 await self._hypervisor.delete_volume(pool, volume)
             if disk in images:
                 image, attempt = images[disk], order.generation
@@ -142,7 +146,7 @@ class MigrationDestination:
         return True
 
     def _has_started(self, desired: Desired, order: MigrationOrder) -> bool:
-        """Return whether this or an earlier agent has made anything here for this order."""
+        """Return whether the fence shows that the preparation for this order has started."""
         return self._fence.facts(desired.vm_id).arrival == order.generation
 
     async def _destroy_unstarted(self, desired: Desired, order: MigrationOrder) -> bool:
@@ -153,8 +157,7 @@ class MigrationDestination:
             self._fence.check(desired.term, desired.vm_id, desired.revision)
             with contextlib.suppress(DomainNotFound):  # libvirtd ended it first
                 await self._hypervisor.stop(name, generation)
-            # If the guest was resumed in that very moment, it has run, and its domain stays
-            # defined.
+            # A guest that was resumed just before the stop has run, so its domain stays defined.
             end = await end_of(self._hypervisor, desired, order)
         if end.state in _NEVER_RAN:
             self._fence.check(desired.term, desired.vm_id, desired.revision)
@@ -164,9 +167,9 @@ class MigrationDestination:
         return end.state is EndState.ABSENT
 
     async def _check_volumes(self, desired: Desired, order: MigrationOrder) -> None:
-        """Raise StateConflict for a volume that was here before the order made any.
+        """Raise StateConflict if a volume of the copied disks exists before the preparation.
 
-        It may be the guest's own disk, in a shared pool that is missing in ``shared_pools``.
+        The volume may be the guest's live disk, in a shared pool that ``shared_pools`` omits.
         """
         for pool, volume in await files_here(self._hypervisor, desired, order):
             raise StateConflict(f"pool {pool!r} already has a volume {volume!r} here")

@@ -1,7 +1,9 @@
-"""Monitors a running migration job on its source: progress, downtime steps, limits.
+"""Monitors a live migration's transfer on the source.
 
-Monitoring does not affect the job: it may be cancelled, and resumed by the next agent, while
-libvirt goes on.
+The monitor polls libvirt's job statistics and reports the progress. As ``convergence.py`` decides,
+it raises the allowed downtime in steps, or aborts the transfer.
+
+Cancelling the monitor does not abort libvirt's job, and a restarted agent resumes monitoring.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from shared.model import Problem
 
 log = logging.getLogger(__name__)
 
-# QEMU takes 5 to 100 ms for its figures, sometimes seconds: asking more often would disturb it.
+# QEMU needs 5 to 100 ms for its statistics, sometimes seconds: faster polling would disturb it.
 POLL_PERIOD_S = 0.5
 
 ReportProgress = Callable[[MigrationProgress], None]
@@ -29,9 +31,10 @@ MigrationCall = Callable[[], Awaitable[None]]
 
 
 class MigrationJob:
-    """``fault`` is libvirt's error; it does not say whether the guest moved.
+    """A monitored transfer.
 
-    ``cancel_requested``: the job is aborted as soon as libvirt allows it.
+    ``fault`` is libvirt's error or the reason for an abort; it does not prove where the guest is.
+    ``cancel_requested``: the transfer is aborted as soon as libvirt allows.
     """
 
     task: asyncio.Future[None]
@@ -53,7 +56,7 @@ async def monitor(
     migrate: MigrationCall | None,
     progress: ReportProgress,
 ) -> None:
-    """Monitor a transfer to its end: that of ``migrate``, or an earlier agent's job."""
+    """Run ``migrate`` and monitor it to its end; with None, monitor a job that already runs."""
     watch = asyncio.ensure_future(_watch(job, hypervisor, desired, order, progress))
     try:
         if migrate is None:
@@ -110,8 +113,8 @@ async def _watch(
                 allowed_ms = convergence.downtime_ms
                 await hypervisor.set_max_downtime(name, generation, allowed_ms)
         except NovacronError as error:
-            # The job may have ended between two calls, or libvirtd is away: the job's own end
-            # decides.
+            # The job may have ended between two calls, or libvirtd is down. A failed poll does not
+            # fail the transfer.
             log.info("%s: %s", name, error)
 
 

@@ -1,9 +1,19 @@
-"""Carries out each stage of a migration on this node, as source or as destination.
+"""Executes the stages of a live migration on this node, as the source or the destination.
 
-Works under the VM's lock, from the state in libvirt and the fence; only a transfer runs beside it.
-A migration is begun once, whatever crashes. This module never decides on which node a guest is: it
-reports the state of its end, and pauses a guest that libvirt resumed by itself until the other end
-is proven empty.
+The leader's saga sends both nodes, the two *ends*, an order with the current stage:
+
+- PREPARE: the source offers its backing files, and the destination creates volumes.
+- TRANSFER: the source has libvirt migrate the guest, through a relay to the destination.
+- FINALIZE, after a success: the source deletes its domain and the copied disks.
+- ABORT, CLEAN and RESUME, after a failure: the source aborts the transfer, the destination deletes
+  what it has prepared, and the source resumes the guest.
+
+Handlers run under the VM's lock, and can be repeated after a crash, since they start from the state
+in libvirt and the fence. The transfer runs in the background (``job.py``).
+
+Invariants: a transfer begins at most once. Only the leader decides where the guest is; this module
+reports the state of its own end. If libvirt resumes the guest on the source by itself, the guest is
+paused until the destination is proven empty.
 """
 
 from __future__ import annotations
@@ -58,14 +68,14 @@ from shared.runtime.tracing import bound
 
 log = logging.getLogger(__name__)
 
-# Files that cannot be merged for so long move as they are.
+# After merges have failed for this long, the files are migrated unmerged.
 MERGE_RETRY_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 
 
 class Migrations:
-    """``wake(vm_id)`` has a VM looked at again; ``progress`` receives a transfer's progress.
+    """``wake(vm_id)`` queues a VM for reconciliation; ``progress`` gets a transfer's progress.
 
-    ``end_fetch`` deletes the copies of a stopped VM that has not come.
+    ``end_fetch`` deletes the files that were copied here for a stopped VM whose move has failed.
     """
 
     def __init__(
@@ -99,10 +109,9 @@ class Migrations:
         self._unmerged_s: dict[str, float] = {}  # since when files cannot be merged, by VM
 
     async def reconcile(self, desired: Desired) -> MigrationReport:
-        """Carry out the order's stage as far as possible at present, and return the resulting
-        state.
+        """Advance the order's stage as far as possible now, and return this end's state.
 
-        Raises HypervisorUnavailable, StaleTerm, StaleRevision, GenerationMismatch: try again.
+        Raises HypervisorUnavailable, StaleTerm, StaleRevision and GenerationMismatch.
         """
         order = desired.migration
         assert order is not None, "the desired state has a migration order"
@@ -133,8 +142,9 @@ class Migrations:
         await self._fence.end_outgoing(vm_id)
 
     def domain_changed(self, name: str) -> None:
-        """Pause a guest at once that libvirt resumed while its migration was open. An empty name,
-        after lost events, means every guest.
+        """Pause a guest that libvirt has resumed during its migration, without awaiting its lock.
+
+        An empty name means that events were lost: every outgoing migration is checked.
         """
         for vm_id, outgoing in self._fence.outgoing_migrations().items():
             if name in ("", outgoing.domain_name):
@@ -166,11 +176,11 @@ class Migrations:
     # The source.
 
     async def _export(self, desired: Desired, order: MigrationOrder) -> MigrationReport:
-        """Export the disks' backing files to the destination, once none of them changes any more.
+        """Offer the disks' backing files to the destination, once they no longer change.
 
-        Files that need not be separate are merged first, and the VM's record is updated before the
-        files are named. If all is copied into one file, only a merge that has begun is waited for:
-        libvirt migrates no guest meanwhile.
+        Unneeded files are merged first, and the offer waits until the leader has removed them from
+        the record. If each disk is flattened into one file, nothing is offered, and only a running
+        merge is awaited: libvirt migrates no guest during a merge.
         """
         by_file = moves_by_file(desired.disks, order.copied)
         if self._offer_for(desired, order) is None and not await self._has_merged(
@@ -191,9 +201,9 @@ class Migrations:
             del self._offered[vm_id]
 
     async def _has_merged(self, desired: Desired, *, begins: bool) -> bool:
-        """Return whether no file of a VM's disks changes any more; ``begins`` merges what can be.
+        """Return whether a VM's backing files are stable; with ``begins``, start pending merges.
 
-        A merge that cannot be made does not hold up the VM: the files stay separate.
+        A failing merge delays the migration for MERGE_RETRY_LIMIT_S; then the files stay separate.
         """
         try:
             if not begins:
@@ -221,7 +231,7 @@ class Migrations:
     async def _begin(
         self, desired: Desired, order: MigrationOrder, target: MigrationTarget
     ) -> None:
-        """Begin the one transfer of this claim; the fence records it durably first."""
+        """Begin the transfer. The fence records it first, so no restarted agent begins it again."""
         by_file = moves_by_file(desired.disks, order.copied) or await self._is_over_images(
             desired, order, target
         )
@@ -261,10 +271,10 @@ class Migrations:
     async def _is_over_images(
         self, desired: Desired, order: MigrationOrder, target: MigrationTarget
     ) -> bool:
-        """Return whether each copied disk is one file here, over the same image as there, if any.
+        """Return whether each copied disk is one file over the same image, if any, at both ends.
 
-        Nothing but the files themselves can tell: an agent or a leader of another release may have
-        prepared the destination.
+        The actual backing chains are compared, because an agent or a leader of another release may
+        have prepared the destination.
         """
         if not target.over_images:
             return False
@@ -278,8 +288,9 @@ class Migrations:
         )
 
     async def _resume_monitoring(self, desired: Desired, order: MigrationOrder) -> None:
-        """Resume monitoring of a transfer that runs without it: one of an earlier agent, or one
-        that libvirtd has continued after a stall.
+        """Start monitoring a transfer that runs unmonitored.
+
+        That happens after a restart of the agent, or when libvirtd continues after a stall.
         """
         known = self._jobs.get(desired.vm_id)
         if known is not None and known.in_progress:
@@ -311,6 +322,7 @@ class Migrations:
         await self._fence.record_outgoing(desired.vm_id, outgoing)
 
     async def _abort(self, desired: Desired, order: MigrationOrder) -> MigrationReport:
+        """Abort the transfer. The fence records it first, so that it cannot begin afterwards."""
         await self._record_outgoing(desired, order)
         await self._abort_transfer(desired, order)
         return await self._report(desired, order)
@@ -329,7 +341,8 @@ class Migrations:
         await self._relays.close(relay_name(desired.vm_id, order.generation))
         end = await self._end(desired, order)
         if end.state is EndState.MOVING:
-            # Begun late: without its relay the transfer fails, and it has to end first.
+            # libvirt began the transfer late. Without its relay the transfer fails, and the guest
+            # is resumed only after that.
             await self._abort_transfer(desired, order)
             return await self._report(desired, order)
         paused = end.state in (EndState.HELD, EndState.AWAY)
@@ -341,17 +354,17 @@ class Migrations:
         return await self._report(desired, order, settled=True)
 
     async def _leave(self, desired: Desired, order: MigrationOrder) -> MigrationReport:
-        """Delete all of the VM here except its console log: the other node owns it.
+        """Delete the VM's domain and copied disks here, now that another node owns the VM.
 
-        While libvirt is still finishing the migration, the domain is left alone: ending it in the
-        middle of a migration may end the other side with it.
+        The console log stays unless the order purges it. The domain is left alone while libvirt is
+        finishing the migration: destroying it then could also kill the guest on the destination.
         """
         name = desired.domain_name
         if order.operation and await self._is_still_transferring(desired, order):
             return await self._report(desired, order)
         domain = await self._hypervisor.domain(name)
         if domain is not None:
-            # One that was defined here for a later start, while an earlier one went on, has to go.
+            # Also remove a domain that was defined for a later start while an earlier attempt ran.
             newest = max(order.generation, order.source_generation)
             if domain.vm_id != desired.vm_id or domain.generation > newest:
                 fault = StateConflict(f"this node has a newer domain named {name!r}")
@@ -413,6 +426,7 @@ class Migrations:
         settled: bool = False,
         fault: NovacronError | None = None,
     ) -> MigrationReport:
+        """Return this end's state, after pausing a guest that libvirt has resumed by itself."""
         job = self._jobs.get(desired.vm_id)
         end = await self._end(desired, order)
         # In the stage RESUME the guest may run; and without a transfer it cannot have moved.
@@ -448,6 +462,7 @@ class Migrations:
         return await end_of(self._hypervisor, desired, order)
 
     def _is_over(self, desired: Desired, order: MigrationOrder, end: MigrationEnd) -> bool:
+        """Return whether the order's transfer has ended or was aborted, and cannot begin again."""
         started = self._outgoing(desired, order) is not None
         in_progress = self.is_transferring(desired.vm_id)
         return started and not in_progress and end.state is not EndState.MOVING

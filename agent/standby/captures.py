@@ -1,8 +1,16 @@
-"""Captures the disks of this node's VMs into files, and offers these to the standby's node.
+"""Captures the disks of this node's VMs for replication, and offers the files to the standby node.
 
-QEMU writes to this node only, so the guest never notices the other one. All other work on a VM's
-disks comes first: it calls ``interrupt``, and no capture begins while it goes on. Captures are held
-in memory only: the next agent ends them, and deletes their files.
+A *capture* is a push-mode backup: QEMU writes a point-in-time copy of each disk, or of its changes
+since the previous copy, into a file in this node's pools. A slow standby node therefore never slows
+the guest.
+
+1. The leader repeats ``CaptureDisks``, which starts the capture and returns its state.
+2. Once the files are complete, they are offered to the standby node, which fetches them.
+3. ``EndCapture`` withdraws the offer, and deletes the files and obsolete checkpoints.
+
+Any other use of a VM's disks has precedence: it interrupts a capture, and delays a new capture
+(``agent/disk_precedence.py``). Captures are tracked in memory only; a restarted agent aborts them
+and deletes their files.
 """
 
 from __future__ import annotations
@@ -50,14 +58,14 @@ T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
-# The VM's newest desired state, the end of a short merge, or libvirt comes within this time.
+# How long a capture waits for the VM's latest desired state, a short merge, or libvirt.
 BEGIN_LIMIT_S = 10.0 * TIMEOUT_FACTOR
 BEGIN_PERIOD_S = 0.2
-# Most captures take a fraction of a second. A fast disk fills far less than the space that is kept
-# free in the longest period.
+# Polling starts fast, since most captures take a fraction of a second. Within the longest period,
+# even a fast disk fills far less than the pool's reserve.
 FIRST_PERIOD_S = 0.02
 LONGEST_PERIOD_S = 0.25
-# Longer than a change of leader takes. The leader repeats its order while the files travel.
+# The leader repeats its order while the files are fetched. This limit outlasts a leader election.
 ABANDONED_AFTER_S = 600.0
 CLEANUP_BACKOFF = Backoff(first_s=0.5, cap_s=10.0)
 
@@ -65,7 +73,8 @@ CLEANUP_BACKOFF = Backoff(first_s=0.5, cap_s=10.0)
 class _Capture:
     """One capture, until its files are deleted.
 
-    ``writer`` writes the files and then waits for their end; ``task`` cleans up after it.
+    ``writer`` writes and offers the files, and then sleeps until it is cancelled or the capture is
+    abandoned. ``cleanup`` deletes the files when ``writer`` has ended.
     """
 
     writer: asyncio.Task[None]
@@ -103,7 +112,7 @@ class Captures:
         desired: Callable[[], Mapping[str, Desired]],
         rng: random.Random,
     ) -> None:
-        # In a shared pool, other nodes have theirs.
+        # The node's name separates its files from those of other nodes in a shared pool.
         self._prefix = f"{CAPTURE_PREFIX}{node_name}@"
         self._hypervisor = hypervisor
         self._port = port
@@ -119,16 +128,20 @@ class Captures:
         precedence.on_vm_gone = self._end_and_forget
 
     async def run(self) -> None:
-        """End what an earlier agent has left, and delete its files; until then no work begins."""
+        """Abort the previous agent's captures and merges, become ready, and delete its captures."""
         with self._precedence.ending_leftovers():
             await self._retry_cleanup("captures of an earlier agent", self._port.end_leftovers)
         self.is_ready = True
         await asyncio.gather(*(self._sweep(pool) for pool in self._port.pools))
 
     async def close(self) -> None:
-        """Stop working; what is open stays open until the next agent's ``run``."""
+        """Cancel all tasks; the next agent's ``run`` ends the captures that are open in QEMU."""
         self._is_closed = True
-        tasks = [task for each in self._captures.values() for task in (each.cleanup, each.writer)]
+        tasks = [
+            task
+            for capture in self._captures.values()
+            for task in (capture.cleanup, capture.writer)
+        ]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -153,9 +166,9 @@ class Captures:
         return known.state
 
     async def end(self, order: EndCapture) -> StandbyWork:
-        """End a VM's capture, and delete the checkpoints that no copy goes on from.
+        """End a VM's capture, and delete the checkpoints that are not the base of a future copy.
 
-        They stay for the next capture to delete while other work has the disks.
+        If the disks are busy, the next capture deletes those checkpoints instead.
         """
         known = self._captures.get(order.vm)
         if known is not None:
@@ -201,7 +214,7 @@ class Captures:
         capture.answer(failure(Unavailable("no leader has asked for its captured disks any more")))
 
     async def _write(self, capture: _Capture) -> None:
-        """Return once the files are complete; wait a little for other work on the disks."""
+        """Return once the files are complete; wait up to BEGIN_LIMIT_S for busy disks."""
         order, loop = capture.order, asyncio.get_running_loop()
         until_s = loop.time() + BEGIN_LIMIT_S
         while True:
@@ -242,8 +255,9 @@ class Captures:
                     await self._shielded(self._retry_cleanup(f"the capture of {order.vm}", end))
 
     async def _shielded(self, call: Awaitable[T]) -> T:
-        """Await a call to its end, even if the capture is ended meanwhile: libvirt finishes what it
-        has begun, and only then can that be undone.
+        """Await a call to its end even if the capture is cancelled, unless the agent shuts down.
+
+        libvirt completes a call regardless, and the cleanup must not overtake that call.
         """
         running = asyncio.ensure_future(call)
         try:
@@ -270,8 +284,9 @@ class Captures:
     async def _choose_files(
         self, vm_id: str, source: CaptureSource, needs: Mapping[str, DiskNeed]
     ) -> tuple[CapturedDisk, ...]:
-        """Give each disk a file in a pool with room: in its own if that is local, else in another
-        local one, and only then in its shared one.
+        """Choose a file for each disk, in a pool with enough free space.
+
+        The order of preference: the disk's own pool if local, other local pools, its shared pool.
         """
         local = [pool for pool, is_shared in self._port.pools.items() if not is_shared]
         reserved: Counter[str] = Counter()
@@ -306,7 +321,7 @@ class Captures:
         )
 
     async def _watch(self, capture: _Capture, source: CaptureSource) -> None:
-        """Return once QEMU has written all. Raises HypervisorError before it fills a pool."""
+        """Poll until the files are complete. Raises HypervisorError before QEMU fills a pool."""
         period_s = FIRST_PERIOD_S
         while True:
             progress = await self._port.capture_progress(source)
@@ -317,7 +332,7 @@ class Captures:
             )
             if progress.is_complete:
                 return
-            for pool in sorted({each.file.pool for each in capture.files}):
+            for pool in sorted({captured.file.pool for captured in capture.files}):
                 if await self._port.free_bytes(pool) < RESERVE_BYTES:
                     raise HypervisorError(
                         f"pool {pool!r} of the VM's node ran short of room while its disks were "
@@ -335,8 +350,8 @@ class Captures:
 
         async def delete() -> None:
             await self._offers.withdraw(capture.order.copy)
-            for each in capture.files:
-                await self._hypervisor.delete_volume(each.file.pool, each.file.name)
+            for captured in capture.files:
+                await self._hypervisor.delete_volume(captured.file.pool, captured.file.name)
 
         await self._retry_cleanup(f"the captured files of {capture.order.vm}", delete)
 
@@ -352,7 +367,11 @@ class Captures:
                 log.info("pool %s is not searched for captured files: %s", pool, error)
                 return
             for name in names:
-                used = (each.file.name for known in self._captures.values() for each in known.files)
+                used = (
+                    captured.file.name
+                    for known in self._captures.values()
+                    for captured in known.files
+                )
                 if name.startswith(self._prefix) and name not in used:
                     await self._hypervisor.delete_volume(pool, name)
 

@@ -1,7 +1,15 @@
-"""Applies the last recorded change of a VM's disks, whether its guest runs or not.
+"""Applies the latest change of a VM's disks, whether its guest runs or not.
 
-Runs under the VM's lock, and never waits long: the reconciler checks again later for what libvirt
-is still doing. A change is only reported as impossible while the disks can still be used as before.
+A *change* is a numbered edit of the disks in the VM's record, such as a snapshot, revert, resize,
+attach or detach. ``disk_steps.py`` executes the steps; this module then deletes the files that the
+change discards, and holds the ``Outcome`` for the next report. If the agent *refuses* a change, by
+reporting a fault, the leader rolls the record back. A *final* change (``Desired.disks_final``) is
+never rolled back, and is retried instead.
+
+Invariant: a change is refused only while the disks can still be used as before. A rollback deletes
+the new files, so a change that may have taken effect is checked again.
+
+Runs under the VM's lock and never waits long: the reconciler polls for what libvirt is still doing.
 """
 
 from __future__ import annotations
@@ -48,16 +56,17 @@ DISKS_PERIOD_S = 1.0
 
 
 class Outcome(Struct, frozen=True):
-    """The last completed change, or the failed one with its ``fault``. ``merged`` are recorded
-    files that no longer exist, since they were merged. ``retained_gib``: see ``VmStatus``;
-    ``irreversible`` and ``retained_files``: see ``VmReport``.
-    """
+    """The result of the disk change with the number ``change``; ``fault`` is set if it failed."""
 
     change: int = 0
     fault: Problem | None = None
+    # Files that the record still names, but that were merged and deleted.
     merged: tuple[PoolFile, ...] = ()
+    # By pool: the space of the VM's files that the guest does not write to.
     retained_gib: dict[str, int] | None = None
+    # The rollback is impossible: the guest already writes to the new files.
     irreversible: bool = False
+    # One message for each discarded file that was not deleted, because others need it.
     retained_files: tuple[str, ...] = ()
 
 
@@ -99,8 +108,9 @@ class DiskChanges:
         self.precedence.on_vm_gone(vm_id)
 
     async def check_release(self, desired: Desired, *, runs: bool) -> None:
-        """Raise HypervisorError if a definition made from the VM's record would give the guest
-        outdated data.
+        """Check the disks before a VM is released from NovaCron's management.
+
+        Raises HypervisorError if a domain defined from the record would use outdated data.
         """
         if not runs:
             await self.check_start(desired)
@@ -109,12 +119,12 @@ class DiskChanges:
         await self.drift.check_running(desired)
 
     async def before_resume(self, desired: Desired) -> None:
-        """Do what has to precede the next writes of a paused guest."""
+        """Before a paused guest resumes, abort unsafe block jobs and record finished pivots."""
         await self.following.before_resume(desired)
         await self.drift.before_resume(desired)
 
     async def files_of_guest(self, name: str, generation: int) -> tuple[tuple[str, ...], ...]:
-        """Return the backing chain of each of a guest's disks; empty if libvirt does not tell."""
+        """Return the backing chain of each disk of a guest; empty if libvirt refuses the query."""
         try:
             return tuple(disk.files for disk in await self._disks.attached(name, generation))
         except HypervisorUnavailable:
@@ -124,35 +134,35 @@ class DiskChanges:
             return ()
 
     async def check_start(self, desired: Desired) -> None:
-        """Raise DiskElsewhere if the latest data is in another file than the recorded one.
+        """Raise DiskElsewhere if a start would give the guest outdated data.
 
-        If that file is one of the VM's own, the record is updated after the next report.
+        If the latest data is in another of the VM's own files, the next report names that file, and
+        the leader corrects the record.
         """
         drift = await self.drift.compare_for_start(desired)
         if not drift.files:
             return
         if desired.disks_change:
-            await self.apply(desired, runs=False)  # this fails, and the record is updated
+            await self.apply(desired, runs=False)  # refuses the change, so the leader rolls it back
         self.drift.record(desired.vm_id, drift)
         raise DiskElsewhere(merged_by_others(drift.files))
 
     def is_refused(self, desired: Desired) -> bool:
-        """Return whether the last change was reported as impossible and the leader has not replied
-        yet.
+        """Return whether the agent has refused the latest change, and awaits the rollback.
 
-        The record is about to return to the previous disks. If the guest started with the change
-        applied after all, it would write to files that are going to be deleted.
+        The guest must not start meanwhile: with the change applied after all, it would write to
+        files that the rollback deletes.
         """
         known = self.outcome(desired.vm_id)
         refused = known.fault is not None and known.change == desired.disks.change
         return desired.disks_change and refused and not desired.disks_final
 
     def refuse(self, desired: Desired, fault: Problem) -> None:
-        """Report the last change as impossible; nothing of it was made."""
+        """Refuse the latest change; the caller guarantees that no part of it took effect."""
         self._end(desired, fault)
 
     def forget_refusal(self, vm_id: str) -> None:
-        """Report a failed change no more: the record was updated."""
+        """Stop reporting a refused change, once the leader has updated the record."""
         if self.outcome(vm_id).fault is not None:
             self._outcomes.pop(vm_id)
 
@@ -162,10 +172,11 @@ class DiskChanges:
             await self._steps.change_stopped(desired)
 
     async def apply(self, desired: Desired, *, runs: bool) -> bool:
-        """Apply the last change; returns False if it takes longer and must be checked again.
+        """Apply the latest change; return False while it is in progress and must be polled.
 
-        A file that others need stays. Raises HypervisorUnavailable, PoolAtWork; HypervisorError
-        when a file cannot be deleted.
+        True means that the change is complete or refused: see ``outcome``. Discarded files that
+        others need are retained. Raises HypervisorUnavailable and PoolAtWork to be retried, and
+        HypervisorError when a file cannot be deleted.
         """
         if not self.is_pending(desired):
             return True
@@ -181,7 +192,8 @@ class DiskChanges:
         if holds_files and await self.is_merging(desired):
             return False
         try:
-            # Checked first: once the guest writes to a new file, the change must not be undone.
+            # Raises if a discarded file cannot be deleted. This check comes first: once the guest
+            # writes to a new file, the change can no longer be refused.
             next_deletion(desired.disks.discarded, await read_pools(self._disks, desired))
             change = self._steps.change_running if runs else self._steps.change_stopped
             if not await change(desired):
@@ -206,11 +218,11 @@ class DiskChanges:
         return True
 
     async def merge_unneeded(self, desired: Desired) -> bool:
-        """Merge files of a running guest's disks that no snapshot needs to be separate any more.
+        """Merge those backing files of a running guest that no snapshot needs any more.
 
-        Returns False while there is more to do. Raises HypervisorError.
+        Returns False while there is more to merge. Raises HypervisorError.
         """
-        if all(len(each.files) == 1 for each in desired.disks.files):
+        if all(len(chain.files) == 1 for chain in desired.disks.files):
             return True
         attached = await self._disks.attached(desired.domain_name, desired.generation)
         if await self.delete_merged(desired, attached) or desired.disks.move is not None:
@@ -218,8 +230,9 @@ class DiskChanges:
         return await self.live_merges.advance(desired, attached)
 
     async def delete_merged(self, desired: Desired, chains: tuple[AttachedDisk, ...]) -> bool:
-        """Delete and report the recorded files that a merge has taken out of the backing chains;
-        return whether there are any. Raises HypervisorError.
+        """Delete the recorded files that a merge has removed from ``chains``, and report them.
+
+        Returns whether there are any. Raises HypervisorError.
         """
         merged = merged_files(wanted_disks(desired.vm_id, desired.spec, desired.disks), chains)
         outcome = replace(self.outcome(desired.vm_id), merged=merged)
@@ -232,13 +245,13 @@ class DiskChanges:
 
     async def is_merging(self, desired: Desired) -> bool:
         """Return whether files of a running guest's disks are being merged now."""
-        if all(len(each.files) == 1 for each in desired.disks.files):
+        if all(len(chain.files) == 1 for chain in desired.disks.files):
             return False
         attached = await self._disks.attached(desired.domain_name, desired.generation)
         return any(disk.busy and not disk.job for disk in attached)
 
     async def _delete(self, desired: Desired, files: tuple[PoolFile, ...]) -> tuple[str, ...]:
-        """Delete files, except those that others need; return why these stay."""
+        """Delete the files that nothing else needs; return a message for each retained file."""
         retained: tuple[str, ...] = ()
         pools = await read_pools(self._disks, desired)
         while (file := next_deletion(files, pools)) is not None:
@@ -250,9 +263,7 @@ class DiskChanges:
         return retained
 
     def is_pending(self, desired: Desired) -> bool:
-        """Return whether the last change still has to be applied: only then may a file be
-        missing.
-        """
+        """Return whether the latest change is yet to be applied; only then may files be missing."""
         known = self.outcome(desired.vm_id)
         if not desired.disks_change or self.is_refused(desired):
             return False

@@ -1,4 +1,9 @@
-"""Executes the steps of a disk change."""
+"""Executes the steps of a disk change, for a running guest or on a stopped VM's files.
+
+Each round reads the disks, asks ``agent/hypervisor/disk_plan.py`` for one step, and executes it. An
+agent that restarts therefore continues from the actual state. No planned step is executed while a
+disk's latest data is in another tool's file. Runs under the VM's lock.
+"""
 
 from __future__ import annotations
 
@@ -51,6 +56,8 @@ _STEPS_MAX = 64
 
 
 class DiskSteps:
+    """``merged(vm_id)`` returns the files that were merged, but are still in the VM's record."""
+
     def __init__(
         self,
         hypervisor: Hypervisor,
@@ -73,6 +80,7 @@ class DiskSteps:
         self._detach_until_s.pop(vm_id, None)
 
     async def change_running(self, desired: Desired) -> bool:
+        """Change a running guest's disks; return False while a detach or a merge is awaited."""
         wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
         for _ in range(_STEPS_MAX):
             found = await self._guard.foreign_files(desired, runs=True)
@@ -97,6 +105,7 @@ class DiskSteps:
         raise HypervisorError(f"the disks are still not as desired after {_STEPS_MAX} steps")
 
     async def change_stopped(self, desired: Desired) -> bool:
+        """Create and resize a stopped VM's files. Returns True, or raises HypervisorError."""
         found = await self._guard.foreign_files(desired, runs=False)
         if not desired.disks_final:
             check(desired, found, runs=False)
@@ -130,9 +139,7 @@ class DiskSteps:
         raise HypervisorError(f"the disks are still not as desired after {_STEPS_MAX} steps")
 
     async def change_cds(self, desired: Desired) -> bool:
-        """Insert the recorded CDs into a guest's drives; returns False while an image is
-        downloaded.
-        """
+        """Insert the recorded CDs into a guest's drives; return False while an image downloads."""
         if not desired.spec.cdroms:
             return True
         name, generation = desired.domain_name, desired.generation
@@ -146,12 +153,10 @@ class DiskSteps:
         return True
 
     async def may_be_applied(self, desired: Desired, *, runs: bool) -> bool:
-        """Return whether the files of a failed change exist, or may exist: then it is not
-        refused.
-        """
+        """Return whether a failed change may have taken effect, and so must not be refused."""
         new = {file.name for file in new_files(desired.vm_id, desired.spec, desired.disks)}
         wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
-        new |= {each.new.name for each in followed_disks(wanted, desired.disks)}
+        new |= {followed.new.name for followed in followed_disks(wanted, desired.disks)}
         if not new or desired.disks.move is not None:
             return bool(new)  # a disk that moves has switched by now
         if runs:
@@ -163,16 +168,17 @@ class DiskSteps:
         return new.issubset(name for pool in pools.values() for name in pool.sizes_bytes)
 
     async def writes_to_discarded(self, desired: Desired) -> bool:
-        """Return whether a change that was undone in the record had been applied after all."""
+        """Return whether the guest uses files of a change that the leader has rolled back."""
         discarded = {file.name for file in desired.disks.discarded}
         if not discarded or not desired.disks_final:
             return False
         return any(discarded.intersection(disk.files) for disk in await self._read_disks(desired))
 
     async def _read_disks(self, desired: Desired) -> tuple[AttachedDisk, ...]:
-        """Return a running guest's disks. Raises HypervisorUnavailable when libvirt cannot tell.
+        """Return a running guest's disks.
 
-        That is no reason to undo a change: it may have been applied.
+        Every failure is raised as HypervisorUnavailable, which causes a retry and no rollback: the
+        change may have been applied.
         """
         try:
             return await self._disks.attached(desired.domain_name, desired.generation)
@@ -182,7 +188,7 @@ class DiskSteps:
             raise HypervisorUnavailable(f"its disks cannot be read: {error}") from error
 
     async def _apply(self, desired: Desired, step: DiskStep) -> bool:
-        """Take a step; returns False if it has only started."""
+        """Execute a step; return False for a detach, which the guest completes later."""
         name, generation = desired.domain_name, desired.generation
         match step:
             case Attach(disk):
@@ -204,10 +210,10 @@ class DiskSteps:
         return True
 
     async def _make_new_volumes(self, desired: Desired) -> None:
-        """Create attached volumes that were never created: the record has no files for them yet."""
-        reported = {each.disk for each in desired.disks.files}
+        """Create the volumes that are attached for the first time, and have no recorded files."""
+        reported = {entry.disk for entry in desired.disks.files}
         for disk in wanted_disks(desired.vm_id, desired.spec, desired.disks):
-            spec = next(each for each in desired.spec.disks if each.name == disk.name)
+            spec = next(entry for entry in desired.spec.disks if entry.name == disk.name)
             if spec.volume is not None and disk.name not in reported:
                 await self._hypervisor.ensure_volume(disk.pool, disk.files[-1], disk.size_gib)
 

@@ -1,4 +1,10 @@
-"""Tracks what other tools have changed in the domains and disks of this node's VMs."""
+"""Tracks *drift*: what other tools have changed in the domains and disks of this node's VMs.
+
+``agent/drift/guard.py`` compares a domain with the VM's record. This module caches each VM's last
+result for the reports, and merges foreign files on request. A *foreign file* is a file of another
+tool that holds a disk's latest data, such as the overlay of an external snapshot. The fence stores
+these files, because the domain that names them may be undefined later.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +36,8 @@ from shared.parts.attachments import PoolFile
 
 log = logging.getLogger("agent.storage.disk_changes")
 
-# An adopted domain that was undefined has its definition again at once, but people have to notice.
+# An adopted domain that somebody undefines is redefined at once. The incident is reported for this
+# long, so that an operator notices.
 REDEFINITION_SHOWN_S = 600.0
 
 
@@ -41,11 +48,11 @@ class DriftTracker:
         self._fence = fence
         self._guard = DriftGuard(disks, fence)
         self._drifts: dict[str, Drift] = {}
-        # Files of other tools over the VMs' own, by VM and disk.
+        # Foreign overlays on the VMs' own files, by VM and disk.
         self._elsewhere: dict[str, dict[str, PoolFile]] = {}
-        # By VM: the last request to merge them, and the disks for which that was begun.
+        # By VM: the number of the last merge request, and the disks whose merge has started.
         self._merges: dict[str, tuple[int, frozenset[str]]] = {}
-        # By adopted VM: until when the redefinition of its domain is a difference.
+        # By adopted VM: until when the redefinition of its domain is reported.
         self._redefined_until_s: dict[str, float] = {}
 
     def forget(self, vm_id: str) -> None:
@@ -55,16 +62,18 @@ class DriftTracker:
         self._redefined_until_s.pop(vm_id, None)
 
     def elsewhere(self, vm_id: str) -> dict[str, PoolFile]:
-        """Return the files of other tools, by disk, that a VM's definition has to name.
+        """Return the foreign files that a VM's definition has to name, by disk.
 
-        They are those that the last ``check_start`` or ``check_release`` has found.
+        The last ``compare_for_start`` or ``check_running`` has found them.
         """
         return self._elsewhere.get(vm_id, {})
 
     def differences(self, vm_id: str) -> tuple[FieldError, ...] | None:
         """Return the differences that the last comparison of the VM's domain found."""
         reported, gone = self._drifts.get(vm_id, Drift()).differences, self.late_detached(vm_id)
-        return reported and tuple(each for each in reported if each.pointer not in gone)
+        return reported and tuple(
+            difference for difference in reported if difference.pointer not in gone
+        )
 
     def late_detached(self, vm_id: str) -> tuple[str, ...]:
         """Return the disks that a guest released after the detach had timed out."""
@@ -95,21 +104,22 @@ class DriftTracker:
             self._drifts[desired.vm_id] = Drift(differences=self._of_adopted(desired.vm_id))
             return
         if desired.disks_change:
-            # The last result compares with another record, so only its differences are kept.
+            # The cached result refers to the record before the change: retain only its differences.
             known = self._drifts.get(desired.vm_id, Drift())
             self._drifts[desired.vm_id] = Drift(differences=known.differences)
             return
         try:
             drift = await self._guard.compare(desired)
             if drift.foreign_files is None and await self._may_be_elsewhere(desired.vm_id):
-                # What was reported holds, or the VM could start on another node without that file.
+                # None leaves the reported differences in force. If they were cleared, the VM could
+                # start on another node, without the foreign file.
                 drift = replace(drift, differences=None)
             self._drifts[desired.vm_id] = drift
             if drift.runs:
                 await self._fence.remember_run(desired.vm_id, desired.disks.change)
             if drift.foreign_files is not None:
                 # Only for regular files can the agent check later whether they still exist.
-                files = (each for each in drift.foreign_files if is_file(each.last))
+                files = (foreign for foreign in drift.foreign_files if is_file(foreign.last))
                 await self._fence.remember_foreign_files(desired.vm_id, tuple(files))
         except PoolSilent as error:
             log.info("%s: the comparison of its domain is postponed: %s", desired.name, error)
@@ -119,9 +129,14 @@ class DriftTracker:
             log.warning("%s: the comparison of its domain failed: %s", desired.name, error)
 
     async def compare_for_start(self, desired: Desired) -> Drift:
+        """Find the files with which a stopped VM has to start. Raises DiskElsewhere.
+
+        The result has ``files`` if the guest last wrote to other files of its own than the recorded
+        ones. They are reported only after the caller has passed the result to ``record``.
+        """
         known = self._drifts.get(desired.vm_id, Drift())
         self._drifts[desired.vm_id] = Drift(differences=known.differences)
-        await self._fence.ask_for_disks(desired.vm_id, ())  # none runs that could release one
+        await self._fence.ask_for_disks(desired.vm_id, ())  # a stopped guest releases no disk
         known_files = self._fence.facts(desired.vm_id).foreign_files
         self._elsewhere.pop(desired.vm_id, None)
         self._elsewhere[desired.vm_id] = await self._guard.check_start(desired, known_files)
@@ -129,17 +144,18 @@ class DriftTracker:
         return Drift(differences=known.differences, files=files)
 
     async def check_running(self, desired: Desired) -> None:
+        """Raise DiskElsewhere if a running guest uses files that no new definition would name."""
         drift = await self._guard.compare(desired)
         found = drift.foreign_files or ()
-        check(desired, tuple(each for each in found if each.file is None), runs=True)
+        check(desired, tuple(foreign for foreign in found if foreign.file is None), runs=True)
         self._elsewhere[desired.vm_id] = {
-            each.disk: each.file for each in found if each.file is not None
+            foreign.disk: foreign.file for foreign in found if foreign.file is not None
         }
         if drift.files:
             raise DiskElsewhere(merged_by_others(drift.files))
 
     async def check_newest(self, desired: Desired) -> None:
-        """Raise HypervisorError if the guest would start with outdated data."""
+        """Raise HypervisorError if an unrecorded overlay may hold a disk's latest data."""
         pools = await read_pools(self._disks, desired)
         wanted = await self._guard.unconfirmed_disks(desired)
         if newer := newer_file(wanted, pools, desired.disks.discarded):
@@ -157,25 +173,27 @@ class DriftTracker:
         return await self._guard.check_move(desired, {pool.name for pool in pools if pool.shared})
 
     async def merge_others(self, desired: Desired) -> bool:
-        """Merge files that other tools have put over a running guest's disks; returns False while
-        that goes on. Raises HypervisorError.
+        """Merge foreign overlays into a running guest's own files; return False until done.
+
+        Raises HypervisorError.
         """
         found = await self._guard.foreign_files(desired, runs=True)
-        check(desired, tuple(each for each in found if not each.over), runs=True)
+        check(desired, tuple(foreign for foreign in found if not foreign.over), runs=True)
         assert desired.request is not None, "only a request merges them"
         number, started = self._merges.get(desired.vm_id, (0, frozenset()))
         if number != desired.request.number:
             started = frozenset()
-        for each in found:
-            begins = each.target not in started
+        for foreign in found:
+            begins = foreign.target not in started
             await self._disks.merge_down(
-                desired.domain_name, desired.generation, each.target, each.ours, begins=begins
+                desired.domain_name, desired.generation, foreign.target, foreign.ours, begins=begins
             )
-            started |= {each.target}
+            started |= {foreign.target}
             self._merges[desired.vm_id] = (desired.request.number, started)
         return not found
 
     async def before_resume(self, desired: Desired) -> None:
+        """Abort the merges of foreign overlays that could miss a paused guest's next writes."""
         await self._disks.end_early_merges(desired.domain_name, desired.generation)
         self._merges.pop(desired.vm_id, None)
 
@@ -187,8 +205,8 @@ class DriftTracker:
         return (FieldError("", "undefined", REDEFINED),)
 
     async def _may_be_elsewhere(self, vm_id: str) -> bool:
-        """Return whether a file of another tool is still there that a VM's disk was last in."""
-        for each in self._fence.facts(vm_id).foreign_files:
-            if await self._disks.may_exist(each.last):
+        """Return whether a foreign file that last held one of the VM's disks may still exist."""
+        for foreign in self._fence.facts(vm_id).foreign_files:
+            if await self._disks.may_exist(foreign.last):
                 return True
         return False

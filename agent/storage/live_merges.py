@@ -1,9 +1,14 @@
-"""Starts the merges of a running guest's files, and remembers which ones libvirt refuses.
+"""Starts merges (block commits) of a running guest's backing files, one at a time.
 
-Two refusals last until the guest's QEMU ends. AppArmor's profile may deny writes to lower files,
-and each attempt makes libvirt compile it again. With disk leases, libvirt retains the lease of a
-file after a merge into it, and cannot acquire it a second time. ``stopped_merges.py`` merges what
-is left. Runs under the VM's lock.
+Deleted snapshots leave files that can be merged. libvirt refuses a merge in two cases that last
+until the guest's QEMU exits, so these refusals are cached and the merge is not retried:
+
+- The AppArmor profile denies writes to backing files. Each attempt would make libvirt compile the
+  profile again.
+- With disk leases, libvirt retains a file's lease after a merge into that file, and cannot acquire
+  the lease a second time.
+
+``stopped_merges.py`` merges the remaining files once the VM stops. Runs under the VM's lock.
 """
 
 from __future__ import annotations
@@ -49,14 +54,14 @@ class LiveMerges:
         self._refusals.pop(vm_id, None)
 
     def fault(self, desired: Desired) -> Problem | None:
-        """Return why files stay until the guest stops; None if none do."""
+        """Return why files cannot be merged until the guest stops; None if there are none."""
         refusals = self._refusals_of(desired)
         return None if refusals is None else refusals.fault
 
     async def advance(self, desired: Desired, attached: tuple[AttachedDisk, ...]) -> bool:
-        """Start the next merge; returns False while there is more to do.
+        """Start the next merge; return False while there is more to merge.
 
-        Raises HypervisorError for a failure that another attempt may not have.
+        Raises HypervisorError for a failure that is worth a retry.
         """
         is_captured = self._precedence.is_used(desired.vm_id)
         if any(disk.busy for disk in attached) and not is_captured:
@@ -76,11 +81,11 @@ class LiveMerges:
                 return True
         others = others_over(left[0], pools)
         if any(others.intersection(disk.files) for disk in attached):
-            return False  # this merge has just ended, and libvirt has yet to take note of it
+            return False  # the merge has just ended, and libvirt still reports the old chain
         if others:
             return True
         if is_captured and desired.vm_id in self._failed:
-            return False  # else no capture would ever come to its end
+            return False  # retries would interrupt every capture for the VM's standby
         await self._precedence.interrupt(desired.vm_id, "files of its disks are merged")
         try:
             await self._disks.merge(desired.domain_name, desired.generation, left[0])

@@ -1,15 +1,16 @@
-"""Merges the files of a stopped VM that no snapshot needs to be separate, one at a time.
+"""Merges those backing files of a stopped VM that no snapshot needs any more, one at a time.
 
-A merge runs in the background, and all other work on the VM's disks interrupts it
-(``agent/disk_precedence.py``). Its progress is recorded only in the files' headers, which are read
-before each step, so any process or the node may die at any time:
+A merge runs in the background, and any other use of the VM's disks interrupts it
+(``agent/disk_precedence.py``). The qcow2 headers are the only record of progress, and are read
+before each step, so any process or the node may crash at any time. For a chain of *lower*, *upper*
+and an overlay of upper:
 
-1. The upper file is copied into the lower one. The disk and its snapshots still read through the
-   upper file, which hides every place that changes.
-2. The file above the two gets the lower one as its backing file.
-3. The upper file, which no header names any more, is deleted and reported as merged.
-4. The leader removes it from the record. Only then does the next merge start: the lower file may
-   have become the last one of a snapshot.
+1. Upper is committed into lower. The disk and its snapshots still read through upper, which hides
+   every cluster that changes.
+2. The overlay's header gets lower as its backing file.
+3. Upper, which no header names any more, is deleted and reported as merged.
+4. The leader removes upper from the record. Only then does the next merge start: lower may have
+   become the top file of a snapshot.
 """
 
 from __future__ import annotations
@@ -45,11 +46,11 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
-# A start waits so long for merges that began while the VM was stopped: enough for several GiB.
+# A start waits this long for merges that began while the VM was stopped: enough for several GiB.
 START_WAIT_S = 60.0 * TIMEOUT_FACTOR
-# A merge that fails, as in a full pool, starts from its beginning again.
+# Retries are rare, because a failed merge (in a full pool, for example) starts from scratch.
 RETRY_S = 600.0
-# A libvirtd that restarts is back within this.
+# Long enough for libvirtd to restart.
 UNAVAILABLE_RETRY_S = 5.0
 
 
@@ -76,14 +77,14 @@ class StoppedMerges:
         self._retry_at_s: dict[str, float] = {}
 
     async def close(self) -> None:
-        """Stop working; no merge outlives this."""
+        """Cancel all merges, and wait until they have ended."""
         tasks = list(self._tasks.values())
         for vm_id in {*self._tasks, *self._in_progress}:
             self.forget(vm_id)
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def forget(self, vm_id: str) -> None:
-        """Stop working for a VM that runs, or has left this node."""
+        """Cancel the merge of a VM that runs or has left this node, and drop its timers."""
         self._end_progress(vm_id)
         self._retry_at_s.pop(vm_id, None)
         self._cancel(vm_id)
@@ -129,7 +130,7 @@ class StoppedMerges:
         await self._disks.end_stopped_merge(desired.domain_name)
         check(desired, await self._guard.foreign_files(desired, runs=False), runs=False)
         if await self._guard.merged(desired):
-            return False  # by another tool: the comparison reports it
+            return False  # another tool has merged files: the drift comparison reports that
         await self._changes.drift.check_newest(desired)
         pools = await read_pools(self._disks, desired)
         disks = {
@@ -143,7 +144,7 @@ class StoppedMerges:
         )
         if await self._changes.delete_merged(desired, chains):
             return True
-        possible = (each for each in merges(desired.disks, chains) if not others_over(each, pools))
+        possible = (pair for pair in merges(desired.disks, chains) if not others_over(pair, pools))
         merge = next(possible, None)
         if merge is None:
             return False
@@ -184,7 +185,7 @@ class StoppedMerges:
 
     def _cancel(self, vm_id: str) -> None:
         task = self._tasks.get(vm_id)
-        if task is not None and not task.cancelling():  # a second time would end its wait for QEMU
+        if task is not None and not task.cancelling():  # a second cancel would not wait for QEMU
             task.cancel()
 
     def _stop_waiting(self, vm_id: str) -> None:

@@ -1,4 +1,8 @@
-"""Executes the actions that ``next_action`` chooses."""
+"""Executes the actions that ``next_action.py`` chooses. Runs under the VM's lock.
+
+Each action checks the fence first: a later term or revision may have been accepted since the action
+was chosen.
+"""
 
 from __future__ import annotations
 
@@ -46,9 +50,7 @@ class VmActions:
         self._resumed_s.pop(vm_id, None)
 
     async def execute(self, action: Action, desired: Desired, domain: DomainInfo | None) -> bool:
-        """Return whether the action was carried out; otherwise it is tried again when the VM is
-        woken.
-        """
+        """Execute an action; return False if a start has to wait until the VM is queued again."""
         self._fence.check(desired.term, desired.vm_id, desired.revision)
         name, generation = desired.domain_name, desired.generation
         is_paused = domain is not None and domain.power is ObservedPower.PAUSED
@@ -78,10 +80,7 @@ class VmActions:
         return True
 
     async def merge(self, desired: Desired) -> bool:
-        """Merge files that other tools have put over a guest's disks.
-
-        Returns False until that is done or has failed.
-        """
+        """Merge other tools' overlays into a guest's disks; return False until done or failed."""
         assert desired.request is not None, "only a request merges them"
         self._fence.check(desired.term, desired.vm_id, desired.revision)
         try:
@@ -93,14 +92,15 @@ class VmActions:
             return True
 
     async def remove(self, desired: Desired, domain: DomainInfo | None) -> tuple[str, ...]:
-        """Delete the VM's domain, console log and disks."""
+        """Delete the VM's domain, console log and disks; return why any files were retained."""
         self._fence.check(desired.term, desired.vm_id, desired.revision)
-        # A later start may have been prepared, and revoked, while an earlier one went on.
+        # The domain may have been defined for a later generation, whose start was then revoked.
         newest = max(desired.generation, self._fence.facts(desired.vm_id).used_generation)
         generation = newest if domain is None else domain.generation
         if generation > newest:
             raise GenerationMismatch(f"the domain has generation {generation}, above {newest}")
-        # Also without a domain: an agent that was killed in this call has left its seed or log.
+        # Also without a domain: an agent that was killed during this call may have left the
+        # cloud-init disk or the console log.
         await self._hypervisor.undefine(desired.domain_name, generation)
         return await self._disks.remove(desired)
 

@@ -1,7 +1,13 @@
-"""Decides the next action for one VM, from its desired state, its domain and the used generations.
+"""Chooses the next action for one VM, from its desired state, its domain and the fence's facts.
 
-Pure. One action at a time: the reconciler looks at the domain again after each. The fence and the
-driver check once more right before libvirt is called: this module plans, they guard.
+A *generation* numbers an attempt to run the VM. A *permit* is the leader's permission to start one
+generation, in one boot of this node. A *request* is a numbered one-time order, such as a reboot.
+
+Invariants: START needs a permit of this boot for an unused generation. A domain of another VM, or a
+running domain of another generation, is never touched.
+
+Pure. The reconciler reads the domain again after each action. The state may change after a
+decision, so the fence and the driver check again right before libvirt is called.
 """
 
 from __future__ import annotations
@@ -17,21 +23,26 @@ from shared.parts.guest_requests import GuestRequest, RequestKind
 
 
 class Action(enum.Enum):
-    """SETTLED: report the present state. CONFLICT: the domain here may not be touched."""
+    """The reconciler's next step; the values appear in the log."""
 
     START = "start"
     PAUSE = "pause"
     RESUME = "resume"
     REBOOT = "reboot"
     RESET = "reset"
+    # Merge the overlays that other tools have put on the guest's disks.
     MERGE = "merge files"
     ASK_TO_SHUT_DOWN = "ask to shut down"
     AWAIT_SHUTDOWN = "await shutdown"
     STOP = "stop"
+    # Persist the generation as used, so that its permit can no longer start the guest.
     REVOKE = "revoke"
+    # Persist the request as answered, without acting on the guest.
     ANSWER = "answer"
     REMOVE = "remove"
+    # No action is needed: report the current state.
     SETTLED = "settled"
+    # The domain belongs to another VM or generation: report that, and leave it alone.
     CONFLICT = "conflict"
 
 
@@ -43,6 +54,8 @@ _GUEST_ACTIONS: dict[RequestKind, Action] = {
 
 
 class ShutdownState(enum.Enum):
+    """The progress of a graceful shutdown. DUE_AGAIN: repeat the request. OVERDUE: force a stop."""
+
     NOT_ASKED = "not asked"
     ASKED = "asked"
     DUE_AGAIN = "due again"
@@ -79,10 +92,10 @@ def next_action(
 
 
 def _for_other_generation(desired: Desired, domain: DomainInfo, facts: VmFacts) -> Action:
-    """Leave a running domain of another generation alone; never start a second one beside it.
+    """Leave a running domain of another generation alone, and never start a second domain.
 
-    A domain of an earlier generation is a start that libvirt carried out late. Once the later
-    permit is revoked, durably, the leader may resume that attempt.
+    An earlier generation means that libvirt executed a start late. Once the later permit is durably
+    revoked, the leader may resume the earlier attempt.
     """
     earlier = domain.generation < desired.generation
     understood = desired.intent is not Intent.UNKNOWN
@@ -137,7 +150,7 @@ def _towards_stop(
 
 def _after_stop(desired: Desired, facts: VmFacts, request: GuestRequest | None) -> Action:
     if facts.used_generation < desired.generation:
-        return Action.REVOKE  # a permit that is still on its way must not start the guest later
+        return Action.REVOKE  # a delayed permit must not start the guest later
     if request is not None:
         return Action.ANSWER
     return Action.REMOVE if desired.intent is Intent.REMOVE else Action.SETTLED

@@ -1,8 +1,16 @@
 """Brings each VM of this node to its desired state, one action at a time, and reports the result.
 
-A worker takes a VM's key from the queue: that is the VM's lock. Before each call that changes
-something, the fence is checked again, and the driver compares the generation in the domain's
-metadata. A call whose outcome is unknown is never reported: the domain is looked at again first.
+A new desired state, a libvirt event or the periodic resync puts the VM's id into a work queue. Only
+one worker holds an id at a time: that is *the VM's lock*. The worker hands migrations and adoptions
+to their own modules. Otherwise it loops until the VM is settled or has to wait:
+
+1. Read the domain from the hypervisor.
+2. Ask ``next_action.py`` for one action.
+3. Execute the action (``actions.py``), or report the state (``reporter.py``).
+
+Invariants: before each action, the fence is checked for a later term or revision, and the driver
+compares the generation in the domain's metadata. A call with an unknown outcome is never reported:
+the domain is read again first.
 """
 
 from __future__ import annotations
@@ -59,11 +67,12 @@ log = logging.getLogger(__name__)
 
 # From absent to running takes one action, from running to removed four; more means a loop.
 STEPS_MAX = 8
-# Events can be lost, so every VM is looked at this often anyway.
+# Events can be lost, so every VM is also reconciled periodically.
 RESYNC_PERIOD_S = 30.0
-# A look takes a few milliseconds; all at once would take a thread and a connection for each worker.
+# Spreads a resync. One VM takes a few milliseconds; queueing all at once would occupy a thread and
+# a connection for each worker.
 POLL_GAP_S = 0.01
-# Running work ends within this, or libvirt hangs: the leader asks again.
+# Running reconciliations end within this time unless libvirt hangs; the leader then asks again.
 DOMAIN_REPORT_LIMIT_S = 8.0 * TIMEOUT_FACTOR
 
 
@@ -119,13 +128,12 @@ class VmReconciler:
             hypervisor, fence, self._outside, self._reports, self._reporter.send, self._desired
         )
         self._networks = UnusedNetworks(hypervisor, self._desired.values)
-        # Set when a domain of others, watched or not, was started or stopped, or was adopted or
-        # released.
+        # Set when a foreign domain, watched or not, was started, stopped, adopted or released.
         self.foreign_changed = asyncio.Event()
         hypervisor.listen(self._domain_changed)
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Run the workers and the background loops until cancelled."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 for _ in range(WORKERS):
@@ -138,7 +146,7 @@ class VmReconciler:
             self._queue.close()
 
     def take(self, desired: Desired) -> None:
-        """Work towards a desired state from this call on, unless a newer one is known."""
+        """Store a desired state and queue its VM, unless a newer desired state is known."""
         known = self._desired.get(desired.vm_id)
         if known is not None and (known.term, known.revision) > (desired.term, desired.revision):
             extra = {"vm": desired.vm_id, "trace": desired.trace}
@@ -152,7 +160,7 @@ class VmReconciler:
         self._queue.add(desired.vm_id)
 
     def known(self) -> tuple[KnownVm, ...]:
-        """Return the VMs with a desired state whose domain was looked at."""
+        """Return the VMs that have a desired state, and whose power state has been reported."""
         return tuple(
             KnownVm(self._desired[vm_id], power)
             for vm_id, power in self._reporter.powers.items()
@@ -174,7 +182,7 @@ class VmReconciler:
         return desired is not None and desired.intent is not Intent.LEAVE
 
     def is_paused(self, vm_id: str) -> bool:
-        """Return whether a VM's guest was paused when it was looked at last."""
+        """Return whether a VM's guest was last reported as paused."""
         return self._reporter.powers.get(vm_id) is ObservedPower.PAUSED
 
     def may_use(self, vm_id: str, file: PoolFile) -> bool:
@@ -183,7 +191,7 @@ class VmReconciler:
         return desired is not None and may_have_written(desired, file)
 
     async def check_move(self, vm_id: str) -> tuple[FieldError, ...]:
-        """Return the changes that others made to a VM's domain and that keep it from moving."""
+        """Return the changes by other tools that prevent the migration of a VM's domain."""
         desired = self._desired.get(vm_id)
         return () if desired is None else await self._disks.changes.drift.check_move(desired)
 
@@ -192,10 +200,11 @@ class VmReconciler:
         return await self._reporter.list_domains(self._queue, self._outside)
 
     async def report_domains(self) -> Survey:
-        """Return a report on every managed domain, once no work of an earlier epoch is running.
+        """Describe every domain, so that the leader can rebuild its state after a restore.
 
-        Desired states of an earlier epoch are dropped first: the fence refuses them. A migration
-        that libvirt carries out by itself continues, and is reported. Raises HypervisorUnavailable.
+        First drops the desired states of earlier epochs, which the fence refuses, and waits for
+        running reconciliations. A migration that libvirt is executing continues, and is reported.
+        Raises HypervisorUnavailable.
         """
         epoch = self._fence.term.epoch
         for vm_id, desired in list(self._desired.items()):
@@ -216,9 +225,10 @@ class VmReconciler:
         return Survey(boot_id=self._node.boot_id, epoch=epoch, domains=domains, others=others)
 
     async def drop_all_but(self, vm_ids: tuple[str, ...]) -> None:
-        """Stop working on VMs that the leader does not bind here; their domains are left alone.
+        """Stop reconciling the VMs that the leader does not bind here; leave their domains alone.
 
-        That includes those whose node is in doubt, for which a new leader sends no desired state.
+        A VM without a desired state of the current term is dropped too: a new leader sends none
+        while the VM's node is uncertain.
         """
         known, term = self._desired, self._fence.term
         bound = {vm_id for vm_id in vm_ids if vm_id in known and known[vm_id].term >= term}
@@ -231,7 +241,7 @@ class VmReconciler:
         loop = asyncio.get_running_loop()
         while True:
             next_s = loop.time() + RESYNC_PERIOD_S
-            # The first round follows the start at once: a guest may have been resumed before it.
+            # Also right at startup: libvirt may have resumed a migrating guest while no agent ran.
             self._migrations.domain_changed("")
             for vm_id in sorted(self._desired):
                 self._queue.add(vm_id)
@@ -239,6 +249,7 @@ class VmReconciler:
             await asyncio.sleep(next_s - loop.time())
 
     def _domain_changed(self, name: str) -> None:
+        """Queue the VM of a domain; an empty name means that events were lost, and queues all."""
         self._migrations.domain_changed(name)
         if name not in self._vm_of_domain:
             self._strays.changed(name)
@@ -285,7 +296,7 @@ class VmReconciler:
             self.foreign_changed.set()
 
     async def _settle(self, desired: Desired) -> None:
-        """Carry out one action after another. Raises HypervisorError for one that fails."""
+        """Execute actions until the VM is settled or must wait. Raises HypervisorError."""
         for _ in range(STEPS_MAX):
             domain = await self._hypervisor.domain(desired.domain_name)
             ran = self._reporter.powers.get(desired.vm_id) in RUNNING_POWERS
@@ -340,7 +351,10 @@ class VmReconciler:
         )
 
     async def _restart(self, desired: Desired, domain: DomainInfo | None) -> bool:
-        """Restart a guest that has rebooted without a leader; return whether to read it again."""
+        """Restart a guest whose reboot has ended its QEMU, if no leader answers.
+
+        Returns whether the domain must be read again.
+        """
         await self._restarts.end(desired, domain)
         if not await self._restarts.is_due(desired, domain):
             return False
@@ -353,7 +367,7 @@ class VmReconciler:
         return True
 
     def _end_operation(self, desired: Desired) -> None:
-        """Log later work on a VM without the operation that has brought it to its desired state."""
+        """Stop tagging a VM's log lines with its operation, once the desired state is reached."""
         if self._desired.get(desired.vm_id) is desired and not desired.disks_change:
             self._operations.pop(desired.vm_id, None)
 
@@ -391,7 +405,7 @@ class VmReconciler:
                 self._reporter.send(replace(report, migration=part))
                 raise
         if left and self._desired.get(desired.vm_id) is desired:
-            # The report must outlive the VM's facts: this node does not work on the VM any more.
+            # The report was built above, because it needs the facts that are dropped here.
             self._drop(desired.vm_id)
             await self._fence.forget(desired.vm_id)
         self._reporter.send(replace(report, migration=part))

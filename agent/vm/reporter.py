@@ -1,4 +1,8 @@
-"""Sends the reconciler's reports on VMs."""
+"""Decides which state and fault to report for a VM, and sends the report to the leader.
+
+``vm_reports.py`` builds the messages. ``Restarts`` sees each report before the leader does: a guest
+whose end was reported must not be restarted without a permit.
+"""
 
 from __future__ import annotations
 
@@ -30,6 +34,8 @@ log = logging.getLogger("agent.vm.reconciler")
 
 
 class VmReporter:
+    """``powers`` has the power state with which each VM's desired state was last answered."""
+
     def __init__(
         self,
         hypervisor: Hypervisor,
@@ -54,8 +60,10 @@ class VmReporter:
         self._send(report)
 
     def report_state(self, desired: Desired, domain: DomainInfo | None, action: Action) -> None:
+        """Answer a desired state with the domain's state, and with the current fault if any."""
         if action is not Action.CONFLICT and domain and domain.power in RUNNING_POWERS:
-            # libvirt has carried out a start that it had refused: its end is no failed start.
+            # The guest runs, even if libvirt reported an error for its start. A later stop must not
+            # be reported as a failed start.
             self._starts.faults.pop(desired.vm_id, None)
             fault = self._changes.live_merges.fault(desired)
         else:
@@ -73,7 +81,7 @@ class VmReporter:
         self.send(report)
 
     async def report_refusal(self, desired: Desired, error: HypervisorError) -> None:
-        """Report why a running guest is not in its desired state; the work is tried again."""
+        """Report why a running guest is not in its desired state; the action will be retried."""
         domain = await self._hypervisor.domain(desired.domain_name)
         if domain is None or domain.generation != desired.generation:
             return
@@ -83,7 +91,7 @@ class VmReporter:
             self.send(report)
 
     async def report_wait(self, desired: Desired, error: HypervisorError | None) -> None:
-        """Report why the work on a VM waits; this does not answer its desired state yet."""
+        """Report why a VM has to wait, with revision 0: its desired state is not answered yet."""
         if isinstance(error, DiskElsewhere):
             self._changes.drift.record_blocked_start(desired.vm_id, error)
         domain = await self._hypervisor.domain(desired.domain_name)
@@ -94,11 +102,11 @@ class VmReporter:
     async def list_domains(
         self, queue: WorkQueue, outside: OutsideMigrations
     ) -> tuple[tuple[VmReport, ...], tuple[DomainInfo, ...]]:
-        """Return reports on the managed domains, and the foreign ones.
+        """Return reports on the managed domains, and the foreign domains.
 
-        A VM that was worked on while libvirt was asked is left out: it may have been started
-        meanwhile. So is one whose guest may be restarted after its reboot, and one whose start
-        has no result yet: its own work reports that.
+        Three kinds of VM are omitted, and reported by their own reconciliation: a VM that was
+        reconciled during the listing, and may have started since; a VM that may be restarted after
+        its reboot; and a VM whose start has no result yet.
         """
         epoch = self._fence.term.epoch
         with queue.touched() as touched:

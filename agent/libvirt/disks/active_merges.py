@@ -1,7 +1,8 @@
-"""Merges the file that a guest writes to into one below it, while the guest runs.
+"""Merges a running guest's top file into a backing file: libvirt's active block commit.
 
-Blocks; runs in the driver's threads. libvirt copies the data down, and then has the guest write to
-the lower file alone. An agent that dies meanwhile leaves a job that its successor completes.
+One call starts the job. Once the job is ready, a later call pivots the guest to the lower file.
+libvirt holds the job's state, so a restarted agent can complete it. Blocks; runs in the driver's
+threads.
 """
 
 from __future__ import annotations
@@ -17,7 +18,10 @@ _FLAGS = libvirt.VIR_DOMAIN_BLOCK_COMMIT_ACTIVE | libvirt.VIR_DOMAIN_BLOCK_COMMI
 
 
 def merge_down(domain: libvirt.virDomain, target: str, lower: str, *, begins: bool) -> None:
-    """Begin to merge a disk's files into ``lower``, or complete that once all data is there."""
+    """Start to merge a disk's overlays into ``lower``, or pivot if the job is ready.
+
+    ``begins`` is False once the caller has started the job: a missing job has then failed.
+    """
     job = domain.blockJobInfo(target, 0)
     if not job and not begins:
         raise HypervisorError(
@@ -55,9 +59,10 @@ def merge_down(domain: libvirt.virDomain, target: str, lower: str, *, begins: bo
 
 
 def end_early(domain: libvirt.virDomain) -> None:
-    """End merges of a paused guest of which QEMU does not know yet what to copy.
+    """Abort a paused guest's merges for which QEMU has not yet determined what to copy.
 
-    An agent that died while the guest stood still for one has left it so.
+    An agent that dies within ``start_job_safely`` leaves such a job, which could miss the guest's
+    writes after a resume.
     """
     root = parse_xml(xml_of(domain))
     mirrors = () if root is None else root.iterfind("./devices/disk/mirror[@job='active-commit']")

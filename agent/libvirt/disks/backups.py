@@ -1,8 +1,15 @@
-"""Implements the port ``GuestBackups`` over libvirt, in its pull mode.
+"""Implements the port ``GuestBackups`` with libvirt's pull-mode backups.
 
-A stopped VM has no QEMU, so a helper domain opens its disks. Nothing here outlives its use: not the
-helper, not the scratch files, in which QEMU keeps what the guest overwrites meanwhile, and not
-libvirt's records of checkpoints.
+``begin`` has QEMU export a point-in-time view of the disks over NBD, on a Unix socket. The caller
+polls ``check`` while the vault reads, and then calls ``end``. Terms:
+
+- A *checkpoint* is a dirty bitmap in each qcow2 file, started with a backup. A disk's backup is
+  incremental if the checkpoint of the *base* backup is intact, and full otherwise.
+- A *scratch file* holds the old contents of blocks that the guest overwrites during the backup.
+- A *helper* is a paused domain that opens the disks of a stopped VM, which has no QEMU.
+
+Only the bitmaps outlive a backup. The helper, the scratch files and libvirt's checkpoint metadata
+are removed; after a crash of the agent, by ``end_leftovers``.
 """
 
 from __future__ import annotations
@@ -55,7 +62,7 @@ T = TypeVar("T")
 
 log = logging.getLogger("agent.libvirt.backups")
 
-# A backup may have to wait for a QEMU that hangs, and must not hold up the start of a VM meanwhile.
+# Backups have their own connections, so that waiting for a hung QEMU delays no other VM's start.
 CALLS_AT_ONCE_MAX = 2
 # QEMU ends a backup within milliseconds, unless the disk is slow.
 CLOSE_LIMIT_S = 10.0 * TIMEOUT_FACTOR
@@ -67,7 +74,7 @@ _SCRATCH_PREFIX = "novacron-scratch-"
 # A file's name has 255 bytes at most, and an adopted domain's can have nearly as many.
 _NAME_MAX = 63
 _SOCKET_NAME = "novacron-backup.sock"
-# By this name QEMU tells the reader of a disk what has changed.
+# The name under which QEMU exports a disk's dirty bitmap over NBD.
 _BITMAP = "dirty"
 
 _NO_BITMAP = (
@@ -82,7 +89,10 @@ _BITMAPS_UNSUPPORTED = (
 
 
 class _Prepared(Struct, frozen=True, kw_only=True):
-    """The disks of a domain by their names in the spec, and those whose changes are marked."""
+    """The disks of a backup, by their names in the spec.
+
+    ``incremental`` disks have an intact base checkpoint; ``full`` says why others have none.
+    """
 
     disks: Mapping[str, LiveDisk]
     sizes_bytes: Mapping[str, int]
@@ -103,7 +113,7 @@ class LibvirtBackups:
         self._pools = pools
         self._settings = settings
         self._agents = agents
-        # In a shared pool, other nodes have theirs.
+        # The node's name separates its scratch files from those of other nodes in a shared pool.
         self._own_scratch = f"{_SCRATCH_PREFIX}{settings.node}@"
         self._scratch: dict[str, tuple[PoolFile, ...]] = {}
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -186,7 +196,7 @@ class LibvirtBackups:
         return await self._link.call(self._connections, function, CALL_TIMEOUT_S)
 
     async def _close(self, name: str, keep: Collection[str] | None) -> None:
-        """End a backup, and delete all checkpoints but ``keep``; None keeps them all."""
+        """End a backup, and delete all checkpoints except ``keep``; with None, delete none."""
         await self._act(functools.partial(_close, name=name, keep=keep))
         try:
             async with asyncio.timeout(CLOSE_LIMIT_S):
@@ -223,9 +233,9 @@ class LibvirtBackups:
     async def _begin_frozen(
         self, source: BackupSource, begin: Callable[[], Awaitable[None]]
     ) -> bool:
-        """Call ``begin`` while the guest's file systems are frozen, if its agent answers.
+        """Call ``begin``, with the guest's file systems frozen if its guest agent answers.
 
-        Returns whether they were. A guest that cannot be frozen is backed up all the same.
+        Returns whether they were frozen. A guest that cannot be frozen is still backed up.
         """
         entered = False
         if source.generation:
@@ -248,8 +258,9 @@ class LibvirtBackups:
         return False
 
     def _directory(self, domain: libvirt.virDomain) -> Path:
-        """Return libvirt's directory for a running domain: only there may its QEMU make a socket,
-        where AppArmor confines it.
+        """Return libvirt's private directory for a running domain.
+
+        AppArmor lets the domain's QEMU create a socket only there.
         """
         found = next(self._settings.qemu_dir.glob(f"domain-{domain.ID()}-*"), None)
         if found is None:
@@ -281,10 +292,10 @@ class LibvirtBackups:
     async def _make_scratch(
         self, files: Mapping[str, PoolFile], sizes_bytes: Mapping[str, int]
     ) -> None:
-        """Make the scratch file of each disk, which libvirt must find there.
+        """Create each disk's scratch file before the backup begins.
 
-        It would have QEMU make them otherwise. QEMU 7.2 then aborts, and its guest with it, if
-        anyone asks for figures of its disks at that moment.
+        Otherwise libvirt has QEMU create the files. QEMU 7.2 then aborts, killing the guest, if
+        anyone queries block statistics at that moment.
         """
         for disk, file in files.items():
             make = functools.partial(
@@ -303,18 +314,16 @@ class LibvirtBackups:
 
 
 def profile_suffix(domain: libvirt.virDomain) -> str:
-    """Return how the names of the files must end that QEMU writes for a backup or a capture.
+    """Return the required name suffix of files that QEMU writes for a backup or a capture.
 
     When one disk's job ends, libvirt drops all these files from the domain's AppArmor profile. The
-    role `agent` lets QEMU reopen those whose names end with the name of its own profile.
+    Ansible role `agent` lets QEMU reopen files whose names end with the name of its own profile.
     """
     return f".libvirt-{domain.UUIDString()}"
 
 
 def end_helper(connection: libvirt.virConnect, name: str, only: str = "") -> None:
-    """End the helper that has a stopped domain's disks open, if there is one; ``only`` the one
-    with this prefix.
-    """
+    """Destroy the helpers that hold a stopped domain's disks; ``only`` selects a name prefix."""
     for prefix in (only,) if only else (_HELPER_PREFIX, CAPTURE_HELPER_PREFIX, MERGE_HELPER_PREFIX):
         _end_helper(connection, prefix + name)
 
@@ -324,7 +333,7 @@ def _end_helper(connection: libvirt.virConnect, name: str) -> None:
     if helper is None:
         return
     try:
-        # Only a QEMU that ends by itself leaves whole checkpoints.
+        # QEMU stores its dirty bitmaps only if it exits cleanly.
         helper.destroyFlags(libvirt.VIR_DOMAIN_DESTROY_GRACEFUL)
     except libvirt.libvirtError:
         if find_domain(connection, name) is not None:
@@ -337,7 +346,7 @@ def on_domain(
     generation: int,
     function: Callable[[libvirt.virDomain], T],
 ) -> T:
-    """Return the result of ``function`` with a domain; a helper has no generation."""
+    """Return ``function(domain)``, after checking the generation; 0 stands for a helper."""
     results: list[T] = []
 
     def act(domain: libvirt.virDomain) -> None:
@@ -353,14 +362,14 @@ def on_domain(
 
 
 def _prepare(domain: libvirt.virDomain, source: BackupSource) -> _Prepared:
-    """Find a backup's disks, and record its base for those whose changes are marked."""
-    if _is_open(domain):  # libvirt has begun it after the agent had given up waiting
+    """Find a backup's disks, delete obsolete checkpoints, and choose the incremental disks."""
+    if _is_open(domain):  # libvirt began an earlier backup after the agent's call timed out
         domain.abortJob()
     _check_io_threads(domain)
     disks = find_disks(domain, source.disks)
     if any(source.checkpoint in disk.checkpoints for disk in disks.values()):
-        # The vault may have read all by now. A new checkpoint of this name would hide from the next
-        # backup what the guest has written since.
+        # The vault may have read the whole first attempt. Recreating the checkpoint would hide from
+        # the next backup what the guest has written since.
         raise HypervisorError("this backup has begun before")
     checkpoints.delete_all_but(domain, checkpoints.read_disks(domain), {source.base, *source.keep})
     sizes_bytes = {name: int(domain.blockInfo(disk.target)[0]) for name, disk in disks.items()}
@@ -372,7 +381,7 @@ def _prepare(domain: libvirt.virDomain, source: BackupSource) -> _Prepared:
 
 
 def _check_io_threads(domain: libvirt.virDomain) -> None:
-    """Raise HypervisorError for a guest that a backup would crash; only adopted ones can be."""
+    """Raise HypervisorError if a backup would crash QEMU; only adopted VMs have I/O threads."""
     root = parse_xml(xml_of(domain))
     if root is None:
         raise HypervisorError("libvirt's XML of the domain cannot be parsed")
@@ -391,21 +400,22 @@ def find_disks(domain: libvirt.virDomain, wanted: Iterable[WantedDisk]) -> dict[
         raise HypervisorError(STUCK)
     live = {(*disk.below, disk.file): disk for disk in checkpoints.read_disks(domain)}
     disks = {}
-    for each in wanted:
-        found = live.get(chain_of_disk(each, live))
+    for wanted_disk in wanted:
+        found = live.get(chain_of_disk(wanted_disk, live))
         if found is None:
-            raise HypervisorError(f"the guest does not have its disk {each.name!r}")
+            raise HypervisorError(f"the guest does not have its disk {wanted_disk.name!r}")
         if domain.blockJobInfo(found.target, 0):
-            raise PoolAtWork(f"files of disk {each.name!r} are being merged or copied")
-        disks[each.name] = found
+            raise PoolAtWork(f"files of disk {wanted_disk.name!r} are being merged or copied")
+        disks[wanted_disk.name] = found
     return disks
 
 
 def record_base(
     domain: libvirt.virDomain, disks: Mapping[str, LiveDisk], base: str
 ) -> dict[str, str]:
-    """Record a checkpoint for the disks whose changes since then are marked; return why those of
-    the others are not.
+    """Register the checkpoint ``base`` with libvirt for the disks whose bitmap is intact.
+
+    Returns, for each other disk, why it needs a full backup.
     """
     full = {name: reason for name, disk in disks.items() if (reason := _why_full(disk, base))}
     candidates = {disk.target: name for name, disk in disks.items() if name not in full}
@@ -414,7 +424,7 @@ def record_base(
 
 
 def _why_full(disk: LiveDisk, base: str) -> str:
-    """Return why a disk's changes since ``base`` are not known; empty if they seem to be."""
+    """Return why a disk's changes since ``base`` are unknown; empty if its bitmap seems intact."""
     if not disk.supports_bitmaps:
         return _BITMAPS_UNSUPPORTED
     is_intact = disk.checkpoints.get(base)
@@ -447,7 +457,7 @@ def _backup_xml(
 
 
 def new_checkpoint(disks: Iterable[LiveDisk], name: str) -> str | None:
-    """Return the XML of the new checkpoint; None if no disk has room for one."""
+    """Return the XML of the new checkpoint; None if no disk's format supports dirty bitmaps."""
     targets = [disk.target for disk in disks if disk.supports_bitmaps]
     return checkpoints.checkpoint_xml(name, targets) if targets else None
 
@@ -520,6 +530,6 @@ def _free_bytes(connection: libvirt.virConnect, pool: str, directory: Path) -> i
     """Return the free space of a pool, without reading all its files where possible."""
     try:
         found = os.statvfs(directory)
-    except OSError:  # the agent may not look there
+    except OSError:  # the agent may lack access to the directory
         return volumes.free_bytes(connection, pool)
     return found.f_bavail * found.f_frsize

@@ -1,7 +1,11 @@
-"""Copies the disk of a domain by a block job of its QEMU, for guests and for helper domains.
+"""Copies a disk of a guest or a helper domain with a QEMU block job (libvirt's block copy).
 
-Blocks; runs in the driver's threads. QEMU reads, writes and finds holes itself, so no byte passes
-through the agent or libvirtd, and the copy is as thin as the original.
+``begin`` starts the job, ``find`` polls it, and ``switch`` pivots the domain to the copy; ``end``
+aborts the job instead. QEMU reads, writes and detects holes itself, so no data passes through the
+agent or libvirtd, and the copy is as sparse as the original.
+
+Invariant: a guest never runs beside a job that could miss its writes (see ``start_job_safely``).
+All functions block, and run in the driver's threads.
 """
 
 from __future__ import annotations
@@ -33,14 +37,14 @@ INTO_EXISTING = (
     # Without this, libvirt refuses to copy a disk of a persistent domain.
     | libvirt.VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB
 )
-# QEMU copies the last writes of a guest within this, or its disk is overloaded.
+# The time for QEMU to copy a guest's last writes; only an overloaded disk needs more.
 SWITCH_LIMIT_S = 10.0 * TIMEOUT_FACTOR
-# No guest stands still for longer so that its copy can begin.
+# The longest wait, with the guest paused, for QEMU to determine what to copy.
 BEGIN_LIMIT_S = 3.0 * TIMEOUT_FACTOR
-# A copy ends within moments, unless its pool hangs.
+# The time for an aborted job to end; only a hung pool needs more.
 END_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 _POLL_PERIOD_S = 0.02
-# A copy has at most 16 requests under way.
+# More than the 16 requests that a copy has in flight at most.
 _THREADS = 24
 _NO_DIRECT_IO = (
     "the running guest's disk uses direct I/O, which does not work on the file system of the new "
@@ -58,7 +62,8 @@ def begin(domain: libvirt.virDomain, target: str, path: str, mode: CopyMode = WH
     if mode.synchronous:
         flags |= libvirt.VIR_DOMAIN_BLOCK_COPY_SYNCHRONOUS_WRITES
     else:
-        # With such writes, a discard of the guest may meet one of the job's, and damage the file.
+        # Not with synchronous writes: a discard by the guest could race with a discard by the job,
+        # and corrupt the file.
         driver.set("discard", "unmap")
     etree.SubElement(disk, "source", file=path)
     xml = etree.tostring(disk, encoding="unicode")
@@ -71,7 +76,7 @@ def begin(domain: libvirt.virDomain, target: str, path: str, mode: CopyMode = WH
         speed = {libvirt.VIR_DOMAIN_BLOCK_COPY_BANDWIDTH: mode.mib_per_s * MIB}
         domain.blockCopy(target, xml, speed if mode.mib_per_s else None, flags)
 
-    # QEMU 7.2 crashes from a synchronous write that comes before it knows what to copy.
+    # QEMU 7.2 crashes if a synchronous write arrives before it has determined what to copy.
     try:
         has_started = start_job_safely(
             domain, target, start, is_fully_allocated, always=mode.synchronous
@@ -98,9 +103,9 @@ def check_cached(domain: libvirt.virDomain, target: str) -> None:
 
 
 def bypass_page_cache(domain: libvirt.virDomain, path: str) -> None:
-    """Reopen a disk's new file with direct I/O; libvirt has opened it in the mode of the old one.
+    """Reopen a disk's new file with direct I/O; libvirt opened it in the old file's cache mode.
 
-    If QEMU refuses, the file keeps the page cache until the guest's next start or migration.
+    If QEMU refuses, the file uses the page cache until the guest's next start or migration.
     """
     try:
         for node in ask_qemu(domain, "query-named-block-nodes", flat=True):
@@ -113,10 +118,10 @@ def bypass_page_cache(domain: libvirt.virDomain, path: str) -> None:
 
 
 def keep_spare_threads(domain: libvirt.virDomain) -> None:
-    """Keep a guest's reads and writes from waiting behind those of a copy whose pool hangs.
+    """Enlarge QEMU's thread pool, so that a copy to hung storage cannot block the guest's I/O.
 
-    Both use one pool of threads, which does not grow for requests that come in a burst. The threads
-    stay until QEMU ends; it refuses a second call.
+    Guest and copy share the thread pool, which does not grow for a burst of requests. The threads
+    remain until QEMU exits. QEMU refuses a second call, which is ignored.
     """
     main_loop = {"qom-type": "main-loop", "id": "novacron-threads", "thread-pool-min": _THREADS}
     with contextlib.suppress(HypervisorError):
@@ -131,12 +136,14 @@ def start_job_safely(
     *,
     always: bool = False,
 ) -> bool:
-    """Start a job that copies a disk, or merges it into a lower file.
+    """Start a block copy or an active commit without losing writes; return False if aborted.
 
-    Some QEMUs leave out what a guest writes to new places before they know what to copy. There, or
-    ``always``, the guest stands still until then. If the agent or libvirtd dies meanwhile, it is
-    resumed like any guest that should run, and this job is given up before. Returns False if the
-    job was given up.
+    A job first scans the disk for what to copy. Some QEMU versions miss writes to unallocated
+    clusters during that scan. On those versions, or with ``always``, the guest is paused for the
+    scan. If the scan exceeds BEGIN_LIMIT_S, the job is aborted, unless ``is_fully_allocated()``.
+
+    If the agent or libvirtd dies during the pause, the reconciler aborts the job and then resumes
+    the guest.
     """
     is_running = domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING
     if not is_running or not (always or loses_writes(qemu_version(domain))):
@@ -162,23 +169,23 @@ def start_job_safely(
 
 
 def _abort_and_resume(domain: libvirt.virDomain, target: str) -> None:
-    """End a copy that may lack data, and then resume the guest.
+    """Abort a job that may miss data, and then resume the guest.
 
-    If the first fails, the guest stays paused until somebody has ended the copy.
+    If the abort fails, the guest stays paused until the job has been ended.
     """
-    # It takes effect at once, however long QEMU needs to end the job.
+    # The abort takes effect at once, however long QEMU needs to end the job.
     domain.blockJobAbort(target, libvirt.VIR_DOMAIN_BLOCK_JOB_ABORT_ASYNC)
     domain.resume()
 
 
 def qemu_version(domain: libvirt.virDomain) -> str:
-    """Return the release in which a guest runs: the node may have got a newer one since."""
+    """Return the version of a guest's QEMU process, which may be older than the installed one."""
     numbers = ask_qemu(domain, "query-version")["qemu"]
     return f"{numbers['major']}.{numbers['minor']}.{numbers['micro']}"
 
 
 def _knows_length(domain: libvirt.virDomain, target: str) -> bool:
-    """Return whether QEMU has found out what to copy, or given up, within BEGIN_LIMIT_S."""
+    """Wait up to BEGIN_LIMIT_S; return whether the job has finished its scan, or has ended."""
     end_s = time.monotonic() + BEGIN_LIMIT_S
     while time.monotonic() < end_s:
         info = domain.blockJobInfo(target, 0)
@@ -189,13 +196,13 @@ def _knows_length(domain: libvirt.virDomain, target: str) -> bool:
 
 
 def has_length(job: Mapping[str, int]) -> bool:
-    """Return whether QEMU knows what a job has to copy."""
-    # Before, libvirt says that 0 of 1 bytes are done.
+    """Return whether QEMU has determined what a job has to copy."""
+    # Until then, libvirt reports 0 of 1 bytes.
     return job["cur"] > 0 or job["end"] > 1
 
 
 def find(domain: libvirt.virDomain, target: str) -> DiskCopy | None:
-    """Return the copy of a disk that is under way; None if there is none."""
+    """Return the progress of a disk's block copy; None if there is no such job."""
     root = parse_xml(xml_of(domain))
     if root is None:
         raise HypervisorError("libvirt's XML of the domain cannot be parsed")
@@ -214,10 +221,10 @@ def find(domain: libvirt.virDomain, target: str) -> DiskCopy | None:
 
 
 def switch(domain: libvirt.virDomain, target: str) -> None:
-    """Make the domain write to the copy alone; returns once it does."""
+    """Pivot the domain to the copy; return once the domain writes only to the copy."""
     end_s = time.monotonic() + SWITCH_LIMIT_S
     if domain.blockJobInfo(target, 0).get("bandwidth"):
-        domain.blockJobSetSpeed(target, 0, 0)  # the guest waits for the rest
+        domain.blockJobSetSpeed(target, 0, 0)  # no limit: the guest waits for the last writes
     while True:
         try:
             domain.blockJobAbort(target, libvirt.VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT)
@@ -235,7 +242,7 @@ def end(domain: libvirt.virDomain, target: str) -> None:
     if find(domain, target) is None:
         return
     try:
-        # A call that waits for the end would keep libvirt from answering for the domain.
+        # A synchronous abort would block libvirt's other calls for the domain.
         domain.blockJobAbort(target, libvirt.VIR_DOMAIN_BLOCK_JOB_ABORT_ASYNC)
     except libvirt.libvirtError as error:
         if error.get_error_code() != libvirt.VIR_ERR_OPERATION_INVALID:  # it is ending already
@@ -248,20 +255,22 @@ def end(domain: libvirt.virDomain, target: str) -> None:
 
 
 def copy_bitmaps(domain: libvirt.virDomain, path: str) -> None:
-    """Give the copy of a helper's disk the marks of changes that the disk has.
+    """Copy the persistent dirty bitmaps of a helper's disk to the disk's copy at ``path``.
 
-    libvirt does that only in a switch, and not for a disk that is only read. It would not notice
-    that a lower file lacks them, and increments would lack those changes.
+    libvirt copies bitmaps only in a pivot, and not for a read-only disk. It would not notice that a
+    backing file lacks them, and incremental backups would miss those changes.
     """
-    nodes = [each for each in ask_qemu(domain, "query-named-block-nodes") if each["drv"] == "qcow2"]
-    (copy,) = (each["node-name"] for each in nodes if each["file"] == path)
+    nodes = [
+        entry for entry in ask_qemu(domain, "query-named-block-nodes") if entry["drv"] == "qcow2"
+    ]
+    (copy,) = (entry["node-name"] for entry in nodes if entry["file"] == path)
     bitmaps: dict[str, dict[str, dict[str, Any]]] = {}  # by name and node
     for node in nodes:
         for bitmap in node.get("dirty-bitmaps", ()):
             if bitmap["persistent"]:
                 bitmaps.setdefault(bitmap["name"], {})[node["node-name"]] = bitmap
     for name, parts in bitmaps.items():
-        # One that is not whole stays so: it marks nothing any more.
+        # A broken bitmap is created disabled, so that it counts as broken in the copy too.
         is_intact = all(m["recording"] and not m.get("inconsistent") for m in parts.values())
         new = {"persistent": True, "disabled": not is_intact}
         new["granularity"] = next(iter(parts.values()))["granularity"]
@@ -272,7 +281,7 @@ def copy_bitmaps(domain: libvirt.virDomain, path: str) -> None:
 
 
 def ask_qemu(domain: libvirt.virDomain, command: str, **arguments: object) -> Any:
-    """Return QEMU's answer to a command for which libvirt has no call. Raises HypervisorError."""
+    """Run a QMP command that libvirt has no call for. Raises HypervisorError."""
     asked = json.dumps({"execute": command, "arguments": arguments})
     answer = json.loads(libvirt_qemu.qemuMonitorCommand(domain, asked, 0))
     if "error" in answer:
@@ -281,7 +290,7 @@ def ask_qemu(domain: libvirt.virDomain, command: str, **arguments: object) -> An
 
 
 def backing_of(domain: libvirt.virDomain, target: str) -> Backing:
-    """Return the file below the one that a guest writes to."""
+    """Return the backing file of a disk's top file."""
     root = parse_xml(xml_of(domain))
     below = f"./devices/disk/target[@dev='{target}']/../backingStore"
     source = None if root is None else root.find(f"{below}/source[@file]")
@@ -292,7 +301,7 @@ def backing_of(domain: libvirt.virDomain, target: str) -> Backing:
 
 
 def redefine(domain: libvirt.virDomain, old: Collection[str], path: str) -> None:
-    """Put a file in place of any of some others in a domain's persistent definition."""
+    """Replace any of the paths ``old`` by ``path`` in a domain's persistent definition."""
     flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
     root = parse_xml(domain.XMLDesc(flags)) if domain.isPersistent() else None
     for disk in () if root is None else root.findall("./devices/disk"):

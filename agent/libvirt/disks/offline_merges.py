@@ -1,9 +1,14 @@
-"""Merges a file that no guest uses into its backing file, with helper domains.
+"""Merges a file that no guest uses into its backing file.
 
-The first helper reads the upper file, and writes the lower one. QEMU could also lay the file above
-them over the lower one, but does so before it has flushed that: killed in between, it would lose
-data. So the header of that file is changed afterwards: directly for the copies of a standby, and by
-a second helper for a VM's disk, which has dirty bitmaps and may be in a shared pool.
+A *helper* is a domain without a guest, whose QEMU opens the files. A merge has two steps:
+
+1. A helper commits the upper file into the lower file, and flushes the lower file.
+2. The overlay of the upper file gets the lower file as its backing file. For standby copies the
+   qcow2 header is rewritten directly. A VM's disk needs a second helper, because it has dirty
+   bitmaps and may be in a shared pool.
+
+One QEMU job could do both, but would change the header before flushing the lower file: a QEMU that
+was killed in between would lose data.
 """
 
 from __future__ import annotations
@@ -37,14 +42,14 @@ from shared.parts.spec_parts import IoLimits
 
 _TARGET = disk_target(0)
 _POLL_PERIOD_S = 0.03
-# Holds the header with any path, and is written at once.
+# One page holds the qcow2 header with its backing path, and takes a single write.
 _PAGE_BYTES = 4096
 
 
 async def merge(
     link: LibvirtLink, pools: LibvirtPools, pool: str, lower: str, upper: str, over: str
 ) -> None:
-    """Do as ``agent.hypervisor.standbys.StandbyDisks.merge`` says."""
+    """Implement ``agent.hypervisor.standbys.StandbyDisks.merge``."""
     directory, cancelled = await pools.target(pool), asyncio.Event()
     name = helper_name(PoolFile(pool=pool, name=lower))
     commit = partial(
@@ -62,7 +67,7 @@ async def merge(
 async def merge_stopped(
     link: LibvirtLink, pools: LibvirtPools, domain_name: str, disk: WantedDisk, merge: Merge
 ) -> None:
-    """Do as ``agent.hypervisor.disks.GuestDisks.merge_stopped`` says."""
+    """Implement ``agent.hypervisor.disks.GuestDisks.merge_stopped``."""
     directory, cancelled = await pools.target(disk.pool), asyncio.Event()
     name = MERGE_HELPER_PREFIX + domain_name
     lower, upper = directory / merge.lower, directory / merge.upper
@@ -80,7 +85,7 @@ async def merge_stopped(
 
 
 async def _until_ended(steps: Awaitable[None], cancelled: asyncio.Event) -> None:
-    """Await ``steps``; a cancelled caller sets ``cancelled``, and still waits for its end."""
+    """Await ``steps``. On cancellation, set ``cancelled`` and still wait until they have ended."""
     task = asyncio.ensure_future(steps)
     try:
         await asyncio.shield(task)
@@ -96,7 +101,7 @@ def helper_name(lower: PoolFile) -> str:
 
 
 def end_leftovers(connection: libvirt.virConnect) -> None:
-    """End the helpers of merges; libvirt ends them with their agent, unless it has died too."""
+    """Destroy all merge helpers. They outlive their agent only if libvirtd has died too."""
     for domain in connection.listAllDomains(libvirt.VIR_CONNECT_LIST_DOMAINS_ACTIVE):
         if domain.name().startswith(MERGE_HELPER_PREFIX):
             end_leftover(connection, domain.name())
@@ -150,12 +155,15 @@ def _bypass(domain: libvirt.virDomain, files: tuple[str, ...], upper: str, lower
 def _copy_bitmaps(
     domain: libvirt.virDomain, upper: Mapping[str, Any], top: Mapping[str, Any]
 ) -> None:
-    """Add what the dirty bitmaps of a lower file mark to those of a disk's last file.
+    """Merge the dirty bitmaps of ``upper``, which leaves the chain, into those of the top file.
 
-    libvirt would not notice that a checkpoint has lost its lowest part, and increments would lack
-    those changes. Until QEMU has stored the bitmaps of ``top``, they count as broken on disk.
+    libvirt would not notice that a checkpoint has lost its lowest bitmap, and incremental backups
+    would miss those changes. A bitmap that cannot be merged is disabled in ``top``. A crash is
+    safe: the bitmaps of ``top`` are flagged as inconsistent on disk until QEMU has stored them.
     """
-    usable = {each["name"] for each in top.get("dirty-bitmaps", ()) if _is_intact(each)}
+    usable = {
+        candidate["name"] for candidate in top.get("dirty-bitmaps", ()) if _is_intact(candidate)
+    }
     for bitmap in upper.get("dirty-bitmaps", ()):
         name, node = bitmap["name"], top["node-name"]
         if name not in usable:
