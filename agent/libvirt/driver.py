@@ -38,6 +38,7 @@ from agent.libvirt.disks.guest_disks import LibvirtDisks
 from agent.libvirt.disks.leases import past_own_leases
 from agent.libvirt.disks.restores import LibvirtRestores
 from agent.libvirt.disks.standbys import LibvirtStandbys
+from agent.libvirt.domain_states import DomainStates
 from agent.libvirt.domains import lifecycle as libvirt_domains
 from agent.libvirt.domains import reboot_ends
 from agent.libvirt.domains.autostarts import forbid_autostart
@@ -45,7 +46,6 @@ from agent.libvirt.domains.consoles import LibvirtConsoles
 from agent.libvirt.domains.guest_agents import LibvirtGuestAgents
 from agent.libvirt.domains.samples import SampleReader, read_samples
 from agent.libvirt.domains.slow_starts import SlowStarts
-from agent.libvirt.domains.states import DomainStates
 from agent.libvirt.migration import destination, live
 from agent.libvirt.migration.figures import FiguresCache
 from agent.libvirt.migration.incoming import IncomingDomains
