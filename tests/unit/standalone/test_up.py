@@ -144,7 +144,7 @@ def test_a_node_that_was_set_up_otherwise_is_left_alone(layout: Layout) -> None:
 
 def test_a_new_cell_takes_free_ports(monkeypatch: pytest.MonkeyPatch) -> None:
     busy = {2380, 8443}
-    monkeypatch.setattr(preparation, "taken", lambda ports: sorted(busy & set(ports)))
+    monkeypatch.setattr(preparation, "in_use", lambda ports: sorted(busy & set(ports)))
 
     assert preparation.free_numbers() == PortNumbers(api=18443, member=12379)
 
