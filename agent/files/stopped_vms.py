@@ -74,7 +74,7 @@ class StoppedVmFiles:
         return RestingFiles(
             files=files,
             stamp=hashlib.sha256(pack((files, stamps))).hexdigest(),
-            size_bytes=sum(pools[file.pool].taken_bytes[file.name] for file in files),
+            size_bytes=sum(pools[file.pool].allocated_bytes[file.name] for file in files),
             uefi_variables=variables,
         )
 
@@ -92,7 +92,7 @@ class StoppedVmFiles:
         await self._guard.check_start(desired, self._fence.facts(desired.vm_id).foreign_files)
         if files := await self._guard.merged(desired):
             raise DiskElsewhere(merged_by_others(files))
-        await self._changes.check_newest(desired)
+        await self._changes.drift.check_newest(desired)
 
     async def _uefi_variables(self, desired: Desired) -> bytes:
         """Return the guest's variables, compressed; empty if the record has the right ones."""

@@ -1,14 +1,15 @@
-"""Merges the file that a guest writes to into one below it, while the guest runs.
+"""Merges a running guest's top file into a backing file: libvirt's active block commit.
 
-Blocks; runs in the driver's threads. libvirt copies the data down, and then has the guest write to
-the lower file alone. An agent that dies meanwhile leaves a job that its successor completes.
+One call starts the job. Once the job is ready, a later call pivots the guest to the lower file.
+libvirt holds the job's state, so a restarted agent can complete it. Blocks; runs in the driver's
+threads.
 """
 
 from __future__ import annotations
 
 import libvirt
 
-from agent.libvirt.disks.disk_copies import begin_still, has_length
+from agent.libvirt.disks.disk_copies import has_length, start_job_safely
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.xml.domain import parse_xml
 from shared.errors import HypervisorError
@@ -17,7 +18,10 @@ _FLAGS = libvirt.VIR_DOMAIN_BLOCK_COMMIT_ACTIVE | libvirt.VIR_DOMAIN_BLOCK_COMMI
 
 
 def merge_down(domain: libvirt.virDomain, target: str, lower: str, *, begins: bool) -> None:
-    """Begin to merge a disk's files into ``lower``, or complete that once all data is there."""
+    """Start to merge a disk's overlays into ``lower``, or pivot if the job is ready.
+
+    ``begins`` is False once the caller has started the job: a missing job has then failed.
+    """
     job = domain.blockJobInfo(target, 0)
     if not job and not begins:
         raise HypervisorError(
@@ -30,7 +34,7 @@ def merge_down(domain: libvirt.virDomain, target: str, lower: str, *, begins: bo
             # The base is always named: below it may be an image that other VMs read.
             domain.blockCommit(target, lower, None, 0, _FLAGS)
 
-        if not begin_still(domain, target, start):
+        if not start_job_safely(domain, target, start):
             raise HypervisorError(
                 f"disk {target} cannot be merged while the guest runs: its QEMU would leave out "
                 "what the guest writes as the merge begins. Update QEMU on its node, stop the VM "
@@ -55,9 +59,10 @@ def merge_down(domain: libvirt.virDomain, target: str, lower: str, *, begins: bo
 
 
 def end_early(domain: libvirt.virDomain) -> None:
-    """End merges of a paused guest of which QEMU does not know yet what to copy.
+    """Abort a paused guest's merges for which QEMU has not yet determined what to copy.
 
-    An agent that died while the guest stood still for one has left it so.
+    An agent that dies within ``start_job_safely`` leaves such a job, which could miss the guest's
+    writes after a resume.
     """
     root = parse_xml(xml_of(domain))
     mirrors = () if root is None else root.iterfind("./devices/disk/mirror[@job='active-commit']")

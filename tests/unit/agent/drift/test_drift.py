@@ -22,7 +22,7 @@ from agent.hypervisor.definitions import (
 )
 from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes, WantedDisk, merged_files
 from agent.libvirt.xml.domain import parse_xml
-from agent.storage.disk_changes import DETACH_TIMEOUT_S
+from agent.storage.disk_steps import DETACH_TIMEOUT_S
 from agent.vm.reconciler import RESYNC_PERIOD_S
 from shared.messages.protocol import Intent, VmReport
 from shared.model import DiskSpec, ObservedPower
@@ -129,7 +129,7 @@ def test_a_volume_over_a_disk_is_found_without_a_definition() -> None:
     sizes = {ROOT: GIB, "1": GIB}
 
     def above(name: str) -> object:
-        pool = PoolVolumes(sizes_bytes=sizes, taken_bytes=sizes, below={name: ROOT})
+        pool = PoolVolumes(sizes_bytes=sizes, allocated_bytes=sizes, below={name: ROOT})
         return volume_above(WANTED, {"default": pool})
 
     assert above("1") == (WANTED[0], PoolFile(pool="default", name="1"))
