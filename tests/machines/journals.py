@@ -14,7 +14,16 @@ _REFUSAL = re.compile(
     r"|libvirtd\[\d+\]: (?!cannot unlink).*(?:Permission denied|AppArmor)).*$",
     re.MULTILINE,
 )
+# libvirt 9.0's virt-aa-helper cannot parse a domain whose disk switches to its copy, so it leaves
+# the old file in the profile. AppArmor refuses nothing. Any other failed update counts.
+_HELPER_PARSE_ERROR = re.compile(
+    r"(unknown mirror job type ''(?:.*\n){1,8}?.*)cannot update AppArmor profile"
+)
 _READ = "journalctl --sync; journalctl --quiet --cursor-file=/var/tmp/story.cursor"
+
+
+def find_refusals(journal: str) -> list[str]:
+    return _REFUSAL.findall(_HELPER_PARSE_ERROR.sub(r"\1", journal))
 
 
 class Journals:
@@ -29,7 +38,7 @@ class Journals:
         text = machine.run(_READ)
         with (self._directory / f"{machine.name}.log").open("a") as log:
             log.write(text)
-        self._refusals += _REFUSAL.findall(text)
+        self._refusals += find_refusals(text)
 
     def take_refusals(self) -> list[str]:
         """Return the refusals that were read, except the first of a merge, and forget them.
