@@ -115,5 +115,7 @@ RESERVED: dict[str, dict[str, str]] = {
     "sqlite3": {
         "controlplane/store/history.py": "the projection's file",
         "controlplane/store/history_names.py": "the same",
+        "controlplane/store/history_schema.py": "the same",
+        "controlplane/store/history_search.py": "the same",
     },
 }

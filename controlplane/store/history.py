@@ -1,9 +1,12 @@
-"""Keeps a replica's own copy of history in SQLite: events, audit records, finished operations.
+"""Stores a replica's copy of history in SQLite: events, audit records and finished operations.
 
-Every entry is committed to etcd first, under a dense ``seq``, and then copied here, so losing the
-file loses only entries that etcd and all other replicas have deleted. SQLite runs through the given
-``offload`` (one thread in production), never on the event loop. All its errors become
-``Unavailable``: a replica goes on without its copy. Old audit records move on to an archive.
+Every entry is first committed to etcd under a gapless sequence number, ``seq``, and then copied
+here. Losing the file therefore loses only entries that etcd and all other replicas have deleted.
+Old audit records move to an archive (``audit_archive.py``) before they are deleted here.
+
+SQLite runs through ``offload`` (one thread in production), never on the event loop. All its errors
+become ``Unavailable``, and the replica keeps serving without its copy. ``history_schema.py``
+defines the table, and ``history_search.py`` runs the filtered queries.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from datetime import datetime
 from functools import partial
-from itertools import islice, takewhile
+from itertools import takewhile
 from operator import attrgetter
 from pathlib import Path
 from typing import TypeVar
@@ -23,23 +26,19 @@ import msgspec
 from controlplane.commands.audit_chain import ChainFault
 from controlplane.store.audit_archive import AuditArchive, AuditPage, Expired, find
 from controlplane.store.history_filter import (
-    CELL,
-    KINDS_OF_CELL,
     EntryFilter,
     EntryType,
     OperationFilter,
-    Owners,
-    is_wanted,
     matches,
 )
 from controlplane.store.history_names import HistoryNames
-from controlplane.store.history_query import PAGE_MAX, RowQuery
-from shared.derived.event_kinds import ALL_BELOW
+from controlplane.store.history_query import PAGE_MAX
+from controlplane.store.history_schema import create_schema, decode_entry, encode_row
+from controlplane.store.history_search import HistorySearch
 from shared.errors import Overloaded, RecordUnreadable, Unavailable
-from shared.model import DEFAULT_TENANT, Operation
-from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
-from shared.records.ledger import LedgerEntry
-from shared.runtime.codec import pack, unpack, unpack_joined
+from shared.model import Operation
+from shared.records.history_entries import AuditRecord, FinishedOperation, HistoryEntry
+from shared.runtime.codec import unpack_joined
 from shared.runtime.executor import Offload
 from shared.text.units import MIB
 
@@ -47,54 +46,15 @@ T = TypeVar("T")
 
 # Rows deleted in one transaction. It takes about 10 ms, which blocks the thread.
 FORGET_MAX = 1000
-# A segment must fit into one message to a peer, and notes of the ledger can be large.
+# A segment must fit into one message to a peer, and ledger entries can be large.
 SEGMENT_BYTES_MAX = 3 * MIB
-# Entries whose names are listed at once, if that was not done when they came.
+# The batch size for adding older entries to the index of names.
 NAMED_AT_ONCE = 2000
-# Only a person with an SQLite tool locks this file, and waiting blocks the thread.
+# Only an operator's SQLite tool ever locks this file, and waiting blocks the thread.
 BUSY_TIMEOUT_S = 1.0
 
-# Each index serves one of the queries below in order, so that none sorts rows or reads rows that it
-# does not return; ``test_history`` checks SQLite's query plans.
-_TABLE = """
-CREATE TABLE IF NOT EXISTS history (
-    seq INTEGER PRIMARY KEY,
-    type TEXT NOT NULL,
-    id TEXT NOT NULL,
-    kind TEXT NOT NULL,
-    object TEXT NOT NULL,
-    tenant TEXT NOT NULL,
-    body BLOB NOT NULL
-);
-"""
-# SQLite computes this column, so release 0.4, which does not know it, can use the file too.
-_OWNER = f"""
-ALTER TABLE history ADD COLUMN owner TEXT AS (
-    CASE WHEN tenant = '{DEFAULT_TENANT}'
-        AND ({" OR ".join(f"kind GLOB '{start}*'" for start in KINDS_OF_CELL)})
-    THEN '{CELL}' ELSE tenant END
-);
-"""
-_INDEXES = """
-CREATE INDEX IF NOT EXISTS history_by_object ON history (object, seq);
-CREATE INDEX IF NOT EXISTS history_by_id ON history (id);
-CREATE INDEX IF NOT EXISTS event_by_kind ON history (kind, seq) WHERE type = 'event';
-CREATE INDEX IF NOT EXISTS audit_by_kind ON history (kind, seq) WHERE type = 'audit';
-CREATE INDEX IF NOT EXISTS audit_by_seq ON history (seq) WHERE type = 'audit';
-CREATE INDEX IF NOT EXISTS operation_by_kind ON history (kind, id) WHERE type = 'operation';
-CREATE INDEX IF NOT EXISTS operation_by_target ON history (object, id) WHERE type = 'operation';
-CREATE INDEX IF NOT EXISTS event_by_owner ON history (owner, seq) WHERE type = 'event';
-CREATE INDEX IF NOT EXISTS audit_by_owner ON history (owner, seq) WHERE type = 'audit';
-CREATE INDEX IF NOT EXISTS operation_by_owner ON history (owner, id) WHERE type = 'operation';
-CREATE INDEX IF NOT EXISTS event_by_owner_kind ON history (owner, kind, seq) WHERE type = 'event';
-CREATE INDEX IF NOT EXISTS audit_by_owner_kind ON history (owner, kind, seq) WHERE type = 'audit';
-CREATE INDEX IF NOT EXISTS operation_by_owner_kind ON history (owner, kind, id)
-    WHERE type = 'operation';
-"""
-
-# SQLite's primary result codes for errors that end by themselves, or once the disk has space again
-# (a full disk is an I/O error when the file is opened). A replica starts and serves in spite of
-# them.
+# SQLite's primary result codes for transient errors, which do not prevent a replica from starting.
+# A full disk shows as an I/O error when the file is opened.
 _PASSING = {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR}
 _REMEDIES = {
     sqlite3.SQLITE_BUSY: "another process is using it: stop that process",
@@ -125,11 +85,11 @@ class History:
     def __init__(
         self, path: Path | None, offload: Offload, archive: AuditArchive | None = None
     ) -> None:
-        """Open the file, or a copy in memory when ``path`` is None.
+        """Open the file, or an in-memory database if ``path`` is None.
 
-        ``archive`` gets the audit records that are deleted here; without one they are lost.
-        Raises Unavailable for a file that can never be used. A locked file, or one without space on
-        its disk, is tried again with each call.
+        ``archive`` receives the audit records that are deleted here; without an archive they are
+        lost. Raises Unavailable if the file is permanently unusable. If it is locked or its disk is
+        full, each later call tries again.
         """
         self._offload = offload
         self._path = path
@@ -160,16 +120,15 @@ class History:
 
     async def append(self, entries: Sequence[HistoryEntry]) -> None:
         """Add entries, oldest first; existing ones stay as they are."""
-        rows = [_row(entry) for entry in entries]
+        rows = [encode_row(entry) for entry in entries]
         await self._in_file(lambda: self._append(rows))
 
     async def forget(self, before: datetime, below: int) -> int:
         """Delete the oldest entries, up to the first that is not older than ``before``.
 
-        Returns their number. At most ``FORGET_MAX`` go at a time, each with a ``seq`` under
-        ``below``. The newest entry always stays: it marks how far the copy is complete. The file
-        does not shrink; new entries reuse the space. Audit records are in the archive before they
-        are deleted here.
+        Returns the number deleted: at most ``FORGET_MAX``, all with a ``seq`` under ``below``. The
+        newest entry always stays, because it shows how far history was copied. Audit records are
+        archived first. The file does not shrink; new entries reuse the space.
         """
         return await self._in_file(lambda: self._forget(before, below))
 
@@ -189,10 +148,11 @@ class History:
         """
         if wanted.names:
             await self._list_names()
-        found = await self._in_file(lambda: self._entries(wanted))
+        found = await self._in_file(lambda: self._search.entries(wanted))
         if self._archive is None or wanted.type is not EntryType.AUDIT:
             return found
-        # SQLite was read first: what has moved to the archive since is found twice, not missed.
+        # SQLite was read first, so a record that was archived in between is found twice, not
+        # missed.
         archived = await find(self._archive, self._in_file, wanted, partial(matches, wanted=wanted))
         seqs = {entry.seq for entry in archived}
         both = [*archived, *(entry for entry in found if entry.seq not in seqs)]
@@ -206,7 +166,7 @@ class History:
     async def audit_page(self, after: int) -> AuditPage | None:
         """Return the next audit records of all owners after a ``seq``; None if there are none.
 
-        They come from the archive, or else from SQLite, with what is wrong with the copy.
+        The page comes from the archive, or else from SQLite, and lists any corruption found.
         """
         return await self._in_file(lambda: self._audit_page(after))
 
@@ -226,14 +186,14 @@ class History:
         return None if self._archive is None else await self._in_file(self._archive.expired)
 
     async def operation(self, operation_id: str) -> Operation | None:
-        entry = await self._in_file(lambda: self._by_id(operation_id))
+        entry = await self._in_file(lambda: self._search.by_id(operation_id))
         return entry.operation if isinstance(entry, FinishedOperation) else None
 
     async def operations(self, wanted: OperationFilter) -> list[Operation]:
         """Return matching operations, newest first."""
         if wanted.name is not None:
             await self._list_names()
-        entries = await self._in_file(lambda: self._operations(wanted))
+        entries = await self._in_file(lambda: self._search.operations(wanted))
         return [entry.operation for entry in entries if isinstance(entry, FinishedOperation)]
 
     async def bodies(self, after: int, until: int) -> list[tuple[int, bytes]]:
@@ -248,10 +208,14 @@ class History:
 
     @property
     def _names(self) -> HistoryNames:
-        return HistoryNames(self._database, _entry)
+        return HistoryNames(self._database, decode_entry)
+
+    @property
+    def _search(self) -> HistorySearch:
+        return HistorySearch(self._database, self._names)
 
     async def _list_names(self) -> None:
-        """List the names of entries that have come without, bit by bit for the sake of others."""
+        """Add missing entries to the index of names, in batches so that other queries can run."""
         while not self._are_names_listed:
             self._are_names_listed = await self._in_file(
                 partial(self._names.read_on, NAMED_AT_ONCE)
@@ -283,11 +247,7 @@ class History:
         # The leader trims copied entries from etcd, so a copy must survive a power failure: NORMAL
         # would leave the last commits to the kernel. FULL costs one fsync a batch.
         self._database.execute("PRAGMA synchronous = FULL")
-        self._database.executescript(_TABLE)
-        columns = self._database.execute("PRAGMA table_xinfo(history)").fetchall()
-        if "owner" not in {column[1] for column in columns}:
-            self._database.executescript(_OWNER)
-        self._database.executescript(_INDEXES)
+        create_schema(self._database)
         self._names.prepare()
         self._is_prepared = True
 
@@ -335,12 +295,12 @@ class History:
                     break
                 bodies.append(body)
                 last = seq
-        return tuple(map(_entry, bodies))
+        return tuple(map(decode_entry, bodies))
 
     def _whole_range(self, after: int, last: int) -> tuple[HistoryEntry, ...]:
         """Return all entries in (``after``, ``last``]; none if they have a gap or are too large.
 
-        SQLite joins the rows: fetching each by itself would take as long as decoding it.
+        This fast path has SQLite concatenate the rows: fetching a row costs as much as decoding it.
         """
         rows, bounds = "FROM history WHERE seq > ? AND seq <= ?", (after, last)
         sizes = self._database.execute(f"SELECT count(*), sum(length(body)) {rows}", bounds)
@@ -353,7 +313,7 @@ class History:
             return ()
         entries: tuple[HistoryEntry, ...]
         entries = unpack_joined(joined, count, HistoryEntry)  # type: ignore[arg-type]
-        # SQLite scans them in order, but does not promise that.
+        # SQLite does not guarantee the order of ``group_concat``.
         return tuple(sorted(entries, key=attrgetter("seq")))
 
     def _forget(self, before: datetime, below: int) -> int:
@@ -387,126 +347,15 @@ class History:
         records, faults = [], []
         for row in rows:
             try:
-                entry = _entry(row[-1])
+                entry = decode_entry(row[-1])
             except RecordUnreadable as error:
                 faults.append(ChainFault(row[0], f"its copy in SQLite was damaged: {error}"))
                 continue
-            if _row(entry)[:-1] != row[:-1]:
+            if encode_row(entry)[:-1] != row[:-1]:
                 faults.append(ChainFault(row[0], "its columns in SQLite were changed"))
             if isinstance(entry, AuditRecord):
                 records.append(entry)
         return AuditPage(tuple(records), tuple(faults), rows[-1][0]) if rows else None
-
-    def _entries(self, wanted: EntryFilter) -> list[HistoryEntry]:
-        if not wanted.names:
-            return self._entries_of(wanted)
-        found = {each.seq: each for each in self._entries_of(wanted)} if wanted.objects else {}
-        for name in wanted.names:
-            named = self._names.entries(name, wanted.since, wanted.until, newest=wanted.newest)
-            suitable = (
-                each
-                for each in named
-                if isinstance(each, Event | AuditRecord) and matches(each, wanted)
-            )
-            found.update((each.seq, each) for each in islice(suitable, wanted.limit))
-        merged = [found[seq] for seq in sorted(found)]
-        return merged[-wanted.limit :] if wanted.newest else merged[: wanted.limit]
-
-    def _entries_of(self, wanted: EntryFilter) -> list[HistoryEntry]:
-        newest = wanted.newest
-        query = RowQuery(wanted.type, "seq", wanted.limit, descending=newest)
-        query.where("seq > ?", wanted.since)
-        if wanted.until is not None:
-            query.where("seq <= ?", wanted.until)
-        self._narrow(query, wanted.type, wanted.owners, wanted.kinds, wanted.objects)
-        found = self._run(query)
-        return found[::-1] if newest else found
-
-    def _operations(self, wanted: OperationFilter) -> list[HistoryEntry]:
-        query = RowQuery(EntryType.OPERATION, "id", wanted.limit, descending=True)
-        # Both bounds of the id restrict the index scan to operations.
-        query.where("id >= ?", "op-")
-        query.where("id < ?", "op." if wanted.before is None else wanted.before)
-        if wanted.until is not None:
-            query.where("seq <= ?", wanted.until)
-        targets = () if wanted.target is None else (wanted.target,)
-        self._narrow(query, EntryType.OPERATION, wanted.owners, wanted.kinds, targets)
-        if wanted.name is None:
-            return self._run(query)
-        found = dict[str, HistoryEntry]()
-        for entry in (
-            *(self._run(query) if targets else ()),
-            *self._names.entries(wanted.name, 0, wanted.until, newest=True),
-        ):
-            if isinstance(entry, FinishedOperation) and is_wanted(entry.operation, wanted):
-                found[entry.operation.id] = entry
-        return [found[each] for each in sorted(found, reverse=True)[: wanted.limit]]
-
-    def _narrow(
-        self,
-        query: RowQuery,
-        entry_type: EntryType,
-        owners: Owners,
-        terms: Sequence[str],
-        objects: Sequence[str],
-    ) -> None:
-        """Restrict a query to owners, kinds and objects, by the index that fits them best."""
-        named = owners.named()
-        if named is None and not owners.cell:
-            query.where("owner != ?", CELL)
-        if objects:
-            query.any_of(("object",), [(each,) for each in objects])
-            query.where_in("owner", named)
-            query.where_in("kind", self._kinds(entry_type, terms) if terms else None)
-        elif named is None:
-            if terms:
-                query.any_of(("kind",), [(kind,) for kind in self._kinds(entry_type, terms)])
-        elif terms:
-            pairs = [(o, kind) for o in named for kind in self._kinds(entry_type, terms, o)]
-            query.any_of(("owner", "kind"), pairs)
-        else:
-            query.any_of(("owner",), [(owner,) for owner in named])
-
-    def _kinds(
-        self, entry_type: EntryType, terms: Sequence[str], owner: str | None = None
-    ) -> tuple[str, ...]:
-        """Return the kinds that match the terms; for a prefix those that exist, of one owner."""
-        found: dict[str, None] = {}
-        for term in terms:
-            if term.endswith(ALL_BELOW):
-                found.update(dict.fromkeys(self._kinds_below(entry_type, term, owner)))
-            else:
-                found[term] = None
-        return tuple(found)
-
-    def _kinds_below(self, entry_type: EntryType, term: str, owner: str | None) -> list[str]:
-        """Step from one kind to the next through the index: there are few kinds and many rows."""
-        prefix = term.removesuffix("*")
-        # The character after the dot is the upper bound of all strings with the prefix.
-        last, end = prefix, prefix[:-1] + chr(ord(prefix[-1]) + 1)
-        found: list[str] = []
-        query = (
-            f"SELECT min(kind) FROM history WHERE type = '{entry_type}' AND kind > ? AND kind < ?"
-        )
-        of_owner: tuple[str, ...] = ()
-        if owner is not None:
-            query, of_owner = f"{query} AND owner = ?", (owner,)
-        while True:
-            (kind,) = self._database.execute(query, (last, end, *of_owner)).fetchone()
-            if kind is None:
-                return found
-            found.append(kind)
-            last = kind
-
-    def _by_id(self, entry_id: str) -> HistoryEntry | None:
-        found = self._database.execute(
-            "SELECT body FROM history WHERE id = ? LIMIT 1", (entry_id,)
-        ).fetchone()
-        return None if found is None else _entry(found[0])
-
-    def _run(self, query: RowQuery) -> list[HistoryEntry]:
-        text, values = query.finished()
-        return [] if not text else [_entry(b) for _, b in self._database.execute(text, values)]
 
 
 def _primary_code(error: sqlite3.Error) -> int:
@@ -519,29 +368,5 @@ def time_of(entry: HistoryEntry) -> datetime:
     return entry.operation.updated_at if isinstance(entry, FinishedOperation) else entry.at
 
 
-def _entry(body: bytes) -> HistoryEntry:
-    return unpack(body, HistoryEntry)  # type: ignore[arg-type]
-
-
 def _entry_in(row: tuple[int, bytes]) -> HistoryEntry:
-    return _entry(row[1])
-
-
-def _row(entry: HistoryEntry) -> tuple[object, ...]:
-    body = pack(entry)
-    if isinstance(entry, LedgerEntry):
-        return (entry.seq, "ledger", entry.id, "", "", "", body)
-    if isinstance(entry, FinishedOperation):
-        operation = entry.operation
-        return (
-            entry.seq,
-            "operation",
-            operation.id,
-            operation.kind,
-            operation.target,
-            operation.tenant,
-            body,
-        )
-    kind = entry.action if isinstance(entry, AuditRecord) else entry.kind
-    table = "audit" if isinstance(entry, AuditRecord) else "event"
-    return (entry.seq, table, entry.id, kind, entry.object, entry.tenant, body)
+    return decode_entry(row[1])
