@@ -1,7 +1,11 @@
-"""Makes a clone: a snapshot keeps the original's files unchanged while a node copies them.
+"""Clones a VM, the *original*, by copying its disk files.
 
-The original's guest writes to new files meanwhile, and loses nothing whatever dies. The clone
-cannot start before one transaction says that its copies are whole; every undo deletes it.
+The clone's record exists from the start. The saga places the clone on a node, then claims (locks)
+the original and takes a temporary snapshot. The original's guest writes to new overlays from then
+on, so the clone's node can copy the backing files while the guest runs.
+
+Invariants: the original loses no data, whatever crashes. The clone cannot start until one
+transaction records its copies as complete; an undo before that deletes the clone.
 """
 
 from __future__ import annotations
@@ -53,13 +57,14 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # Parameters.
 
-# There was room when the request came; what has taken it since may be gone again by then.
+# The clone fitted when it was requested. Capacity that was allocated since may be freed in this
+# time.
 PLACE_LIMIT = timedelta(minutes=1)
-# A node that rebooted is back by then, and the copying begins again.
+# Long enough for a node to reboot; the copy then restarts.
 SILENT_LIMIT = timedelta(minutes=10)
-# Most guests run within seconds. The clone is whole, whatever keeps this one from running.
+# Most guests start within seconds. After this time the saga succeeds anyway: the disks are copied.
 START_LIMIT = timedelta(minutes=5) * TIMEOUT_FACTOR
-# A node that answers has dropped the snapshot by then; any other does so later.
+# A reachable node deletes the temporary snapshot within this time; other nodes do so later.
 DROP_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 
 # Actions and undos, in the order of the steps.
@@ -87,7 +92,7 @@ async def _forget(context: StepContext) -> Outcome:
 
 
 async def _snapshot(context: StepContext) -> Outcome:
-    """Claim the original when its turn has come, and wait until its node has taken the snapshot."""
+    """Queue for the claim on the original, then wait until its node has taken the snapshot."""
     journal = journal_of(context.operation)
     if journal.temporary:
         original = _held_original(context)
@@ -117,7 +122,7 @@ async def _let_go(context: StepContext) -> Outcome:
 
 
 async def _copy(context: StepContext) -> Outcome:
-    """Have the clone's node copy the files, until all are compared and flushed."""
+    """Poll the copy job until the clone's node has verified and flushed all files."""
     journal, clone = journal_of(context.operation), _clone(context)
     original = _unchanged_original(context)
     files = tuple(_copies(context, original, clone))
@@ -135,9 +140,9 @@ async def _copy(context: StepContext) -> Outcome:
 
 
 async def _stop_copying(context: StepContext) -> Outcome:
-    """Wait until the clone's node writes no more, so that no file follows the clone's deletion.
+    """Release the original at once, then wait until the copy job has stopped.
 
-    The original does not wait for that.
+    A job that still ran could create files after the clone has been deleted.
     """
     if journal_of(context.operation).temporary:
         return Writes(free_original)
@@ -182,13 +187,13 @@ async def _run(context: StepContext) -> Outcome:
 CLONING = Saga(
     kind=CLONE,
     steps=(
-        # Guards against a snapshot for a clone that no node can take.
+        # Comes first, so that no snapshot is taken for a clone that fits on no node.
         Step(name="place", action=_place, undo=_forget),
-        # Guards against merges and deletions of the files: the claim and the snapshot keep them.
+        # The claim and the snapshot prevent merges and deletions of the files to be copied.
         Step(name="snapshot", action=_snapshot, undo=_let_go),
-        # Guards against a start from disks that are not whole: the clone keeps its claim.
+        # The clone stays claimed, so it cannot start from incomplete disks.
         Step(name="copy", action=_copy, undo=_stop_copying),
-        # Guards against a clone that lost its node: the transaction compares that.
+        # Survives the loss of the clone's node: the transaction checks the binding again.
         Step(name="use", action=_use, why="it is one transaction", no_return=True),
         Step(name="run", action=_run, why="the clone is whole, whether its guest runs or not"),
     ),
@@ -223,11 +228,11 @@ def _held_original(context: StepContext) -> Vm:
 
 
 def _unchanged_original(context: StepContext) -> Vm:
-    """Return the claimed original. Raises StepFailed, too, if others have changed what is read."""
+    """Return the claimed original. Also raises StepFailed if the files to copy have changed."""
     original, files = _held_original(context), journal_of(context.operation).files
     snapshot = temporary_snapshot(original)
-    written = {each.name for each in written_files(original.id, original.spec, original.disks)}
-    is_written = any(written.intersection(each.files) for each in files)
+    written = {file.name for file in written_files(original.id, original.spec, original.disks)}
+    is_written = any(written.intersection(disk.files) for disk in files)
     if snapshot is None or snapshot.files != files or is_written:
         why = "the original's files were merged while they were read: clone it again"
         raise StepFailed(problem("clone_failed", why, retryable=True))
@@ -235,11 +240,14 @@ def _unchanged_original(context: StepContext) -> Vm:
 
 
 def _check_nodes(context: StepContext, clone: Vm, source: str) -> None:
-    """Raise StepFailed if the clone's or the original's node is gone. Members see no nodes."""
+    """Raise StepFailed if the clone's or the original's node is lost or unreachable for too long.
+
+    The messages name no node, because a tenant's members may not see nodes.
+    """
     node_id = journal_of(context.operation).node
-    for whose, each in (("original", source), ("clone", node_id)):
-        node = context.state.find(Node, each)
-        if node is None or node.is_off or (whose == "clone" and clone.status.node != each):
+    for whose, checked_id in (("original", source), ("clone", node_id)):
+        node = context.state.find(Node, checked_id)
+        if node is None or node.is_off or (whose == "clone" and clone.status.node != checked_id):
             raise StepFailed(problem("node_lost", f"the {whose}'s node was lost", retryable=True))
         silent_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
         if node.state is NodeState.SILENT and silent_for > SILENT_LIMIT:
@@ -248,10 +256,10 @@ def _check_nodes(context: StepContext, clone: Vm, source: str) -> None:
 
 
 def _copies(context: StepContext, original: Vm, clone: Vm) -> Iterator[FileCopy]:
-    """Yield the copy of each file, the lowest of a disk first."""
-    read = {each.disk: each.files for each in journal_of(context.operation).files}
+    """Yield a copy order for each file, from the base of each backing chain to its top."""
+    read = {chain.disk: chain.files for chain in journal_of(context.operation).files}
     pools = {disk.name: disk.pool for disk in original.spec.disks}
-    images = {each.disk: each.image for each in clone.origins}
+    images = {origin.disk: origin.image for origin in clone.origins}
     for disk, made_of in zip(clone.spec.disks, clone.disks.files, strict=True):
         original_below = below = None
         for name, copy in zip(read[disk.name], made_of.files, strict=True):
@@ -266,7 +274,7 @@ def _copies(context: StepContext, original: Vm, clone: Vm) -> Iterator[FileCopy]
 
 
 def _copy_fault(context: StepContext, fault: Problem) -> Problem:
-    """Return why the copying has failed; the node's own words are for those who see nodes."""
+    """Return the problem for a failed copy; only users who may see nodes get the agent's error."""
     node = context.state.find(Node, journal_of(context.operation).node)
     said = FieldError(f"/nodes/{'' if node is None else node.name}", fault.code, fault.detail)
     why = "the disks could not be copied, and the original is unchanged: clone it again"
@@ -274,9 +282,9 @@ def _copy_fault(context: StepContext, fault: Problem) -> Problem:
 
 
 async def _end_copy(context: StepContext) -> str:
-    """End the work of both nodes; returns why the clone's may still write, or an empty string.
+    """End the copy job on both nodes. Return why the clone's node may still write, or else "".
 
-    An offer that the original's node keeps ends by itself.
+    Errors of the original's node are ignored, because its offer of the files expires by itself.
     """
     work, journal = context.operation, journal_of(context.operation)
     why = ""

@@ -1,8 +1,15 @@
-"""Empties a node: cordons it, migrates its VMs, and rebinds stopped ones without local disks.
+"""Drains a node: cordons it, then moves all VMs off it.
 
-Level-triggered: each pass reads which VMs are still on the node and takes their next action, no
-matter who started earlier ones. The node is drained only when nothing of any VM is left on it,
-and no VM depends on its standby copies.
+The saga is level-triggered. Each pass reads which VMs are still on the node, whoever started or
+moved them meanwhile, and chooses one action for each:
+
+- MOVE: start a migration as a child operation. The journal counts these *tries* for each VM.
+- RELEASE: unbind or rebind a stopped VM that has no local disks.
+- WAIT: the VM is leaving, or may be able to leave soon.
+- STAY: the VM cannot leave.
+
+The drain succeeds only when no VM has a guest or files on the node, and no VM depends on the node's
+standby copies. When all remaining VMs must stay, the drain fails and the node stays cordoned.
 """
 
 from __future__ import annotations
@@ -70,27 +77,27 @@ from shared.records.history_entries import FinishedOperation
 
 # Parameters.
 
-# As many as the cluster migrates at once: more would only wait, and be planned on an old snapshot.
+# Matches the cluster's concurrent migrations: more would only queue, with outdated placements.
 MOVES_AT_ONCE = 5
 TRIES_MAX = 3
 RETRY_FIRST = timedelta(seconds=20)
-# A cancelled migration ends within seconds, unless one of its nodes is away. Then the cancelled
-# drain uncordons the node first, and the migration ends once the guest's node is known.
+# A cancelled migration ends within seconds, unless one of its nodes is unreachable. After this time
+# a cancelled drain uncordons the node anyway; the migration ends once its guest is located.
 RECALL_LIMIT = timedelta(seconds=60)
-# A retry cannot change these. A guest that ended is started again, and its migration retried.
+# Error codes that a retry cannot fix. ``guest_ended`` is not among them: the guest is restarted.
 TERMINAL = frozenset({"unschedulable", "migration_blocked", "cancelled"})
-# Migrations under way report several times a minute. The list of remaining VMs is written only
-# after a quiet period of this length, so at most six times a minute.
+# Running migrations report several times a minute. The list of remaining VMs is written only when
+# the drain's record has not changed for this long, so at most six times a minute.
 QUIET_BEFORE_REPORT = timedelta(seconds=10)
-# The drain's record holds a reason for each VM; a reason that names every node of a large cell
+# The drain's record holds a reason for each VM. Reasons that name every node of a large cluster
 # would make the record too large for etcd.
 REASON_CHARS_MAX = 400
 NAMES_MAX = 5
 NO_OTHER_NODE = "no other node with access to its disks can run it"
-# An undo passes its stages in seconds; after this the migration counts as stuck.
+# Each stage of a rollback takes seconds; after this time the migration is reported as stuck.
 STANDS_AFTER = timedelta(seconds=60)
-# Five crashes in a row cost half a minute of back-off in all, and each further one more than all
-# before it together, up to five minutes: such a VM is not about to stay up.
+# The drain stops waiting for a VM in a crash loop. The first five crashes cost 30 s of backoff in
+# total; each further crash costs more than all earlier ones together, up to five minutes.
 CRASHES_MAX = 5
 # Counts from the moment a start is due: the permit and the guest's start take seconds.
 RESTART_GRACE = timedelta(seconds=30)
@@ -155,11 +162,11 @@ async def _evacuate(context: StepContext) -> Outcome:
 def _report_remaining(
     context: StepContext, node: Node, chosen: list[tuple[Vm, DrainAction]]
 ) -> Outcome:
-    """Record the VMs that are still there. Raises StepFailed once none of them can leave."""
+    """Record the remaining VMs and their reasons. Raises StepFailed once none of them can leave."""
     staying = [vm for vm, action in chosen if action.kind is DrainActionKind.STAY]
     if staying and (unconnected := context.unconnected()):
         return Waits(f"{unconnected} may still connect, and take the remaining VMs")
-    deaf = [node for each in context.state.nodes.values() if (node := each.record).deaf_since]
+    deaf = [node for stored in context.state.nodes.values() if (node := stored.record).deaf_since]
     if staying and any(_is_deaf_for_a_moment(context, node) for node in deaf):
         return Waits("libvirt on another node may be back soon, and take the remaining VMs")
     names = ", ".join(node.name for node in deaf[:NAMES_MAX])
@@ -184,7 +191,7 @@ def _report_remaining(
 
 
 def _is_deaf_for_a_moment(context: StepContext, node: Node) -> bool:
-    """Return whether the libvirt of a connected node may have been restarted just now."""
+    """Return whether a connected node's libvirtd may only be restarting."""
     since = node.deaf_since
     if since is None or node.state is not NodeState.READY:
         return False
@@ -192,15 +199,16 @@ def _is_deaf_for_a_moment(context: StepContext, node: Node) -> bool:
 
 
 async def _recall(context: StepContext) -> Outcome:
-    """Cancel the migrations that can be cancelled; those past the switch complete.
+    """Cancel the drain's migrations; those past their switchover run to completion.
 
-    Those of a node that is off end by themselves, and find out where their guests are.
+    If the node is powered off, its migrations end by themselves once they have located their
+    guests.
     """
     if context.is_off(context.operation.target):
         return Done(unchanged)
     tries = journal_of(context.operation).tries
     stored = [context.state.operations.get(attempt.operation) for attempt in tries]
-    open_ones = [each.record for each in stored if each is not None]
+    open_ones = [child.record for child in stored if child is not None]
     if any(not child.undoing and not is_past_return(child) for child in open_ones):
         return Writes(cancel_moves)
     if open_ones and not context.is_over_limit(RECALL_LIMIT):
@@ -213,10 +221,10 @@ async def _recall(context: StepContext) -> Outcome:
 DRAINING = Saga(
     kind=DRAIN,
     steps=(
-        # Guards against new VMs: the scheduler would place some on the node while it empties.
+        # Keeps the scheduler from placing new VMs on the node during the drain.
         Step(name="cordon", action=_cordon, undo=_uncordon),
-        # Guards against users who start, stop or migrate its VMs meanwhile: every pass reads the
-        # records again, and ``drained`` checks in its transaction that the node is empty.
+        # Survives users who start, stop or migrate VMs meanwhile: every pass reads the records
+        # again, and ``drained`` checks in its transaction that the node is empty.
         Step(name="evacuate", action=_evacuate, undo=_recall),
     ),
 )
@@ -227,7 +235,7 @@ DRAINING = Saga(
 def _choose_action(
     context: StepContext, node: Node, vm: Vm, at_rest: DrainAction | None
 ) -> DrainAction:
-    """Return the next action for a VM that has anything on the node."""
+    """Return the next action for a VM that has a guest or files on the node."""
     journal = journal_of(context.operation)
     here = vm.status.node == node.id
     if here and vm.id in journal.skip:
@@ -263,9 +271,9 @@ def action_when_stopped(
     *,
     copies: bool = False,
 ) -> DrainAction | None:
-    """Return the action for a VM that does not run on the node; None for one to migrate.
+    """Return the action for a VM that cannot simply be migrated; None for a VM that can.
 
-    ``copies``: the cluster can copy the disks of stopped VMs.
+    ``copies`` says whether the cluster supports copying the disks of stopped VMs.
     """
     elsewhere = vm.status.node != node.id or vm.status.unproven is not None
     if elsewhere or vm.status.migration is not None or vm.deleting:
@@ -319,7 +327,7 @@ def _stay_with_device(node: Node, vm: Vm, *, copies: bool) -> DrainAction:
 
 
 def _stays_stopped(vm: Vm, now: datetime) -> bool:
-    """Return whether no start is about to end the copying of a VM's disks."""
+    """Return whether the VM is expected to stay stopped; a start would abort the disk copy."""
     if vm.spec.power is Power.STOPPED:
         return True
     placed = condition(vm, PLACED)
@@ -327,7 +335,10 @@ def _stays_stopped(vm: Vm, now: datetime) -> bool:
 
 
 def _action_with_local_disk(vm: Vm, disk: str, now: datetime) -> DrainAction:
-    """Wait for a while for a VM that should run: one that keeps starting can only leave live."""
+    """Return the action for a VM that is down, and whose local disk can only migrate live.
+
+    The drain waits for a VM that is about to restart, unless the VM is in a crash loop.
+    """
     has = f"it is {vm_phase(vm).value} and has its disk {disk} on this node"
     if vm.spec.devices:
         return DrainAction(
@@ -349,7 +360,7 @@ def _action_with_local_disk(vm: Vm, disk: str, now: datetime) -> DrainAction:
 
 def _migration_delay(context: StepContext, claim: MigrationClaim) -> str:
     """Return what an open migration waits for; empty when it makes progress."""
-    away = [each for each in (claim.source, claim.destination) if each and _is_away(context, each)]
+    away = [end for end in (claim.source, claim.destination) if end and _is_away(context, end)]
     if away:
         return f"its migration waits for node {' and '.join(_describe_away(context, away))}"
     stored = context.state.operations.get(claim.operation)
@@ -363,11 +374,11 @@ def _migration_delay(context: StepContext, claim: MigrationClaim) -> str:
 
 
 def _is_moving_away(context: StepContext, node: Node, vm: Vm) -> bool:
-    """Return whether a VM counts towards the migrations at once.
+    """Return whether a VM counts towards ``MOVES_AT_ONCE``.
 
-    A migration whose destination is away, or that is being undone, moves nothing, perhaps for days.
-    While the drained node itself is away nothing moves at all, and started migrations still count:
-    starting more would gain nothing.
+    A migration that is being undone, or whose destination is unreachable, may be stalled for days
+    and does not count. If the drained node itself is unreachable, its migrations still count,
+    because further migrations would stall too.
     """
     claim = vm.status.migration
     if stopped_move_of(vm) is not None:
@@ -393,18 +404,18 @@ def _is_away(context: StepContext, node_id: str) -> bool:
 
 
 def _action_after_tries(context: StepContext, journal: DrainJournal, vm: Vm) -> DrainAction:
-    attempt = next((each for each in journal.tries if each.vm == vm.id), None)
+    """Return the action for a migratable VM; failed tries are repeated with exponential backoff."""
+    attempt = next((tried for tried in journal.tries if tried.vm == vm.id), None)
     if attempt is None:
         return DrainAction(DrainActionKind.MOVE)
     if attempt.ended_at is None:
-        return DrainAction(
-            DrainActionKind.WAIT
-        )  # It has released the VM, and ends with its next commit.
+        # The migration has released the VM, and ends with its next commit.
+        return DrainAction(DrainActionKind.WAIT)
     reason = attempt.detail or "its migration failed"
     if attempt.count >= TRIES_MAX or attempt.code in TERMINAL:
         return DrainAction(DrainActionKind.STAY, reason)
     pause = RETRY_FIRST * 2 ** (attempt.count - 1)
-    # An end that is still to come is from a leader whose clock was wrong.
+    # An end time in the future was written by a leader with a wrong clock, and is ignored.
     if not attempt.ended_at <= _now(context) < attempt.ended_at + pause:
         return DrainAction(DrainActionKind.MOVE)
     return DrainAction(DrainActionKind.WAIT, f"{reason}; another migration will be tried")
@@ -417,16 +428,16 @@ def _new_ends(context: StepContext, node: Node, vms: list[Vm]) -> tuple[DrainTry
     """Return the tries that ended since the last pass and left their VM on the node."""
     here = {vm.id for vm in vms if vm.status.node == node.id}
     return tuple(
-        _ended(context, each)
-        for each in journal_of(context.operation).tries
-        if each.vm in here
-        and each.ended_at is None
-        and each.operation not in context.state.operations
+        _ended(context, attempt)
+        for attempt in journal_of(context.operation).tries
+        if attempt.vm in here
+        and attempt.ended_at is None
+        and attempt.operation not in context.state.operations
     )
 
 
 def _ended(context: StepContext, attempt: DrainTry) -> DrainTry:
-    """Return a try with its outcome from history, if history still has it."""
+    """Return the try as ended, with its migration's error if that is still in recent history."""
     state = context.state
     for seq in range(state.last_seq, state.last_seq - len(state.history), -1):
         entry = state.history.get(seq)
@@ -447,7 +458,7 @@ def shorten(text: str, operation_id: str) -> str:
 
 def _describe_error(error: Problem) -> str:
     reasons = "; ".join(
-        f"{each.pointer.rpartition('/')[2]}: {each.message}" for each in error.errors
+        f"{cause.pointer.rpartition('/')[2]}: {cause.message}" for cause in error.errors
     )
     return f"{error.detail}: {reasons}" if reasons else error.detail
 
@@ -471,7 +482,7 @@ def _lost(node: Node) -> Problem:
 
 
 def _incomplete(node: Node, left: tuple[VmLeft, ...]) -> Problem:
-    errors = tuple(FieldError(f"/vms/{each.name}", "left", each.reason) for each in left)
+    errors = tuple(FieldError(f"/vms/{vm.name}", "left", vm.reason) for vm in left)
     return problem(
         "drain_incomplete",
         f"{len(left)} VM{'s' * (len(left) > 1)} could not leave {node.name!r}, which stays "

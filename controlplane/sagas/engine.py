@@ -1,8 +1,13 @@
-"""Runs sagas: one step at a time, forward or back, from the journal in the operation's record.
+"""Runs sagas: operations of several steps, which are undone in reverse order on failure.
 
-One task for each open saga reads its record, calls the next step, and submits what the step
-returns. It keeps nothing in memory between two passes, so a new leader continues from the record.
-The record names a step as running before its action is called.
+Each open saga has one task. In a loop, the task reads the operation's record, calls the current
+step's action or undo, and commits the outcome (``context.py`` defines the outcomes). A saga that
+fails, is cancelled or misses its deadline is undone, unless it has passed its point of no return;
+from there on, a failed step is retried.
+
+All progress is in the record, so a new leader resumes where the old leader stopped. A step is
+recorded as running before its action is called. After a crash, the record therefore names every
+step that may have had an effect. Actions and undos must be idempotent.
 """
 
 from __future__ import annotations
@@ -41,8 +46,8 @@ from shared.runtime.tracing import bind, fields_of
 
 log = logging.getLogger(__name__)
 
-# Reports wake a saga at once; conditions that depend on time alone (a deadline, a silent node) are
-# noticed within this time.
+# Commits and agents' reports wake a saga at once. Polling detects conditions that depend only on
+# time, such as a deadline.
 POLL_S = 1.0
 PAUSE_AFTER_FAILURE_S = 1.0
 # Most waits end within moments; an operator needs to see only the long ones.
@@ -52,18 +57,18 @@ _TOUCHED = frozenset({StepState.RUNNING, StepState.DONE, StepState.FAILED, StepS
 
 
 class SagaEngine:
-    """Drives the sagas of one term. ``sagas`` maps the kind of an operation to its workflow."""
+    """Runs the sagas of one leader's term. ``sagas`` maps operation kinds to their steps."""
 
     def __init__(self, parts: SagaDependencies, sagas: dict[str, Saga]) -> None:
         self._parts = parts
         self._sagas = sagas
         self._driven: dict[str, None] = {}
-        # For each saga: what it waits for, since when, and whether that was logged.
+        # By operation ID: the reason for the wait, its start, and whether it was logged.
         self._waits: dict[str, tuple[str, float, bool]] = {}
         self._woken = Changes()
 
     def wake(self) -> None:
-        """Check every saga again, after a change that is in no record."""
+        """Wake all sagas after a change that is not stored, such as a migration report."""
         self._woken.notify()
 
     async def run(self) -> None:
@@ -81,7 +86,7 @@ class SagaEngine:
                     changed.cancel()
 
     async def advance(self, operation_id: str) -> bool:
-        """Call the next step once; return False when it has nothing to do at present."""
+        """Call the current action or undo once. Return False if the saga waits or has ended."""
         stored = self._parts.state.operations.get(operation_id)
         if stored is None or stored.record.state in OPERATION_ENDS:
             return False
@@ -104,8 +109,7 @@ class SagaEngine:
         bind(**fields_of(None if stored is None else stored.record))
         try:
             while operation_id in self._parts.state.operations:
-                # The wait begins before the check, so that a change during the check leads to
-                # another one.
+                # Subscribe before the step runs, so that a change during the step is not missed.
                 waits = [self._parts.state.changes.next(), self._woken.next()]
                 try:
                     if not await self._look(operation_id):
@@ -120,6 +124,7 @@ class SagaEngine:
             self._waits.pop(operation_id, None)
 
     async def _look(self, operation_id: str) -> bool:
+        """Call ``advance`` and log retryable errors. Return whether to continue without waiting."""
         try:
             return await self.advance(operation_id)
         except LeadershipLost:
@@ -153,7 +158,7 @@ class SagaEngine:
             await self._parts.submit(EndUndone(operation_id=operation.id))
             return True
         assert step.undo is not None, "only what has an undo is undone"
-        recorded = next(each for each in operation.steps if each.name == step.name)
+        recorded = next(entry for entry in operation.steps if entry.name == step.name)
         if recorded.state is not StepState.UNDOING:
             await self._parts.submit(BeginUndo(operation_id=operation.id, step=step.name))
             return True
@@ -161,6 +166,7 @@ class SagaEngine:
         return await self._take(operation, step, outcome)
 
     async def _take(self, operation: Operation, step: Step, outcome: Outcome) -> bool:
+        """Commit a step's outcome. Return False if the step waits."""
         if isinstance(outcome, Waits):
             self._note_wait(operation.id, step.name, outcome.why)
             return False
@@ -171,7 +177,7 @@ class SagaEngine:
         return True
 
     def _note_wait(self, operation_id: str, step: str, why: str) -> None:
-        """Log once what a saga has been waiting for, if it takes long."""
+        """Log the reason for a wait once, when it has lasted ``LOG_WAIT_AFTER_S``."""
         now_s = asyncio.get_running_loop().time()
         known, since_s, logged = self._waits.get(operation_id, ("", now_s, False))
         if known != why:
@@ -182,6 +188,7 @@ class SagaEngine:
 
 
 _StepCommand = type[FinishStep] | type[FinishUndo] | type[UpdateJournal] | type[ResumeForward]
+# The command that commits an outcome, by the outcome's type and whether the saga is being undone.
 _COMMANDS: dict[tuple[type, bool], _StepCommand] = {
     (Writes, False): UpdateJournal,
     (Writes, True): UpdateJournal,

@@ -1,9 +1,14 @@
-"""Switches a silent node off, so that its VMs can run on other nodes, and then on again.
+"""Fences an unreachable node: powers it off so that its VMs can restart elsewhere, then on again.
 
-Silence alone is no proof: the saga waits until every rule allows it (``controlplane/fencing/``),
-and records the node as off only after its power devices have reported so. Each attempt is recorded
-with a deadline before it begins. A late "off" of a leader that has died can therefore not hit the
-node's next boot: the node is switched on only after those deadlines.
+An unreachable node may still run its guests. The saga waits until no rule in
+``controlplane/fencing/`` forbids fencing (such a veto is a *hold*), and then uses the node's power
+devices. If the node returns first, the saga powers on any supply that it has already cut.
+
+Invariants:
+
+- The node is recorded as off only after its power devices have confirmed that.
+- Each power-off attempt is recorded with a deadline before it starts. Power-on waits for the
+  deadlines of unfinished attempts, so a delayed "off" from a dead leader cannot hit the next boot.
 """
 
 from __future__ import annotations
@@ -52,21 +57,22 @@ log = logging.getLogger(__name__)
 
 # Parameters.
 
-# While a rule forbids it, facts are gathered this often; less often if only a person can help.
+# Intervals at which a hold is checked again; the longer one if only an operator can lift the hold.
 POLL_PERIOD_S = 1.0
 POLL_S = 10.0
-# A text that only counts differently is written again after this time.
+# A hold with the same code but a new text, such as an updated count, is rewritten only this often.
 TEXT_HOLDS = timedelta(seconds=30)
-# The pause after a failure of the power devices. Many of them lock an account whose password is
-# wrong too often.
+# Pauses after a failure of the power devices: short at first, long after five minutes. Many devices
+# lock an account after repeated logins with a wrong password.
 RETRY = timedelta(seconds=10)
 RETRY_OFTEN = timedelta(minutes=5)
 RETRY_LATE = timedelta(minutes=2)
-# An attempt with less time left would be cut off, so another one begins.
+# An attempt with less time until its deadline would be cut short, so a new attempt is recorded.
 LEAST_LEFT = timedelta(seconds=60)
-# A node that was connected just before its devices reported "off" is recorded as silent by then.
+# A node has really returned once it has been ready this long. A node that connected just before it
+# lost power is recorded as unreachable again sooner.
 RETURNED_AFTER = timedelta(seconds=20)
-# Clocks of two replicas differ by less.
+# The largest assumed clock skew between two replicas.
 CLOCKS_DIFFER = timedelta(seconds=5)
 ON_LIMIT = timedelta(minutes=10)
 OFF_STEP = "off"
@@ -80,7 +86,7 @@ WRONG_MACHINE = (
 
 
 async def _poll(context: StepContext) -> Outcome:
-    """Wait until every rule allows switching the node off."""
+    """Wait until no rule forbids fencing. An operator's request fails instead of waiting."""
     journal, node = journal_of(context.operation), _node(context)
     why = _needless(context, node)
     if why or node is None:
@@ -95,7 +101,7 @@ async def _poll(context: StepContext) -> Outcome:
 
 
 async def _off(context: StepContext) -> Outcome:
-    """Switch the node off; repeating that is harmless."""
+    """Power the node off. Repeating this step is harmless."""
     journal, node = journal_of(context.operation), _node(context)
     now = context.parts.clock.now()
     if journal.over or node is None or node.is_off:
@@ -108,8 +114,8 @@ async def _off(context: StepContext) -> Outcome:
         return Done(nothing_left(NO_DEVICES))
     if (left := _left_of_attempt(context, node)) > LEAST_LEFT:
         return await _switch_off(context, node, left.total_seconds())
-    # The last attempt has failed, or was another leader's, or the node has answered in between: the
-    # rules may forbid it by now.
+    # The last attempt has failed or was another leader's, or the node has answered in between.
+    # Check the rules again before a new attempt.
     failed = bool(journal.fault) and not journal.term
     if failed and journal.asked:
         return Done(nothing_left(journal.fault))
@@ -121,7 +127,7 @@ async def _off(context: StepContext) -> Outcome:
 
 
 async def _on(context: StepContext) -> Outcome:
-    """Switch the node on again, unless its settings or a person forbid it."""
+    """Power the node on again, unless its settings or an operator forbid that."""
     journal, node = journal_of(context.operation), _node(context)
     if node is not None and node.state is NodeState.READY and journal.off_until is not None:
         return await _supplies_on(context, node)
@@ -141,7 +147,8 @@ async def _on(context: StepContext) -> Outcome:
 FENCING = Saga(
     kind=FENCE,
     steps=(
-        # Once the devices are asked, only they know whether the node is off: there is no way back.
+        # The point of no return: once the devices are called, only they know whether the node is
+        # off.
         Step(name="look", action=_poll, why="it changes nothing", no_return=True),
         Step(name=OFF_STEP, action=_off, why="a node that was switched off stays off until `on`"),
         Step(name="on", action=_on, why="the last step"),
@@ -157,7 +164,7 @@ def _node(context: StepContext) -> Node | None:
 
 
 def _needless(context: StepContext, node: Node | None) -> str:
-    """Return why the node need not be switched off any more; empty if it still should be."""
+    """Return why fencing is no longer needed or possible; empty if it should proceed."""
     if node is None:
         return "the node was removed"
     if node.is_off:
@@ -172,14 +179,14 @@ def _needless(context: StepContext, node: Node | None) -> str:
 
 
 def _nothing_left(journal: FenceJournal, why: str) -> Outcome:
-    """End the saga; one that a person has asked for fails, so that they learn the reason."""
+    """End the saga without fencing. An operator's request fails, so that the reason is shown."""
     if journal.asked:
         raise StepFailed(problem("not_switched_off", why))
     return Done(nothing_left(why))
 
 
 async def _held(context: StepContext, node: Node, hold: Hold) -> Outcome:
-    """Record a new reason; otherwise pause, since looking costs more than a look at a record."""
+    """Record a changed hold, or else sleep: checking the rules may query etcd and other nodes."""
     before, updated_at = journal_of(context.operation).hold, context.operation.updated_at
     is_old = context.parts.clock.now() - updated_at > TEXT_HOLDS
     if before is None or before.code != hold.code or (before != hold and is_old):
@@ -191,7 +198,11 @@ async def _held(context: StepContext, node: Node, hold: Hold) -> Outcome:
 
 
 def _left_of_attempt(context: StepContext, node: Node) -> timedelta:
-    """Return the time left of this leader's last attempt; none if its reasons may not hold."""
+    """Return the time until the deadline of the current power-off attempt.
+
+    Returns zero if the attempt is not this leader's, or the node's state has changed since it
+    began.
+    """
     journal = journal_of(context.operation)
     begun = last_attempt(journal)
     if journal.term != context.parts.fencing.term or journal.off_until is None:
@@ -202,15 +213,15 @@ def _left_of_attempt(context: StepContext, node: Node) -> timedelta:
 
 
 async def _switch_off(context: StepContext, node: Node, limit_s: float) -> Outcome:
-    """Ask the devices, but stop that when the node's agent is heard again.
+    """Power the node off, but abort if the node is recorded as ready again.
 
-    A session alone proves nothing: that of a crashed machine stays open for seconds.
+    An open session does not count: the session of a crashed machine stays open for seconds.
     """
     power, journal = context.parts.fencing.power, journal_of(context.operation)
     asked = _without_old_answers(node, journal)
 
     async def note(devices: Collection[str]) -> None:
-        """Record devices before they are switched: then their "off" is a proof for each leader."""
+        """Record devices before switching them, so that later leaders can trust their "off"."""
         if not set(devices) <= set(journal.said_on):
             effect = note_switched(devices)
             await context.parts.submit(
@@ -238,17 +249,18 @@ async def _switch_off(context: StepContext, node: Node, limit_s: float) -> Outco
 
 
 def _without_old_answers(node: Node, journal: FenceJournal) -> Node:
-    """Return a node for which devices have to say "on" anew if it has answered after their "off".
+    """Return the node without the stored "on" answers that its return has made unreliable.
 
-    They may have switched off another machine, which is off since.
+    If the node answered after devices were switched off, those devices may control another machine,
+    which has been off since. Their "off" proves nothing until they have reported "on" again.
     """
     power, switched = node.power, journal.switched
     if power is None or not journal.has_returned:
         return node
     answers = tuple(
-        each
-        for each in power.answers
-        if not each.is_on or (switched is not None and each.device not in switched)
+        answer
+        for answer in power.answers
+        if not answer.is_on or (switched is not None and answer.device not in switched)
     )
     return replace(node, power=replace(power, answers=answers))
 
@@ -259,9 +271,9 @@ def _is_online(context: StepContext) -> bool:
 
 
 async def _supplies_on(context: StepContext, node: Node) -> Outcome:
-    """Switch on what an attempt has left off that was given up, since the node answers.
+    """Power on the supplies that were cut before the node returned and fencing was aborted.
 
-    Of two supplies one may be off, and a machine on a single one dies with it.
+    Otherwise a node with two supplies could be left running on one, without redundancy.
     """
     if node.power is None or not node.power.devices or node.hands_off:
         return Done(unchanged)
@@ -277,7 +289,7 @@ async def _supplies_on(context: StepContext, node: Node) -> Outcome:
 async def _switch_on(
     context: StepContext, node: Node, effect: Effect, failed: Callable[[str], Effect]
 ) -> Outcome:
-    """Ask the devices until they have switched the node on; ``failed`` notes why they have not."""
+    """Power the node on, retrying for ``ON_LIMIT``; then commit ``effect``, or else ``failed``."""
     journal = journal_of(context.operation)
     late = journal.late_until
     if late is not None and context.parts.clock.now() < late + CLOCKS_DIFFER:
@@ -295,7 +307,7 @@ async def _switch_on(
 
 
 async def _fault_of(call: Callable[[], Awaitable[None]], limit_s: float) -> str:
-    """Return why a call to the power devices failed; empty if it did what was asked."""
+    """Call the power devices, and return the error message; empty on success."""
     try:
         async with asyncio.timeout(limit_s):
             await call()

@@ -1,7 +1,7 @@
-"""Gives nodes the orders by which files of disks are copied (``shared/messages/file_orders.py``).
+"""Starts and polls the jobs that copy disk files (``shared/messages/file_orders.py``).
 
-The nodes are asked again at each look, and answer with the state of their work. Nothing is kept
-here. All functions raise NodeUnreachable and Overloaded, which pass, and StepFailed.
+Orders are idempotent: a step repeats its order at each poll, and the node answers with the job's
+state. All functions raise NodeUnreachable and Overloaded, which are transient, and StepFailed.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from shared.runtime.codec import pack, unpack
 
 
 async def order_files(context: StepContext, node_id: str, order: FileOrder) -> FileWork:
-    """Return the state of a node's work, unless it has failed."""
+    """Send an order to a node, and return the job's state. Raises StepFailed for a failed job."""
     query = Query(
         id=f"{context.operation.id}-{type(order).__name__}",
         kind=QueryKind.FILES,
@@ -35,15 +35,16 @@ async def order_files(context: StepContext, node_id: str, order: FileOrder) -> F
 async def copy_files(
     context: StepContext, source: str, destination: str, order: FetchFiles
 ) -> FileWork:
-    """Have the node ``destination`` copy files of the node ``source``, which may be the same.
+    """Have ``destination`` copy files from ``source``, which may be the same node.
 
-    Fills in the order's ``peer``, ``offer`` and ``images``. Call it until the work is DONE. In the
-    end, whichever it is, give ``EndFileFetch`` once, and ``WithdrawFiles`` to another node.
+    Fills in the order's ``peer``, ``offer`` and ``images``. Call this until the job is DONE. After
+    success or failure, send ``EndFileFetch`` to the destination, and ``WithdrawFiles`` to the
+    source if that is a different node.
     """
     below = dict.fromkeys(file.image for file in order.files if file.image is not None)
     found = (context.state.find(Image, image_id) for image_id in below)
     addresses = context.parts.addresses()
-    order = replace(order, images=tuple(image_order(each, addresses) for each in found if each))
+    order = replace(order, images=tuple(image_order(image, addresses) for image in found if image))
     if source != destination:
         nodes = context.state.nodes
         offering = OfferFiles(work=order.work, vm=order.vm, peer=nodes[destination].record.name)

@@ -1,8 +1,19 @@
-"""Moves a running VM to another node, live.
+"""Live-migrates a running VM to another node.
 
-The claim in the VM's record gives both nodes their instructions, stage by stage, and their reports
-give the results. The outcome follows from both nodes' reports (``migration_outcome.py``), never
-from a return code, and only then the VM changes its owner. Nothing here acts on a node.
+The *claim* (``MigrationClaim`` in the VM's record) locks the VM against other operations and names
+the two *ends*, source and destination. The saga changes nothing on a node directly. It writes a
+*stage* into the claim; the agents carry the stage out, and report the state of their domain. A
+report is *settled* when the agent has completed its stage.
+
+- Success: PREPARE, TRANSFER, FINALIZE.
+- Rollback of a transfer: ABORT, LOOK, CLEAN, RESUME.
+
+In stage LOOK, both agents only report. It also follows a TRANSFER that ends without proof of the
+guest's arrival.
+
+Invariants: the VM changes its node only when the reports prove that the destination has the guest
+(``migration_outcome.py``); libvirt's return code never decides. The source resumes the guest only
+after the destination is proven to have none.
 """
 
 from __future__ import annotations
@@ -61,16 +72,15 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # Parameters.
 
-# Both agents answer reads within a second; one that takes this long will not manage a migration.
+# Agents answer queries within a second. An agent that needs this long is unfit for a migration.
 PRECHECK_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 # Creating empty disks takes seconds on a slow pool.
 PREPARE_LIMIT = timedelta(seconds=120) * TIMEOUT_FACTOR
 # Merging files after a snapshot was deleted, or fetching an image, takes minutes.
 FILES_LIMIT = timedelta(hours=1)
-# After the switch the source finishes within two seconds. A source that is away is cleaned up
-# later.
+# The source cleans up within two seconds of the switchover. An unreachable source does so later.
 FINALIZE_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
-# A destination that was only prepared cleans up within a second; one that is away does so later.
+# A destination without a guest cleans up within a second. An unreachable one does so later.
 CLEAN_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 
 # Actions and undos, in the order of the steps.
@@ -93,7 +103,7 @@ async def _admit(context: StepContext) -> Outcome:
 
 
 async def _precheck(context: StepContext) -> Outcome:
-    """Ask both nodes for every reason against the migration, and fail with all of them at once."""
+    """Collect the blockers from both nodes, and fail with the complete list if there are any."""
     vm, claim = _running(context)
     assert claim.destination is not None, "it was admitted"
     try:
@@ -133,8 +143,7 @@ async def _claim(context: StepContext) -> Outcome:
     vm, claim = _running(context)
     assert claim.destination is not None, "it was admitted"
     if vm.request is not None and vm.request.number > vm.status.answered_request:
-        # From now on its node only takes part in the migration, and would not carry this request
-        # out.
+        # Once the migration starts, the source's agent would ignore the pending request.
         if context.is_over_limit(PRECHECK_LIMIT):
             detail = (
                 f"the guest's earlier {vm.request.kind.value} request did not complete in time: "
@@ -179,8 +188,8 @@ async def _prepare(context: StepContext) -> Outcome:
 
 
 def _is_merging(context: StepContext, vm: Vm, claim: MigrationClaim) -> bool:
-    """Return whether the source has yet to answer, as while it merges files."""
-    if all(len(each.files) == 1 for each in vm.disks.files):
+    """Return whether the source may be merging backing files, which delays its PREPARE report."""
+    if all(len(disk.files) == 1 for disk in vm.disks.files):
         return False
     report = _report(context, vm, claim, claim.source)
     answered = report is not None and report.stage is MigrationStage.PREPARE
@@ -188,9 +197,10 @@ def _is_merging(context: StepContext, vm: Vm, claim: MigrationClaim) -> bool:
 
 
 def _await_files(context: StepContext, vm: Vm, claim: MigrationClaim, why: str) -> Outcome:
-    """Wait while files are merged or copied, for as long as that takes.
+    """Wait without a time limit while disk files are merged or copied.
 
-    The destination gives up by itself, so this only checks that both nodes are still there.
+    The destination aborts a failing copy by itself. Raises StepFailed if the guest has stopped, a
+    node is off or unreachable, or the destination has rebooted.
     """
     assert claim.destination is not None, "it was claimed"
     source = _report(context, vm, claim, claim.source)
@@ -206,7 +216,11 @@ def _await_files(context: StepContext, vm: Vm, claim: MigrationClaim, why: str) 
 
 
 async def _undo_prepare(context: StepContext) -> Outcome:
-    """Have the destination delete its preparations; no guest was sent, so that may wait."""
+    """Have the destination delete what it has prepared.
+
+    No guest was sent, so the cleanup is deferred if the destination is unreachable or cannot delete
+    its files.
+    """
     vm, claim = _claimed(context)
     assert claim.destination is not None, "it was claimed"
     if claim.stage is MigrationStage.RESUME:
@@ -246,7 +260,10 @@ async def _transfer(context: StepContext) -> Outcome:
 
 
 async def _undo_transfer(context: StepContext) -> Outcome:
-    """Abort the transfer. A guest that has switched meanwhile stays on the destination."""
+    """Roll back through the stages ABORT, LOOK, CLEAN and RESUME.
+
+    If the guest has switched over meanwhile, it stays on the destination and the saga goes forward.
+    """
     vm, claim = _claimed(context)
     if _has_switched(context, vm, claim):
         return AlreadyComplete(unchanged)
@@ -267,7 +284,7 @@ async def _undo_transfer(context: StepContext) -> Outcome:
             return AlreadyComplete(unchanged)
         if decided is MigrationOutcome.WAIT:
             return _await_ends(context, vm, claim)
-        # A node that is off has no guest, and deletes its files when it returns.
+        # A powered-off destination has no guest, so CLEAN is deferred until the node returns.
         following = MigrationStage.RESUME if lost else MigrationStage.CLEAN
         return Writes(to_stage(following, unclean=lost))
     if stage is MigrationStage.RESUME and context.is_off(source):
@@ -292,17 +309,17 @@ async def _switch(context: StepContext) -> Outcome:
 
 
 async def _finalize(context: StepContext) -> Outcome:
-    """Wait until the source has cleaned up and the guest is seen running.
+    """Wait until the source has cleaned up and the guest is reported as running.
 
-    A source that is away is recorded for a later cleanup; one that is off has only files.
+    An unfinished cleanup stays recorded in the VM. It is recorded as ``empty`` if the source is
+    known to have only files left, and no guest.
     """
     vm, claim = _claimed(context)
     report = _report(context, vm, claim, claim.source)
     lost = context.is_off(claim.source)
     swept = report is not None and report.stage is MigrationStage.FINALIZE and report.settled
     figures = None if report is None else report.figures
-    # A guest that waits paused after the switch is resumed by its new owner, which has just been
-    # told to.
+    # A guest that is still paused after the switchover is about to be resumed by the destination.
     goes_on = vm.spec.power is not Power.RUNNING or vm.status.power_seen is not ObservedPower.PAUSED
     if ((swept or lost) and goes_on) or context.is_over_limit(FINALIZE_LIMIT):
         empty = lost or _has_only_files(report, MigrationStage.FINALIZE)
@@ -319,30 +336,30 @@ async def _undo_admit(context: StepContext) -> Outcome:
 MIGRATION = Saga(
     kind=MIGRATE,
     steps=(
-        # Guards against migrations that start at the same time: the transaction checks again that
-        # a slot is free on both nodes, and that it is nobody else's turn.
+        # Survives concurrent migrations: the transaction checks again that both nodes have a free
+        # slot, and that no migration ahead in the queue is entitled to it.
         Step(name="admit", action=_admit, undo=_undo_admit),
-        # Guards against changes on the nodes that no record shows, such as another libvirt or CPU.
+        # Detects changes on the nodes that no record shows, such as a different libvirt or CPU.
         Step(name="precheck", action=_precheck, why="it only reads"),
-        # Guards against VMs placed on the destination since ``admit``: the transaction checks the
-        # room again. A guest request under way comes first, since the source would drop it.
+        # Survives VMs being placed on the destination since ``admit``: the transaction checks the
+        # capacity again. A pending guest request completes first, since the source would drop it.
         Step(name="claim", action=_claim, why="the claim itself ends with the undo of admit"),
-        # Guards against a reboot of the destination: the claim's boot ID no longer matches. And
-        # against a guest that arrives without its overlay networks: OVN must await it there.
+        # Detects a reboot of the destination by the boot ID in the claim. Also waits until OVN
+        # expects the VM there, so that the guest does not arrive without its overlay networks.
         Step(name="prepare", action=_prepare, undo=_undo_prepare),
-        # Guards against a transfer that completes while it fails or is cancelled: only the reports
-        # of both nodes decide, and the undo goes forward if the guest has switched.
+        # Survives a transfer that completes just as it fails or is cancelled: only the nodes'
+        # reports decide, and the undo resumes the saga if the guest has switched over.
         Step(name="transfer", action=_transfer, undo=_undo_transfer),
-        # Guards against late reports of the source: one transaction changes node and generation,
-        # and reports of other nodes or generations are ignored.
+        # Survives late reports from the source: one transaction changes node and generation, and
+        # reports from other nodes or generations are ignored.
         Step(
             name="switch",
             action=_switch,
             why="the guest runs on its new node, and its disks have been written there",
             no_return=True,
         ),
-        # Guards against a source that is away and comes back with the old guest: its cleanup stays
-        # recorded in the VM until it has reported it.
+        # Survives an unreachable source that returns with the old guest: the pending cleanup stays
+        # in the VM's record until the source confirms it.
         Step(
             name="finalize", action=_finalize, why="the source's files are deleted sooner or later"
         ),
@@ -385,7 +402,7 @@ def _has_only_files(report: MigrationReport | None, stage: MigrationStage) -> bo
 def _report(
     context: StepContext, vm: Vm, claim: MigrationClaim, node_id: str | None
 ) -> MigrationReport | None:
-    """Return a connected node's report on exactly this claim."""
+    """Return a node's report for the claim's generation; None if missing or disconnected."""
     if node_id is None or not context.nodes.trusts(node_id):
         return None
     report = context.nodes.migration_report(vm.id, node_id)
@@ -393,7 +410,10 @@ def _report(
 
 
 def _ends(context: StepContext, vm: Vm, claim: MigrationClaim) -> tuple[EndState, EndState]:
-    """Return the last known state of both ends, however old: only "it runs there" stays true."""
+    """Return the last reported states of source and destination, from any stage.
+
+    These may be stale: they can prove that the guest has arrived, but not that it has stayed.
+    """
     source = _report(context, vm, claim, claim.source)
     destination = _report(context, vm, claim, claim.destination)
     return (
@@ -408,12 +428,12 @@ def _has_arrived(context: StepContext, vm: Vm, claim: MigrationClaim) -> bool:
 
 
 def _has_switched(context: StepContext, vm: Vm, claim: MigrationClaim) -> bool:
-    """Return whether the guest belongs to the destination although its migration is being undone.
+    """Return whether the destination owns the guest although the migration is being undone.
 
-    Once the destination was told to delete a guest that never ran there, its earlier reports may be
-    outdated: then it has the guest only if it reports that the guest has run. Once the source may
-    have resumed the guest, nothing changes that: a destination that was off until then may still
-    have the definition of a guest that never ran there.
+    In stage CLEAN, the destination may already have deleted a guest that never ran, so only a
+    report that the guest has run counts. In stage RESUME, the source may have resumed the guest, so
+    no report counts: a destination that was powered off until then may return with the definition
+    of a guest that never ran there.
     """
     if claim.stage is MigrationStage.RESUME:
         return False
@@ -425,7 +445,7 @@ def _has_switched(context: StepContext, vm: Vm, claim: MigrationClaim) -> bool:
 
 
 def _is_over(context: StepContext, claim: MigrationClaim, report: MigrationReport | None) -> bool:
-    """Return whether the source's migration job has ended, and never begins again."""
+    """Return whether the source's migration job has ended and cannot start again."""
     over = report is not None and report.stage is claim.stage and report.over
     return over or context.is_off(claim.source)
 
@@ -438,9 +458,9 @@ def _decide(context: StepContext, vm: Vm, claim: MigrationClaim) -> MigrationOut
 
 
 def _fresh_ends(context: StepContext, vm: Vm, claim: MigrationClaim) -> tuple[EndState, EndState]:
-    """Return both ends' states reported since the current stage was written; UNKNOWN until then.
+    """Return the states that source and destination have reported for the current stage.
 
-    A node that is off needs no report.
+    A powered-off node is OFF; any other node is UNKNOWN until it reports.
     """
     found = []
     for node_id in (claim.source, claim.destination):
@@ -455,7 +475,7 @@ def _fresh_ends(context: StepContext, vm: Vm, claim: MigrationClaim) -> tuple[En
 
 
 def _await_ends(context: StepContext, vm: Vm, claim: MigrationClaim) -> Outcome:
-    """Wait until both ends are known; say so in the VM's record if that takes a node's return."""
+    """Wait for conclusive states; note in the VM if that needs a fenced destination's return."""
     source, destination = _fresh_ends(context, vm, claim)
     waits = Waits(f"source {source.value}, destination {destination.value}")
     settled = source not in (EndState.MOVING, EndState.UNKNOWN)
@@ -470,9 +490,9 @@ def _await_ends(context: StepContext, vm: Vm, claim: MigrationClaim) -> Outcome:
 def _check_may_begin(
     context: StepContext, claim: MigrationClaim, report: MigrationReport | None
 ) -> None:
-    """Raise StepFailed when a source that has not started the transfer never will.
+    """Raise StepFailed if the source cannot start the transfer, or has not started it in time.
 
-    If it has started after all, the undo finds that out.
+    The source may start it at this very moment; the undo handles that race.
     """
     _check_boot(context, claim)
     idle = report is not None and report.end in (EndState.RUNNING, EndState.HELD)
@@ -486,7 +506,7 @@ def _check_may_begin(
 
 
 def _check_ends(context: StepContext, claim: MigrationClaim) -> None:
-    """Raise StepFailed when one of the two nodes is off."""
+    """Raise StepFailed if the source or the destination is powered off."""
     if context.is_off(claim.source):
         rest = "the VM starts on another node if its disks can be reached from there"
         raise StepFailed(node_lost(node_of(context, claim.source), rest))

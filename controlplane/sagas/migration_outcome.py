@@ -1,10 +1,14 @@
-"""Decides a migration's outcome from the states of both its ends, by one table.
+"""Decides which node has the guest after a live migration, from the domain's state on both.
 
-The outcome is never read from a return code: a call that succeeded may have lost the guest, and one
-that failed may have moved it. ``UNKNOWN`` also stands for a node that cannot be asked, and a node
-that has rebooted has no domain. Every row that can occur was measured with libvirt 9.0.
+libvirt's return code cannot decide this: a call that succeeded may have lost the guest, and a call
+that failed may have moved it. Instead, both *ends* (source and destination) report an ``EndState``,
+and the pair is looked up in a table. Every row that can occur was measured with libvirt 9.0.
 
-``OFF`` stands for a node that is proven off: it runs nothing, and reports nothing until it returns.
+An unreachable node counts as ``UNKNOWN``, and a rebooted node has no domain. A node that is proven
+to be powered off counts as ``OFF``. Such a destination cannot report whether the guest ran there,
+so a second table decides by what the guest may have written there.
+
+Invariant: the source never resumes a guest that may have run on the destination.
 """
 
 from __future__ import annotations
@@ -15,10 +19,12 @@ from shared.journals.migration import EndState
 
 
 class MigrationOutcome(enum.Enum):
-    """The result of comparing both ends.
+    """The location of the guest after a migration.
 
-    WAIT: not decidable yet. SWITCHED: the destination has the guest, irreversibly. STAYED: the
-    source has it. LOST: neither has it; the guest ended by itself during the migration.
+    - WAIT: the states do not prove a location yet.
+    - SWITCHED: the destination has the guest, irreversibly.
+    - STAYED: the source has the guest.
+    - LOST: neither node has the guest, which stopped during the migration.
     """
 
     WAIT = "wait"
@@ -28,11 +34,12 @@ class MigrationOutcome(enum.Enum):
 
 
 class Trace(enum.Enum):
-    """The part that a destination may have had in the guest before it went off.
+    """The writes that a guest may have made on a destination that is now powered off.
 
-    NONE: the guest never ran there, since it arrives paused. SHARED: it may have run there, and
-    other nodes reach all that it wrote. LOCAL: it may have, and only that node has the newest data.
-    GONE: as LOCAL, but a person has stated that the node never returns.
+    - NONE: no writes, because the guest was to arrive paused.
+    - SHARED: possible writes, all to storage that other nodes can access.
+    - LOCAL: possible writes to local disks, so only the destination would have the newest data.
+    - GONE: like LOCAL, but an operator has declared the destination permanently lost.
     """
 
     NONE = "none"
@@ -51,16 +58,17 @@ DESTINATION_ENDS = (
     _E.DOWN,
     _E.UNKNOWN,
 )
-# A destination that runs the guest, or has its definition and ran it, owns the guest whatever the
-# source reports: its disks have been written to since. Both run when libvirt 9.0 loses the relay
-# too early; the older generation is then the one to end.
+# Rows are the source's states; columns are ``DESTINATION_ENDS``. A destination that runs or has run
+# the guest owns it whatever the source reports, because the guest has written to its disks since.
+# Both nodes run the guest if libvirt 9.0 loses the relay too early; the source's guest, which has
+# the older generation, is then destroyed.
 _ROWS: dict[EndState, tuple[MigrationOutcome, ...]] = {
     _E.MOVING: (_V.WAIT, _V.WAIT, _V.WAIT, _V.WAIT, _V.SWITCHED, _V.SWITCHED, _V.WAIT),
     _E.RUNNING: (_V.STAYED, _V.STAYED, _V.STAYED, _V.STAYED, _V.SWITCHED, _V.SWITCHED, _V.WAIT),
     _E.HELD: (_V.STAYED, _V.STAYED, _V.STAYED, _V.STAYED, _V.SWITCHED, _V.SWITCHED, _V.WAIT),
     _E.AWAY: (_V.STAYED, _V.STAYED, _V.STAYED, _V.STAYED, _V.SWITCHED, _V.SWITCHED, _V.WAIT),
-    # Without a source, an incoming guest either starts to run, or its libvirtd destroys it. A guest
-    # that stopped at that very moment has arrived completely: its disks are there.
+    # Once the source's guest is gone, an incoming guest either starts or is destroyed by libvirtd.
+    # A guest that stopped at that very moment (NEVER_RAN) has arrived with complete disks.
     _E.DOWN: (_V.LOST, _V.WAIT, _V.SWITCHED, _V.SWITCHED, _V.SWITCHED, _V.SWITCHED, _V.WAIT),
     _E.ABSENT: (_V.LOST, _V.WAIT, _V.SWITCHED, _V.SWITCHED, _V.SWITCHED, _V.SWITCHED, _V.WAIT),
     _E.OFF: (_V.LOST, _V.WAIT, _V.SWITCHED, _V.SWITCHED, _V.SWITCHED, _V.SWITCHED, _V.WAIT),
@@ -71,9 +79,10 @@ VERDICTS: dict[tuple[EndState, EndState], MigrationOutcome] = {
     for source, row in _ROWS.items()
     for destination, verdict in zip(DESTINATION_ENDS, row, strict=True)
 }
-# The columns of a destination that is off. A source that runs has never switched over. One that is
-# paused may have: HELD too, because an agent pauses a guest that libvirt resumed after the switch.
-# Such a guest never continues: its memory is older than its disks, or than the newest data.
+# The table for a powered-off destination; rows are again the source's states. A guest that runs on
+# the source has not switched over. A paused guest may have, even in state HELD, because the agent
+# pauses a guest that libvirt resumed after the switchover. If it may have run on the destination,
+# it is never resumed: its memory would be older than its disks, or than the newest data.
 _TRACES = (Trace.NONE, Trace.SHARED, Trace.LOCAL, Trace.GONE)
 _OFF_ROWS: dict[EndState, tuple[MigrationOutcome, ...]] = {
     _E.MOVING: (_V.WAIT, _V.WAIT, _V.WAIT, _V.WAIT),
@@ -93,9 +102,9 @@ OFF_VERDICTS: dict[tuple[EndState, Trace], MigrationOutcome] = {
 
 
 def verdict(source: EndState, destination: EndState, trace: Trace) -> MigrationOutcome:
-    """Return the outcome for two states; a combination that cannot occur means WAIT.
+    """Return the outcome for the states of both ends; WAIT for an impossible combination.
 
-    ``trace`` matters only for a destination that is off.
+    ``trace`` matters only if the destination is powered off.
     """
     if destination is EndState.OFF:
         return OFF_VERDICTS.get((source, trace), MigrationOutcome.WAIT)

@@ -1,7 +1,11 @@
-"""Moves a disk to another pool: the node copies its files, and one change makes them the disk's.
+"""Moves a VM's disk to another storage pool.
 
-The VM's record tells the node what to do; this only asks how far it is. Until the change, whatever
-dies, the old files are the newest. During it, only the node knows.
+The VM's record instructs the agent to copy the disk's files, and the saga polls for progress. When
+the copies are ready, the saga requests the *switch*: a disk change that makes the VM use the
+copies. A VM without a node (``journal.node`` is empty) has no files to copy.
+
+Invariant: before the switch, the original files have the newest data, whatever crashes. During the
+switch only the agent knows which files are in use, so even an undo waits for its answer.
 """
 
 from __future__ import annotations
@@ -46,18 +50,19 @@ log = logging.getLogger(__name__)
 
 # Parameters.
 
-# A node that rebooted is back by then, and copies again.
+# Long enough for a node to reboot; it then restarts the copy.
 SILENT_LIMIT = timedelta(minutes=10)
-# A node that is away, or whose pool hangs, deletes the copies later.
+# A node that is unreachable, or whose pool hangs, deletes the copies later.
 CLEAN_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
-# The node holds each answer back for a moment, and gives it as soon as the copies are ready.
+# Queries are long polls, which the agent answers as soon as the copies are ready, so they need no
+# pause in between.
 QUESTIONS_IN_A_ROW = 20
 
 # Actions and undos, in the order of the steps.
 
 
 async def _copy(context: StepContext) -> Outcome:
-    """Wait until the node has copies in which the guest can go on."""
+    """Wait until the copies are ready for the switch."""
     operation, journal = context.operation, journal_of(context.operation)
     if not journal.node:
         return Done(unchanged)
@@ -79,7 +84,7 @@ async def _copy(context: StepContext) -> Outcome:
 
 
 async def _delete_copies(context: StepContext) -> Outcome:
-    """Give the move up, and wait a while for the node to delete the copies."""
+    """Abort the move, and wait up to ``CLEAN_LIMIT`` for the node to delete the copies."""
     operation, journal = context.operation, journal_of(context.operation)
     if move_of(context.state.find(Vm, operation.target), operation) is not None:
         return Writes(give_up)
@@ -99,7 +104,7 @@ async def _delete_copies(context: StepContext) -> Outcome:
 
 
 async def _switch(context: StepContext) -> Outcome:
-    """Make the copies the disk's files."""
+    """Request the switch to the copies, and wait until the agent has made or refused it."""
     operation, journal = context.operation, journal_of(context.operation)
     vm = context.state.find(Vm, operation.target)
     move = move_of(vm, operation)
@@ -118,7 +123,7 @@ async def _switch(context: StepContext) -> Outcome:
 
 
 async def _switch_no_more(context: StepContext) -> Outcome:
-    """A change of disks that is under way ends first; once it is made, the move goes on."""
+    """Wait for a switch in progress. If it has succeeded, the saga goes forward again."""
     operation, journal = context.operation, journal_of(context.operation)
     vm = context.state.find(Vm, operation.target)
     move = move_of(vm, operation)
@@ -137,9 +142,9 @@ async def _finish(context: StepContext) -> Outcome:
 MOVING_DISK = Saga(
     kind=MOVE_DISK,
     steps=(
-        # Guards against anything that dies: the record names the old files alone.
+        # Survives any crash: the VM's disk still consists of the original files only.
         Step(name="copy", action=_copy, undo=_delete_copies),
-        # Guards against a guest that ends before it has switched: the node refuses the change then.
+        # Survives a guest that stops just before the switch: the agent then refuses the change.
         Step(name="switch", action=_switch, undo=_switch_no_more, no_return=True),
         Step(name="finish", action=_finish, why="the guest writes to the copies"),
     ),
@@ -149,7 +154,7 @@ MOVING_DISK = Saga(
 
 
 def _check_place(context: StepContext) -> None:
-    """Raise StepFailed if the VM, its disk or its node is no longer what the move began with."""
+    """Raise StepFailed if the VM or its disk has changed, or its node is lost or unreachable."""
     vm = context.state.find(Vm, context.operation.target)
     why = "the VM was deleted" if vm is None else why_overtaken(vm, context.operation)
     if why:
@@ -165,7 +170,7 @@ def _check_place(context: StepContext) -> None:
 
 
 async def _ask(context: StepContext) -> MoveState:
-    """Return how far the node is. Raises Unavailable."""
+    """Return the progress of the copy, as the agent reports it. Raises Unavailable."""
     query = _query(context, QueryKind.DISK_MOVE, AskMoveState(operation=context.operation.id))
     try:
         answer = await context.nodes.ask(journal_of(context.operation).node, query)
@@ -175,7 +180,7 @@ async def _ask(context: StepContext) -> MoveState:
 
 
 async def _delete_from_elsewhere(context: StepContext) -> None:
-    """Have another node delete copies in a shared pool: their own may never return."""
+    """Have another node delete the copies from a shared pool: the VM's node may never return."""
     journal = journal_of(context.operation)
     files = tuple(PoolFile(pool=journal.pool, name=name) for name in journal.copies)
     query = _query(context, QueryKind.DELETE_FILES, FilesToDelete(files=files))

@@ -1,7 +1,11 @@
-"""Moves a stopped VM with local disks: copies its files, then binds it to their node.
+"""Migrates a stopped VM with local disks: copies its files, then binds it to the destination.
 
-Until that one commit the record names the old node alone, so a start or any failure only costs the
-copies. The old node deletes its files afterwards, as a pending cleanup.
+The destination fetches the files from the source (``file_jobs.py``). One transaction then changes
+the VM's node, and records the source's files as a pending cleanup.
+
+Invariant: until that transaction, the VM belongs to the source and the originals are untouched. A
+user may therefore start the VM at any time. A start, like any failure, aborts the migration and
+discards only the copies.
 """
 
 from __future__ import annotations
@@ -54,9 +58,9 @@ from shared.model import Node, Operation, Vm
 from shared.parts.attachments import PoolFile
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
-# An agent or a libvirtd that restarts is back within this.
+# Long enough for an agent or libvirtd to restart.
 AWAY_LIMIT = timedelta(seconds=120) * TIMEOUT_FACTOR
-# A node deletes files within seconds; one that is away does so later.
+# A node deletes files within seconds. An unreachable node deletes them when it returns.
 CLEANUP_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 
 
@@ -66,7 +70,7 @@ def is_stopped_move(operation: Operation) -> bool:
 
 
 def _patient(action: Callable[[StepContext, Vm], Awaitable[Outcome]]) -> Act:
-    """Return an action that runs while the VM rests, and waits a while for nodes that are away."""
+    """Wrap an action: fail once the VM has started, and retry while a node is briefly down."""
 
     @wraps(action)
     async def act(context: StepContext) -> Outcome:
@@ -74,7 +78,7 @@ def _patient(action: Callable[[StepContext, Vm], Awaitable[Outcome]]) -> Act:
         try:
             return await action(context, vm)
         except StepFailed:
-            _stopped(context)  # A start is the better reason.
+            _stopped(context)  # If the VM was started, report that as the cause instead.
             raise
         except NovacronError as error:
             if not error.retryable:
@@ -88,7 +92,7 @@ def _patient(action: Callable[[StepContext, Vm], Awaitable[Outcome]]) -> Act:
 
 
 async def _aside(context: StepContext, why: str) -> Outcome:
-    """Wait for a moment; a move that is still in the queue holds up no other meanwhile."""
+    """Wait one poll interval. A migration that is still queued lets later ones pass meanwhile."""
     outcome = stand_aside(context, Waits(why))
     return await poll_again(why) if isinstance(outcome, Waits) else outcome
 
@@ -98,7 +102,7 @@ async def _aside(context: StepContext, why: str) -> Outcome:
 
 @_patient
 async def _admit(context: StepContext, vm: Vm) -> Outcome:
-    """Choose a node, ask both nodes for their reasons against the move, and book slots and room."""
+    """Choose the destination, check both nodes for blockers, and reserve slots and capacity."""
     journal, _ = journals_of(context.operation)
     source = _node(context, journal.source)
     if may_run_elsewhere(vm):
@@ -133,14 +137,14 @@ async def _undo_admit(context: StepContext) -> Outcome:
 
 @_patient
 async def _transfer(context: StepContext, vm: Vm) -> Outcome:
-    """Wait until the new node has all files, compared and flushed."""
+    """Wait until the destination has copied, verified and flushed all files."""
     if (await _copy(context, vm)).stage is Stage.DONE:
         return Done(unchanged)
     return await poll_again("the files are being copied")
 
 
 async def _undo_transfer(context: StepContext) -> Outcome:
-    """Free the VM, and wait a while until the new node has deleted its copies."""
+    """Release the VM, and wait up to ``CLEANUP_LIMIT`` for the destination to delete its copies."""
     operation, (journal, _) = context.operation, journals_of(context.operation)
     vm = context.state.find(Vm, operation.target)
     if vm is not None and stopped_move_of(vm) == operation.id:
@@ -153,7 +157,7 @@ async def _undo_transfer(context: StepContext) -> Outcome:
 
 @_patient
 async def _switch(context: StepContext, vm: Vm) -> Outcome:
-    """Bind the VM to the new node, if it still has the copies of unchanged originals."""
+    """Bind the VM to the destination, if the copies still exist and the originals are unchanged."""
     journal, move = journals_of(context.operation)
     work = await _copy(context, vm)
     if work.stage is not Stage.DONE:
@@ -170,7 +174,7 @@ async def _switch(context: StepContext, vm: Vm) -> Outcome:
 
 
 async def _finalize(context: StepContext) -> Outcome:
-    """End the work on both nodes, and wait a while until the old one has deleted its files."""
+    """End the copy job on both nodes, and wait up to ``CLEANUP_LIMIT`` for the source's cleanup."""
     operation, (journal, _) = context.operation, journals_of(context.operation)
     assert journal.destination is not None, "it was admitted"
     keep = EndFileFetch(work=operation.id, vm=operation.target, generation=journal.generation)
@@ -188,21 +192,21 @@ async def _finalize(context: StepContext) -> Outcome:
 STOPPED_MIGRATION = Saga(
     kind=MIGRATE,
     steps=(
-        # Guards against VMs placed on the destination since it was chosen: the transaction checks
-        # room and slots again.
+        # Survives VMs being placed on the destination since it was chosen: the transaction checks
+        # capacity and slots again.
         Step(name="admit", action=_admit, undo=_undo_admit),
-        # Guards against a destination that is away during the undo: its copies are a pending
-        # cleanup from the start.
+        # Survives a destination that is unreachable during the undo: the copies are recorded as a
+        # pending cleanup before they exist.
         Step(name="transfer", action=_transfer, undo=_undo_transfer),
-        # Guards against starts: the transaction checks the record for those of users, and the old
-        # node its files' times for those of other tools.
+        # Detects a start during the copy. The transaction finds a user's start in the record; the
+        # timestamps of the source's files reveal a start by another tool.
         Step(
             name="switch",
             action=_switch,
             why="the VM may have started on its new node",
             no_return=True,
         ),
-        # Guards against a source that is away: its cleanup stays recorded in the VM.
+        # Survives an unreachable source: the pending cleanup stays in the VM's record.
         Step(
             name="finalize", action=_finalize, why="the source's files are deleted sooner or later"
         ),
@@ -213,7 +217,7 @@ STOPPED_MIGRATION = Saga(
 
 
 def _stopped(context: StepContext) -> Vm:
-    """Return the VM. Raises StepFailed once it has started, or one of the two nodes is lost."""
+    """Return the VM. Raises StepFailed if it was started or deleted, or either node is lost."""
     vm, (journal, _) = (
         context.state.find(Vm, context.operation.target),
         journals_of(context.operation),
@@ -231,7 +235,11 @@ def _stopped(context: StepContext) -> Vm:
 
 
 def _is_given_up(context: StepContext) -> bool:
-    """Return whether a node has not answered for too long; in a long copy, since it fell silent."""
+    """Return whether to stop waiting for a node that does not answer.
+
+    The limit counts from the start of the step. A transfer may take much longer than the limit, so
+    there it counts from when the node became unreachable.
+    """
     if not context.is_over_limit(AWAY_LIMIT):
         return False
     if context.operation.phase != "transfer":
@@ -241,6 +249,7 @@ def _is_given_up(context: StepContext) -> bool:
 
 
 async def _copy(context: StepContext, vm: Vm) -> FileWork:
+    """Start or poll the copy job, and publish its progress."""
     journal, move = journals_of(context.operation)
     assert journal.destination is not None, "it was admitted"
     order = FetchFiles(work=context.operation.id, vm=vm.id, files=tuple(map(_copy_of, move.files)))
@@ -255,13 +264,13 @@ def _copy_of(moved: MovedFile) -> FileCopy:
 
 
 def _cleans_up(context: StepContext, vm: Vm | None, node_id: str | None) -> bool:
-    """Return whether a node has files of the VM to delete, and is worth waiting for."""
+    """Return whether to keep waiting for a node to delete its files of the VM."""
     has_files = vm is not None and any(left.node == node_id for left in vm.status.leftovers)
     return has_files and not context.is_off(node_id) and not context.is_over_limit(CLEANUP_LIMIT)
 
 
 async def _tell(context: StepContext, node_id: str, order: FileOrder) -> bool:
-    """Give an order that no file depends on; return whether it was carried out."""
+    """Send a best-effort order, whose loss endangers no file. Return whether it completed."""
     try:
         return (await order_files(context, node_id, order)).stage is Stage.DONE
     except NovacronError:
@@ -270,7 +279,7 @@ async def _tell(context: StepContext, node_id: str, order: FileOrder) -> bool:
 
 def _ends(context: StepContext) -> list[Node]:
     journal, _ = journals_of(context.operation)
-    return [_node(context, each) for each in (journal.source, journal.destination) if each]
+    return [_node(context, end) for end in (journal.source, journal.destination) if end]
 
 
 def _node(context: StepContext, node_id: str) -> Node:

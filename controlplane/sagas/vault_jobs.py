@@ -1,6 +1,9 @@
-"""Asks a vault and a node for their parts in a restore or a verification.
+"""Starts and polls the jobs that sagas run on vaults and nodes, such as restores.
 
-Both are asked again at each look, and answer with the state of their work. Nothing is kept here.
+Requests are idempotent: a step repeats its request at each poll, and the answer is the job's
+current state. The leader holds no state of a job, so a new leader just continues to poll.
+
+A retryable error propagates, and the step is called again. Any other error becomes StepFailed.
 """
 
 from __future__ import annotations
@@ -19,12 +22,12 @@ from shared.runtime.codec import pack, unpack
 
 A = TypeVar("A", bound=VaultAnswer)
 
-# Vault and node are asked so often; both do their work without being asked.
+# Jobs run on their own; this interval only bounds how late their progress is noticed.
 POLL_S = 1.0
 
 
 def vault_of(context: StepContext, target_id: str) -> Vault:
-    """Return the vault that has a target. Raises StepFailed if either was deleted."""
+    """Return the vault that serves a backup target. Raises StepFailed if either was deleted."""
     target = context.state.find(BackupTarget, target_id)
     vault = None if target is None else context.state.find(Vault, target.vault)
     if vault is None:
@@ -33,13 +36,16 @@ def vault_of(context: StepContext, target_id: str) -> Vault:
 
 
 async def poll_again(why: str) -> Waits:
-    """Wait for a moment: most changes of records are no news for a vault or a node."""
+    """Sleep for one poll interval, then return ``Waits``.
+
+    Every commit wakes a waiting saga. Without the sleep, every commit would cause a remote request.
+    """
     await asyncio.sleep(POLL_S)
     return Waits(why)
 
 
 async def ask_vault(context: StepContext, vault: Vault, request: VaultRequest, kind: type[A]) -> A:
-    """Return a vault's answer. Raises Unavailable, and StepFailed for what it refuses."""
+    """Return a vault's answer. Raises Unavailable, or StepFailed if the vault refuses."""
     try:
         answer = await context.parts.vaults(vault, request)
     except NovacronError as error:
@@ -53,9 +59,9 @@ async def ask_vault(context: StepContext, vault: Vault, request: VaultRequest, k
 
 
 async def ask_node(context: StepContext, node_id: str, order: BackupOrder) -> BackupWork:
-    """Return the state of a node's work.
+    """Send a backup order to a node, and return the state of its job.
 
-    Raises NodeUnreachable, Overloaded, and StepFailed for what the node refuses.
+    Raises NodeUnreachable, Overloaded, or StepFailed if the node refuses.
     """
     query = Query(
         id=f"{context.operation.id}-{type(order).__name__}",

@@ -1,14 +1,19 @@
-"""Commits all changes of the cluster's state: the leader's only writer.
+"""Commits commands to etcd. The leader's applier is the only writer of the cluster's records.
 
-Commands queue here and are decided one after the other in a transaction over the leader's memory.
-Each group goes to etcd as one transaction, which compares the leader key and the commit marker (the
-key that names the last committed group). The memory advances only by committed changes. A group of
-unknown outcome is sent again, unchanged: the marker makes the second attempt either commit it or
-prove that the first one did.
+Commands queue here, and are decided one by one against the leader's in-memory state. The writes of
+several commands form a *group*, which is one etcd transaction (group commit). The transaction
+compares two keys:
 
-A result or refusal is returned only after the group it depends on is committed. A command that
-writes nothing returns only while the lease is fresh, since another replica may lead by then and
-have written more.
+- the leader key, so that a deposed leader cannot write;
+- the *commit marker*, which every group overwrites with its own ID.
+
+If etcd does not answer, the same group is sent again. The retry either commits the group, or finds
+the group's ID in the marker, which proves that an earlier attempt committed it.
+
+Invariants: the in-memory state contains only committed changes. A caller gets its result or refusal
+only after the group is committed, since either may depend on earlier commands in the group. A group
+without writes is answered only while the lease is fresh; otherwise another replica might already
+lead, and have newer data.
 """
 
 from __future__ import annotations
@@ -55,14 +60,14 @@ log = logging.getLogger(__name__)
 
 Result = TypeVar("Result")
 
-# etcd's default --max-txn-ops is 128; one write is the commit marker, one may be the ledger's note.
+# etcd's default --max-txn-ops is 128. The commit marker and a ledger entry need one write each.
 GROUP_WRITES_MAX = 126
-# At 25 commands a group and 3 ms a commit this is half a second of work; more is refused at once.
+# Half a second of backlog at 25 commands a group and 3 ms a commit. Further commands are refused.
 WAITING_COMMANDS_MAX = 4096
-# A planned end of the term waits this long for the group under way: a commit takes milliseconds,
+# A leader that steps down waits this long for the commit in flight. A commit takes milliseconds,
 # and the next leader is waiting.
 FINISH_S = 0.5
-# Sending a group of unknown outcome again is cheap and safe; the term's end bounds the attempts.
+# Resending a group is cheap and safe, so it is retried until the term ends.
 RETRY_DELAY_S = 0.1
 
 
@@ -75,7 +80,7 @@ class TermOver(LeadershipLost):
 
 
 class _Waiting(Struct, eq=False):
-    """One caller's command; compared by identity, so that a search among thousands is cheap."""
+    """A queued command. Compared by identity, which keeps a search among thousands cheap."""
 
     command: Command[Any]
     result: asyncio.Future[Any]
@@ -89,10 +94,10 @@ class _Refused(Struct, frozen=True):
 
 
 class Applier:
-    """Commits the changes of one term: created at its start, closed at its end.
+    """Commits the changes of one leader's term; each term has a new applier.
 
-    ``until_writable`` is awaited before each commit: it blocks writes while the lease is old.
-    ``group_writes_max`` bounds a transaction.
+    ``until_writable`` is awaited before each commit, and blocks while the lease is stale.
+    ``group_writes_max`` limits the writes in one transaction.
     """
 
     def __init__(
@@ -120,9 +125,10 @@ class Applier:
         self._lost: LeadershipLost | None = None
         # Set after the commit of a command that asks for the end of the term.
         self.stepping_down = asyncio.Event()
-        # etcd has refused the last commit, as when it is full.
+        # Whether etcd refused the last commit, for example because it is full.
         self.is_refused = False
-        # This many queued commands are written one by one, because together they failed.
+        # The number of commands at the head of the queue to commit singly, since their group
+        # failed.
         self._one_by_one = 0
 
     @property
@@ -130,10 +136,11 @@ class Applier:
         return self._term
 
     async def submit(self, command: Command[Result], limit_s: float | None = None) -> Result:
-        """Return the command's result, once it is committed.
+        """Queue a command, and return its result once it is committed.
 
-        Raises the command's refusal, Overloaded, LeadershipLost, StoreUnavailable (nothing
-        happened), OutcomeUnknown (it may have happened); one of the last two after ``limit_s``.
+        Raises the command's own error, Overloaded, LeadershipLost, StoreUnavailable (nothing was
+        written) or OutcomeUnknown (the change may have been written). Exceeding ``limit_s`` raises
+        one of the last two.
         """
         if self._lost is not None:
             raise self._lost
@@ -182,6 +189,7 @@ class Applier:
         )
 
     async def _commit_group(self) -> None:
+        """Decide as many queued commands as fit into one transaction, and commit them."""
         transaction = Transaction(self._state, self._ids, self._clock.now(), self._term)
         fit = self._group_writes_max
         group: list[tuple[_Waiting, Any]] = []
@@ -256,7 +264,7 @@ class Applier:
             self.stepping_down.set()
 
     async def _resolve_unwritten(self, group: list[tuple[_Waiting, Any]]) -> None:
-        """Return results that need no write, once the leader's memory is proven to be current."""
+        """Answer a group without writes, once the lease proves that this replica still leads."""
         try:
             await self._until_writable()
         except asyncio.CancelledError:
@@ -270,7 +278,7 @@ class Applier:
         _resolve(group)
 
     def _refuse_or_split(self, group: list[tuple[_Waiting, Any]], error: Exception) -> None:
-        """Refuse a command that cannot be written; split a group to find out which one it is."""
+        """Refuse a lone unwritable command; requeue a group to retry its commands singly."""
         if len(group) == 1:
             _refuse_all(group, error)
             return
@@ -294,9 +302,9 @@ class Applier:
             try:
                 outcome = await self._store.commit(fence, writes)
             except ChangeTooLarge:
-                raise  # so were the attempts before it
+                raise  # Earlier attempts had the same size, so none has committed.
             except NovacronError as error:
-                # After the first attempt was sent, a later refusal does not tell its outcome.
+                # An earlier attempt may have committed, and this error does not tell: keep trying.
                 if not sent_before and not isinstance(error, OutcomeUnknown):
                     raise
                 sent_before = True
@@ -313,6 +321,7 @@ class Applier:
             return self._read_back(outcome, applied, ambiguous=sent_before)
 
     def _read_back(self, outcome: NotCommitted, applied: Applied, *, ambiguous: bool) -> int:
+        """Return the revision of the group's commit by an earlier attempt, or raise TermOver."""
         mark = outcome.mark
         if mark is not None and _group_of(mark) == applied.group:
             self._mark_revision, self._applied = mark.mod_revision, applied
@@ -357,7 +366,7 @@ def _writes(sealed: SealedTransaction) -> list[Write]:
 
 
 def _group_of(mark: KeyValue) -> str:
-    """Return the group in a commit marker; empty for a marker that does not decode."""
+    """Return the group ID in a commit marker; empty if the marker cannot be decoded."""
     try:
         return unpack(mark.value, Applied).group
     except RecordUnreadable:
@@ -373,7 +382,7 @@ async def _finish(committing: asyncio.Task[int]) -> None:
 
 
 def _refusal(error: Exception, waiting: _Waiting) -> Exception:
-    """Return the error; log a defect in a command, which must not stop the others."""
+    """Return the error, and log it if it is a bug. One faulty command must not stop the others."""
     if not isinstance(error, NovacronError):
         extra = dict(waiting.log_fields)
         log.error("a command failed with an unexpected error", exc_info=error, extra=extra)
@@ -381,9 +390,9 @@ def _refusal(error: Exception, waiting: _Waiting) -> Exception:
 
 
 def _traces(group: list[tuple[_Waiting, Any]]) -> tuple[str, ...]:
-    """Return the traces of a group's commands, each once."""
+    """Return the distinct trace IDs of a group's commands."""
     traces = (waiting.log_fields.get("trace", "") for waiting, _ in group)
-    return tuple(dict.fromkeys(each for each in traces if each))
+    return tuple(dict.fromkeys(trace for trace in traces if trace))
 
 
 def _refuse(waiting: _Waiting, error: Exception) -> None:
@@ -392,10 +401,10 @@ def _refuse(waiting: _Waiting, error: Exception) -> None:
 
 
 def _refuse_all(group: list[tuple[_Waiting, Any]], error: Exception) -> None:
-    """Refuse a group that was not written, or whose outcome is unknown.
+    """Fail all commands of a group that was not written, or whose outcome is unknown.
 
-    A refused command has certainly changed nothing; but the change that it was refused for may not
-    have been written.
+    If the outcome is unknown, a command that was refused gets a retryable error instead. It has
+    certainly changed nothing, but its refusal may depend on a change that was never written.
     """
     nothing_done = LeadershipLost(
         "the request was refused because of another change, which may not have been written: try "

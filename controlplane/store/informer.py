@@ -1,11 +1,15 @@
-"""Keeps a replica's memory of the cluster up to date: lists etcd once, then follows a watch.
+"""Keeps a replica's in-memory state in sync with etcd by list and watch, as Kubernetes does.
 
-While another replica leads, the watch advances the state. While this one leads, its own commits do,
-and the watch only audits: every key must come back exactly as it was committed. After a compaction
-everything is listed again and compared, so that readers never see a gap. When a comparison finds
-differences although the watch looked healthy, a follower lists again. A leader's memory is
-authoritative: a difference there is a write without the term, or a defect; it is counted and
-logged, and a person has to find out which it is.
+On a follower, the watch updates the state. The follower lists all keys again if the watch falls
+behind a compaction or skips a commit, or if a comparison with etcd finds differences. Readers
+therefore never see a state with a gap.
+
+On the leader, the applier updates the state, and the watch only *audits* it: etcd must have no
+newer revision of a record than the leader has. The leader's state is authoritative and is never
+listed again. A difference means a write by another program, or a bug; it is counted and logged for
+an operator to investigate.
+
+Replicas write their registrations themselves, so both roles take those from the watch.
 """
 
 from __future__ import annotations
@@ -45,9 +49,10 @@ class Difference(Struct, frozen=True, order=True):
 
 
 class Informer:
-    """``mismatches`` counts the differences found between memory and etcd.
+    """Updates a ``ClusterState`` from etcd.
 
-    ``on_mismatch`` is called with the number of each finding.
+    ``mismatches`` counts the differences found between the two; ``on_mismatch`` gets each
+    increment.
     """
 
     def __init__(
@@ -64,21 +69,20 @@ class Informer:
         self.leader_key = Changes()
         self.mismatches = 0
         self.unreadable: set[str] = set()
-        # The last write of the commit marker up to which memory has every commit; None if some may
-        # be missing.
+        # The commit marker's version up to which the state has every commit; None if unknown.
         self._marks_seen: int | None = None
         self._reading = Reading(store, state, self.unreadable)
         self.replicas: dict[str, Replica] = {}
-        # Counts the changes of registrations in the watch.
+        # Counts watch events for registrations, so that ``read_replicas`` detects a stale listing.
         self._registrations = 0
 
     def audit_only(self) -> None:
-        """Stop advancing the state by the watch: the leader's commits do that from now on."""
+        """Switch to the leader's role: the applier updates the state, and the watch audits it."""
         self._auditing = True
         self._must_list = False
 
     def follow_again(self) -> None:
-        """Advance the state by the watch again, from a new listing: memory may be ahead of etcd."""
+        """Switch to the follower's role, with a new listing: the state may be ahead of etcd."""
         self._auditing = False
         self._must_list = True
         self._marks_seen = None
@@ -92,22 +96,21 @@ class Informer:
         if not found:
             return
         whose = "the leader's" if self._auditing else "this follower's"
-        for each in sorted(found)[:DIFFERENCES_LOGGED_MAX]:
+        for difference in sorted(found)[:DIFFERENCES_LOGGED_MAX]:
             log.error(
                 "%s has revision %d in etcd, but %d in %s memory (0: missing)",
-                *(each.key, each.listed, each.known, whose),
+                *(difference.key, difference.listed, difference.known, whose),
             )
         log.error("%d keys differ between etcd and %s memory", len(found), whose)
         self._count(len(found))
         self._must_list = not self._auditing
 
     async def load(self, revision_min: int) -> None:
-        """Bring the state to etcd's content at a revision not below ``revision_min``.
+        """Load etcd's content at ``revision_min`` or later: at startup, and on becoming leader.
 
-        After the first listing, only a replica that takes over calls this. A first listing of many
-        records is applied in steps that let other tasks run: no task reads before it is complete
-        (``ClusterState.revision``). Later listings are applied at once, since others may be
-        reading.
+        The first load yields to other tasks between batches. That is safe because no task reads the
+        state until ``ClusterState.revision`` is set. Later loads are applied atomically, since the
+        state has readers by then.
         """
         is_first = self._state.revision == 0
         changes = await self._reading.at_takeover(revision_min, self._marks_seen)
@@ -133,8 +136,7 @@ class Informer:
                     "the watch fell behind a compaction of etcd, and missed changes: %s", compacted
                 )
                 self._must_list = not self._auditing
-                # A leader does not list: without this, the watch would report the same compaction
-                # for ever.
+                # A leader does not list again, so its watch must skip past the compaction.
                 next_revision = compacted.compact_revision + 1
             except NovacronError as error:
                 log.warning("cannot follow changes in etcd, and will retry: %s", error)
@@ -151,10 +153,10 @@ class Informer:
                 await asyncio.sleep(RETRY_S)
 
     async def _list_again(self) -> bool:
-        """Bring the state to a new listing; return whether it was applied.
+        """List all keys again, and return whether the listing was applied.
 
-        This replica may have started to lead during the listing: its memory is then authoritative,
-        and newer than the listing.
+        The listing is discarded if the state is newer, or if this replica has become leader
+        meanwhile.
         """
         changes = await self._reading.everything(0)
         if self._auditing or changes.revision < self._state.revision:
@@ -179,9 +181,9 @@ class Informer:
         return next_revision
 
     async def read_replicas(self) -> None:
-        """Read all registrations of replicas: the watch may have skipped some of their changes.
+        """List the replicas' registrations, in case the watch has skipped changes of them.
 
-        A leader does not find out by other means, since it lists nothing.
+        A leader has no other way to notice that, since it never lists all keys again.
         """
         known = self._registrations
         listing = await self._store.list(keys.REPLICAS)
@@ -204,8 +206,8 @@ class Informer:
         self._state.advanced(missing.committed or missing.revision, is_listed=True)
 
     def _drop_unlisted(self, listed: frozenset[str]) -> None:
-        # All readable listed keys are in memory by now: equal numbers mean that nothing is left to
-        # remove.
+        # The state has all readable listed records by now, so equal counts mean that it has no
+        # others.
         readable = listed - self.unreadable
         if sum(map(keys.holds_record, readable)) != self._state.record_count():
             for kind, record_id in list(self._state.record_ids()):
@@ -217,9 +219,9 @@ class Informer:
         self.unreadable &= listed
 
     def _lacks_commits(self, batch: WatchBatch) -> bool:
-        """Return whether the watch has left out commits: each one writes the marker once.
+        """Return whether the watch has skipped commits, and if so request a new listing.
 
-        Then everything is listed again, before readers see a state without them.
+        Each commit writes the marker once, so the marker's version must increase by exactly one.
         """
         mark = next((item for item in batch.puts if item.key == keys.MARK), None)
         if mark is None or self._auditing or self._marks_seen is None:
@@ -252,15 +254,15 @@ class Informer:
                 self.replicas.pop(key.removeprefix(keys.REPLICAS), None)
             elif not self._auditing:
                 self._take_deletion(key)
-        # The leader key and registrations are not written by the leader's commits, so its memory
-        # does not reach such revisions, and a client that has seen one here would wait for it
-        # there.
+        # Only the applier's commits advance the revision. The leader's state does not reach the
+        # revision of an election or a registration, so a client that saw such a revision on a
+        # follower would block when it next reads from the leader.
         written = (*(item.key for item in batch.puts), *batch.deletes)
         if not self._auditing and any(map(keys.is_committed, written)):
             self._state.advanced(batch.revision)
 
     def _take_item(self, item: KeyValue) -> bool:
-        """Apply one key; a record that does not decode is set aside and stops nothing."""
+        """Apply one key. If it cannot be decoded, add it to ``unreadable`` and return False."""
         try:
             if item.key.startswith(keys.HISTORY):
                 keys.history_seq(item.key)

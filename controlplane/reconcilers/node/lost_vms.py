@@ -1,7 +1,12 @@
-"""Starts the VMs of nodes that are proven off on other nodes, the most important ones first.
+"""Restarts the VMs of fenced nodes on other nodes (HA restart), highest priority first.
 
-A VM is released only to a node that has confirmed its disks, or a copy of them. One that has to
-wait for its own node says so in its record.
+A node is *lost* here once it is proven to be powered off; being unreachable is not enough. Each
+pass plans new nodes for the waiting VMs, asks those nodes whether they can access the disks, and
+*releases* each VM: rebinds it to its new node, which then starts it. At most ``restarts_at_once``
+VMs are starting at a time.
+
+A VM is released only to a node that has confirmed its disks, or has a standby copy of them. A VM
+that cannot restart elsewhere gets the reason in its ``PLACED`` condition.
 """
 
 from __future__ import annotations
@@ -42,14 +47,14 @@ log = logging.getLogger(__name__)
 PLANNED_MAX = 100
 # A node that has refused a VM may accept it later, for example once its pool is mounted.
 REFUSAL_HOLDS = timedelta(seconds=30)
-# Nodes that may refuse a VM before others get their turn: asking all of them can take minutes.
+# After this many refusals a VM moves to the back of the queue: asking every node can take minutes.
 REFUSALS_IN_A_ROW = 3
-# A released VM that has not started by then no longer counts as starting.
+# A released VM that is not running after this time stops counting towards ``restarts_at_once``.
 START_LIMIT = timedelta(seconds=60)
 
 
 class StandbyStarts(Struct, frozen=True):
-    """The port to standbys: ``request`` returns the command that starts a VM from its copy."""
+    """The port to replication: ``request`` builds the command that starts a VM from its copy."""
 
     request: Callable[[Vm], Command[object]]
 
@@ -71,8 +76,10 @@ class RestartLostVms:
         self._term = term
         self._capacity = capacity
 
+        # By VM ID: when a VM that is still starting was released.
         self._released: dict[str, datetime] = {}
         self._refusals: _Refusals = {}
+        # By VM ID: until when a VM that found no node stays at the back of the queue.
         self._unplaced: dict[str, datetime] = {}
         self._rules = PlacementRules(term.state)
 
@@ -95,9 +102,9 @@ class RestartLostVms:
                 await self._note(vm, node, self._waits_for(vm, node, why))
 
     def _waits_for(self, vm: Vm, lost: Node, why: str) -> str:
-        """Return what a VM waits for that does not start elsewhere by itself."""
+        """Explain why a VM is not restarted automatically, and how it can start again."""
         state, now = self._term.state, self._term.clock.now()
-        series = [each for each in state.standby_series_of(vm.id) if each.node != lost.id]
+        series = [copies for copies in state.standby_series_of(vm.id) if copies.node != lost.id]
         if not usable_copies(series):
             return f"{why}; it starts when the node returns"
         standby = standby_of((stored.record for stored in state.all_of(Standby)), vm)
@@ -107,17 +114,17 @@ class RestartLostVms:
         )
 
     def _may_leave(self, vm: Vm, lost: Node) -> bool:
-        """Return whether a VM is to start elsewhere, unless its standby's start has begun."""
+        """Return whether a VM can restart elsewhere, and is not already starting from a standby."""
         is_begun = vm.id in self._released and needs_standby(vm, lost)
         return not is_begun and not loss_blocker(vm, lost)
 
     def _priority(self, waiting: tuple[Vm, Node]) -> tuple[bool, tuple[int, str]]:
-        """Sort as any loss is planned, but VMs that fit nowhere must not keep others waiting."""
+        """Return the sort key: the scheduler's restart order, with VMs that found no node last."""
         vm, _ = waiting
         return vm.id in self._unplaced, restart_order(vm)
 
     async def _empty_leftovers(self, node: Node) -> None:
-        """Record that earlier guests of VMs that have left the node do not run there any more."""
+        """Record that the node's pending cleanups are only files, since it is powered off."""
         cleanups = [
             RecordCleanup(vm_id=vm_id, node_id=node.id, generation=left.generation, gone=False)
             for vm_id in self._term.state.vm_ids_on(node.id)
@@ -131,19 +138,19 @@ class RestartLostVms:
         return [vm for vm in vms if is_to_restart(vm, node)]
 
     async def _release(self, waiting: list[tuple[Vm, Node]], room: int) -> None:
-        """Plan the first VMs that fit, ask all their new nodes at once, and bind them."""
+        """Plan the first VMs that fit, query their new nodes concurrently, and rebind the VMs."""
         planner = self._capacity.planner()
         refusals = dict(self._refusals)
         self._rules.refresh()
         plans = await self._term.offload(
             lambda: _plan_restarts(planner, waiting, room, refusals, self._rules.applied)
         )
-        await asyncio.gather(*(self._restart(each, refusals) for each in plans))
+        await asyncio.gather(*(self._restart(plan, refusals) for plan in plans))
 
     async def _restart(self, planned: Restart, refusals: _Refusals) -> None:
         vm, lost, new_node = planned.vm, planned.lost, planned.placement.node
         if new_node is None:
-            whys = [each.why for (vm_id, _), each in refusals.items() if vm_id == vm.id]
+            whys = [refusal.why for (vm_id, _), refusal in refusals.items() if vm_id == vm.id]
             why = "; ".join((planned.placement.reason(), *whys))
             self._unplaced[vm.id] = self._term.clock.now() + REFUSAL_HOLDS
             await self._note(vm, lost, f"no other node can run it at present: {why}")
@@ -193,9 +200,9 @@ class RestartLostVms:
         return NodeLossSettings() if cluster is None else cluster.node_loss
 
     def _forget(self, now: datetime) -> None:
-        """Drop refusals that no longer hold, and released VMs that run or take too long."""
+        """Drop expired refusals, and stop tracking released VMs that run or have timed out."""
         self._unplaced = {vm_id: until for vm_id, until in self._unplaced.items() if until > now}
-        self._refusals = {key: each for key, each in self._refusals.items() if each.until > now}
+        self._refusals = {key: entry for key, entry in self._refusals.items() if entry.until > now}
         self._released = {
             vm_id: at
             for vm_id, at in self._released.items()
