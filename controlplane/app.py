@@ -257,7 +257,7 @@ class ControlPlane:
             rng=ports.rng,
             loads=lambda: self._loads.all,
             replica=self._features,
-            picture=lambda vm: take_screenshot(self.consoles.open, vm),
+            screenshot=lambda vm: take_screenshot(self.consoles.open, vm),
             serial=lambda vm, typed, answer: ask_serial(self.consoles.open, vm, typed, answer),
             vaults=ports.vaults,
             cpu_use=self._cpu_use,
@@ -470,7 +470,7 @@ class ControlPlane:
     async def _expire_record_history(self) -> None:
         while True:
             await asyncio.sleep(RECORD_HISTORY_PERIOD_S)
-            self.state.past.turn(self.state.revision)
+            self.state.past.rotate(self.state.revision)
 
     async def _stay_registered(self) -> None:
         """Keep this replica's registration under a lease; write it when either has changed."""

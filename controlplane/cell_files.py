@@ -47,7 +47,7 @@ from shared.text.text_files import read_text
 from shared.transport.tls import Identity, ProcessRole
 
 ADMIN = "admin"
-SEALING_KEYS = "sealing.keys"
+ENCRYPTION_KEYS = "sealing.keys"
 _CA = "ca"
 _AGENTS_CA = "agents-ca"
 _QEMU_CA = "qemu-ca"
@@ -116,9 +116,9 @@ class CellFiles:
         cluster = self._cluster()
         for stem, title in _AUTHORITIES.items():
             self._ensure_authority(stem, title.format(cell=cluster.cell))
-        sealing = self.root / SEALING_KEYS
-        if not sealing.exists():
-            self._write(sealing, new_key_line().encode(), pki.KEY_MODE)
+        encryption_keys = self.root / ENCRYPTION_KEYS
+        if not encryption_keys.exists():
+            self._write(encryption_keys, new_key_line().encode(), pki.KEY_MODE)
         self._ensure_admin(cluster.cell, token_ttl)
         return cluster
 
@@ -145,7 +145,7 @@ class CellFiles:
             return
         if ended.exists() and step is not Rotation.END:
             return  # some machines do not have the files of the last step yet
-        self._rotate_sealing(step, begun=len(pki.split(self.ca_file.read_bytes())) > 1)
+        self._rotate_encryption_keys(step, begun=len(pki.split(self.ca_file.read_bytes())) > 1)
         for stem, title in _AUTHORITIES.items():
             self._rotate(stem, title.format(cell=cluster.cell), step)
         if step is Rotation.END:
@@ -175,12 +175,12 @@ class CellFiles:
                 )
             self._replace(certificate, trusted[0])
 
-    def _rotate_sealing(self, step: Rotation, *, begun: bool) -> None:
+    def _rotate_encryption_keys(self, step: Rotation, *, begun: bool) -> None:
         """Rotate the replicas' encryption key as well: the first line encrypts, every one decrypts.
 
         The old one stays until the next rotation begins, long after all data was encrypted again.
         """
-        keys, new_key = self.root / SEALING_KEYS, self.root / "sealing.new.keys"
+        keys, new_key = self.root / ENCRYPTION_KEYS, self.root / "sealing.new.keys"
         first = keys.read_bytes().splitlines(keepends=True)[0]
         if step is Rotation.BEGIN and not begun:
             if not new_key.exists():
@@ -203,7 +203,7 @@ class CellFiles:
         """Return the files that a run with these names would create, without creating them."""
         names = ["cluster.json"]
         names += [f"{stem}.{end}" for stem in _AUTHORITIES for end in ("key", "crt")]
-        names.append(SEALING_KEYS)
+        names.append(ENCRYPTION_KEYS)
         if not (self.root / "admin-key.json").exists():
             names += ["admin.token", "admin-key.json"]
         stems = [

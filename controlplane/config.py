@@ -65,7 +65,7 @@ class EnrolmentConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     certificate_lifetime_s: Annotated[float, Meta(ge=60, le=90 * 86400)] = 7 * 86400.0
 
 
-class SealingConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class EncryptionConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """``keys``: has the keys that encrypt secrets in etcd; every replica has the same file."""
 
     keys: Path
@@ -96,7 +96,7 @@ class ControlPlaneConfig(Struct, frozen=True, kw_only=True, forbid_unknown_field
     etcd: EtcdConfig
     bootstrap: BootstrapConfig
     enrolment: EnrolmentConfig | None = None
-    sealing: SealingConfig | None = None
+    sealing: EncryptionConfig | None = None
     election: ElectionSettings = ElectionSettings().stretched(TIMEOUT_FACTOR)
     sessions: AgentSessionSettings = AgentSessionSettings()
     scheduler: SchedulerSettings = SchedulerSettings()

@@ -193,18 +193,18 @@ class Election:
             else:
                 # The campaign may fail: until a replica wins, there is no leader.
                 self.leader = None
-                if self._may_stand(unfit):
-                    return await self._stand_for_election()
+                if self._may_campaign(unfit):
+                    return await self._try_acquire()
             await asyncio.wait([changed], timeout=self._settings.follower_look_s)
             return None
         finally:
             changed.cancel()
 
-    def _may_stand(self, unfit: str) -> bool:
-        stands_back = self._clock.boottime_s() < self._holds_back_until_s
-        return not (unfit or self._retired or stands_back)
+    def _may_campaign(self, unfit: str) -> bool:
+        is_backing_off = self._clock.boottime_s() < self._holds_back_until_s
+        return not (unfit or self._retired or is_backing_off)
 
-    async def _stand_for_election(self) -> ElectedTerm | None:
+    async def _try_acquire(self) -> ElectedTerm | None:
         """Try to take the key; return None when another replica was first."""
         sent_s = self._clock.boottime_s()
         self._lease = await self._store.grant_lease(self._settings.lease_ttl_s)

@@ -34,7 +34,7 @@ _WRAPPED_BYTES = _NONCE_BYTES + KEY_BYTES + 16
 OPENED_BYTES_MAX = 1024 * 1024
 
 
-class Sealed(Struct, frozen=True):
+class Ciphertext(Struct, frozen=True):
     key_id: str
     data: bytes
 
@@ -47,9 +47,9 @@ class Encryptor(Protocol):
         """The id of the key that encrypts at present."""
         ...
 
-    def seal(self, text: bytes, owner: str) -> Sealed: ...
+    def encrypt(self, text: bytes, owner: str) -> Ciphertext: ...
 
-    def open(self, sealed: Sealed, owner: str) -> bytes:
+    def decrypt(self, encrypted: Ciphertext, owner: str) -> bytes:
         """Raises Unavailable without the key, RecordUnreadable for a text that was changed."""
         ...
 
@@ -71,19 +71,19 @@ class KeyRing:
         self._keys = {_id_of(key): key for key in keys}
         self.key_id = next(iter(self._keys))
 
-    def seal(self, text: bytes, owner: str) -> Sealed:
+    def encrypt(self, text: bytes, owner: str) -> Ciphertext:
         key = random_bytes(KEY_BYTES)
         wrapped = _encrypt(self._keys[self.key_id], key, owner)
-        return Sealed(self.key_id, wrapped + _encrypt(key, zlib.compress(text), owner))
+        return Ciphertext(self.key_id, wrapped + _encrypt(key, zlib.compress(text), owner))
 
-    def open(self, sealed: Sealed, owner: str) -> bytes:
-        wrapping = self._keys.get(sealed.key_id)
+    def decrypt(self, encrypted: Ciphertext, owner: str) -> bytes:
+        wrapping = self._keys.get(encrypted.key_id)
         if wrapping is None:
             raise Unavailable(
-                f"this replica lacks the key {sealed.key_id}, which encrypted a secret of {owner}: "
-                "give it the same key file as the others, and restart it"
+                f"this replica lacks the key {encrypted.key_id}, which encrypted a secret of "
+                f"{owner}: give it the same key file as the others, and restart it"
             )
-        wrapped, text = sealed.data[:_WRAPPED_BYTES], sealed.data[_WRAPPED_BYTES:]
+        wrapped, text = encrypted.data[:_WRAPPED_BYTES], encrypted.data[_WRAPPED_BYTES:]
         try:
             opened = _decrypt(_decrypt(wrapping, wrapped, owner), text, owner)
             return zlib.decompressobj().decompress(opened, OPENED_BYTES_MAX)

@@ -17,8 +17,8 @@ gets from its creation to a running guest, and from a node that dies to another 
 | ``vm.ports`` in overlay networks, or where they may be | ServeOvn | OVN's databases |
 | Its node refuses the start, or has no room | SeekOtherNodes | ``vm.status.node``, once free |
 | ``vm.status.migration``, and other journals of sagas | SagaEngine | what the saga's steps say |
-| An agent is silent | MarkSilentNodes | ``node.state`` |
-| ``node.state`` is silent, and it has a power device | FenceSilentNodes | ``node.off``, by a saga |
+| An agent is unreachable | MarkUnreachableNodes | ``node.state`` |
+| ``node.state`` is silent, with power devices | FenceUnreachableNodes | ``node.off``, by a saga |
 | ``node.off``: it is proven off | RestartLostVms | ``vm.status.node`` |
 | ``node.off``, or a new ``boot_id`` | EndLostAttempts | ``vm.status.attempt`` ends |
 | ``vm.deleting``, and its node is off | FinishLostDeletions | the VM is gone |
@@ -53,12 +53,12 @@ from controlplane.reconcilers.cluster.idempotency import ForgetOldKeys
 from controlplane.reconcilers.cluster.recovery import Recover
 from controlplane.reconcilers.identity.key_expiry import WatchKeyEnds
 from controlplane.reconcilers.identity.logins import ForgetOldLogins, RotateSigningKeys
-from controlplane.reconcilers.identity.resealing import ResealSecrets
-from controlplane.reconcilers.node.fencing import FenceSilentNodes
+from controlplane.reconcilers.identity.resealing import ReencryptSecrets
+from controlplane.reconcilers.node.fencing import FenceUnreachableNodes
 from controlplane.reconcilers.node.lost_deletions import FinishLostDeletions
 from controlplane.reconcilers.node.lost_nodes import ClearLostNodes
 from controlplane.reconcilers.node.lost_vms import RestartLostVms
-from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
+from controlplane.reconcilers.node.node_heartbeats import MarkUnreachableNodes
 from controlplane.reconcilers.node.node_reboots import EndLostAttempts
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.cooldowns import EndCooldowns
@@ -81,7 +81,7 @@ from controlplane.sagas.context import (
     no_serial,
 )
 from controlplane.sagas.engine import SagaEngine
-from controlplane.sagas.fence_facts import SilentNodes
+from controlplane.sagas.fence_facts import UnreachableNodeCounter
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.services.context import Result
 from controlplane.sessions.agent_sessions import AgentSessions, AgentSessionSettings
@@ -132,7 +132,7 @@ class LeaderDependencies(Struct, frozen=True):
     power: PowerSwitch = NoPowerDevices()
     boot_id: str = ""
     loads: Callable[[], Mapping[str, float]] = dict
-    picture: Screenshot = no_screenshot
+    screenshot: Screenshot = no_screenshot
     serial: Serial = no_serial
     vaults: VaultCalls = no_vaults
     cpu_use: CpuUse = NoCpuUse()
@@ -245,14 +245,14 @@ class Leader:
     async def _take_over(self, elected: ElectedTerm) -> Applier:
         parts = self._parts
         await parts.informer.load(elected.leader_revision)
-        mark = await parts.store.get(keys.MARK)
+        marker = await parts.store.get(keys.COMMIT_MARKER)
         known = parts.state.cluster()
         if unfit := why_unfit(known):
             raise unfit
         epoch = (known or parts.bootstrap.cluster).epoch
         term = Term(epoch, elected.leader_revision)
         return Applier(
-            parts.store, parts.state, term, mark, parts.ids, parts.clock, elected.until_writable
+            parts.store, parts.state, term, marker, parts.ids, parts.clock, elected.until_writable
         )
 
     async def _bootstrap(self, applier: Applier) -> Cluster:
@@ -296,7 +296,7 @@ class Leader:
             since=term.clock.now(),
             fencing=self._fencing(term),
             ovn=term.ports[OvnConnections],
-            picture=parts.picture,
+            screenshot=parts.screenshot,
             serial=parts.serial,
             vaults=term.vaults,
             progress=parts.progress,
@@ -315,7 +315,9 @@ class Leader:
             silence_limit_s=parts.session_settings.silence_limit_s,
             replicas=lambda: tuple(parts.informer.replicas.values()),
             agents=lambda: term.sessions.agents().versions,
-            count_silent=SilentNodes(term.state, term.sessions.trusts, term.clock).count,
+            count_unreachable=UnreachableNodeCounter(
+                term.state, term.sessions.trusts, term.clock
+            ).count,
         )
 
     def _reconcilers(
@@ -334,10 +336,10 @@ class Leader:
         """Return the loops that only run on a timer."""
         parts = self._parts
         return [
-            MarkSilentNodes(term, parts.session_settings),
+            MarkUnreachableNodes(term, parts.session_settings),
             RestartLostVms(term, capacity),
             FinishLostDeletions(term),
-            FenceSilentNodes(term),
+            FenceUnreachableNodes(term),
             ClearLostNodes(term),
             ExpireOperations(term),
             TrimCopiedHistory(term, parts.copied),
@@ -347,7 +349,7 @@ class Leader:
             ArmReboots(term, capacity),
             Recover(term),
             DeleteVolumes(term),
-            ResealSecrets(term, SECRETS),
+            ReencryptSecrets(term, SECRETS),
             RotateSigningKeys(term),
             ForgetOldLogins(term),
             WatchKeyEnds(term),

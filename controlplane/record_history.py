@@ -36,13 +36,13 @@ class RecordHistory(Generic[Value]):
         self._floor = 0
         self._changes: deque[_Change[Value]] = deque()
         self._pending: dict[Key, Value | None] = {}
-        self._turned = 0
+        self._rotated_at = 0
 
     def note(self, kind: type, record_id: str, before: Value | None) -> None:
         """Store a record's value before the change under way; None for a new record."""
         self._pending.setdefault((kind, record_id), before)
 
-    def seal(self, since: int, revision: int, *, is_whole: bool = True) -> None:
+    def end_revision(self, since: int, revision: int, *, is_whole: bool = True) -> None:
         """Assign the stored values to the revisions after ``since`` up to ``revision``.
 
         ``is_whole``: these are all changes. A listing lacks those of records that came and went.
@@ -61,11 +61,11 @@ class RecordHistory(Generic[Value]):
         while len(self._changes) > CHANGES_MAX:
             self._forget_oldest()
 
-    def turn(self, revision: int) -> None:
+    def rotate(self, revision: int) -> None:
         """Delete the values from before the last call; ``revision`` is the current one."""
-        while self._changes and self._changes[0].revision <= self._turned:
+        while self._changes and self._changes[0].revision <= self._rotated_at:
             self._forget_oldest()
-        self._turned = revision
+        self._rotated_at = revision
 
     def since(self, kind: type, revision: int) -> dict[str, Value | None] | None:
         """Return the values at ``revision`` of a kind's records that changed after it.

@@ -13,7 +13,7 @@ from typing import IO, TypeVar
 import msgspec
 
 from controlplane import pki
-from controlplane.config import BootstrapConfig, EnrolmentConfig, SealingConfig, TlsConfig
+from controlplane.config import BootstrapConfig, EncryptionConfig, EnrolmentConfig, TlsConfig
 from controlplane.encryption import KeyRing, read_key_file
 from controlplane.issuer import Issuer, Trust
 from controlplane.replica_ports import Bootstrap
@@ -91,7 +91,7 @@ def read_issuer(
         raise ConfigInvalid("of enrolment", unfit.errors) from unfit
 
 
-def read_key_ring(config: SealingConfig | None) -> KeyRing | None:
+def read_key_ring(config: EncryptionConfig | None) -> KeyRing | None:
     """Read the keys that encrypt secrets in the store. Raises ConfigInvalid."""
     if config is None:
         return None

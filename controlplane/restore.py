@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from controlplane.cluster_backup.file import BackupFile
 from controlplane.cluster_backup.format import Summary
-from controlplane.cluster_backup.into_etcd import Present, look, refusals, too_large, write
+from controlplane.cluster_backup.into_etcd import Present, inspect_store, refusals, too_large, write
 from controlplane.cluster_backup.restoration import Restoration, make_restoration, new_epoch
 from controlplane.config import DEFAULT_CONFIG, ControlPlaneConfig
 from controlplane.features.ledger.day_file import decoded
@@ -108,7 +108,7 @@ class _Restore:
         store = connect(etcd.endpoints, etcd_tls(etcd.tls))
         try:
             try:
-                present = await look(store)
+                present = await inspect_store(store)
             except StoreUnavailable as error:
                 raise RestoreRefused((*faults, _fault("/etcd", "unreachable", error))) from error
             header = None if summary is None else summary.header

@@ -395,7 +395,7 @@ class ClusterState:
         ``is_listed``: the records came from a listing, not from a watch.
         """
         since, self.revision = self.revision, max(self.revision, revision)
-        self.past.seal(since, self.revision, is_whole=not is_listed)
+        self.past.end_revision(since, self.revision, is_whole=not is_listed)
         self.changes.notify()
 
     def then(self, kind: type[R], revision: int) -> RecordsAt[R] | None:

@@ -432,18 +432,18 @@ class Node(Record, frozen=True, kw_only=True):
         return ended_boot(self.boot_id) is not None
 
     @property
-    def deaf_since(self) -> datetime | None:
+    def libvirt_down_since(self) -> datetime | None:
         """When libvirt stopped answering the node's agent; None while it answers."""
-        silent = NodeFaultKind.LIBVIRT_SILENT
-        return next((fault.since for fault in self.faults if fault.kind is silent), None)
+        unreachable = NodeFaultKind.LIBVIRT_SILENT
+        return next((fault.since for fault in self.faults if fault.kind is unreachable), None)
 
     @property
-    def unheard_since(self) -> datetime | None:
+    def unreachable_since(self) -> datetime | None:
         """When the reports on the node's guests ended; None while they come.
 
         Guests may run on: either the agent is silent, or libvirt does not answer it.
         """
-        return self.state_since if self.state is NodeState.SILENT else self.deaf_since
+        return self.state_since if self.state is NodeState.SILENT else self.libvirt_down_since
 
     @property
     def shared_pools(self) -> frozenset[str]:

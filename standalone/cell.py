@@ -17,7 +17,7 @@ import msgspec
 from cryptography import x509
 from msgspec import Struct
 
-from controlplane.cell_files import SEALING_KEYS, CellFiles
+from controlplane.cell_files import ENCRYPTION_KEYS, CellFiles
 from shared.runtime import durable_files
 from shared.runtime.clock import SystemClock
 from shared.version import VERSION
@@ -138,7 +138,7 @@ def _hand_over(layout: Layout, name: str) -> None:
     for stem in ("controlplane", "etcd"):
         _copy(replica / f"{stem}.crt", tls / f"{stem}.crt", 0o644)
         _copy(replica / f"{stem}.key", tls / f"{stem}.key", 0o400)
-    _copy(pki / SEALING_KEYS, tls / SEALING_KEYS, 0o400)
+    _copy(pki / ENCRYPTION_KEYS, tls / ENCRYPTION_KEYS, 0o400)
     for record in ("cluster.json", "admin-key.json"):
         _copy(pki / record, layout.config_dir / record, 0o640, _group(REPLICA_USER, layout))
     _copy(pki / "etcd-ca.crt", member_tls / "ca.crt", 0o644)

@@ -21,10 +21,10 @@ from agent.simulated.fabric import SimulatedFabric
 from controlplane.api.app import build_app
 from controlplane.api.server import ApiServer, ApiServerSettings
 from controlplane.app import ControlPlane
-from controlplane.cell_files import SEALING_KEYS, CellFiles
+from controlplane.cell_files import ENCRYPTION_KEYS, CellFiles
 from controlplane.commands.node.admission import MakeJoinToken
 from controlplane.commands.transaction import Author
-from controlplane.config import BootstrapConfig, EnrolmentConfig, SealingConfig
+from controlplane.config import BootstrapConfig, EncryptionConfig, EnrolmentConfig
 from controlplane.encryption import Encryptor
 from controlplane.features.alerts.port import Receivers
 from controlplane.features.alerts.receivers import ConfiguredReceivers
@@ -153,7 +153,7 @@ class _Replica:
         self._issuer = _issuer(files, bootstrap.cluster.cell, self._tls.ca)
         rng = random.SystemRandom()
         windows = Windows()
-        encryptor = read_key_ring(SealingConfig(keys=files.root / SEALING_KEYS))
+        encryptor = read_key_ring(EncryptionConfig(keys=files.root / ENCRYPTION_KEYS))
         metrics = Metrics(CollectorRegistry(), replica=REPLICA, version=VERSION, windows=windows)
         self._ports = ReplicaPorts(
             store=EtcdStore([ModelMember(self._model, 1)], rng),

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from shared.derived.problems import problem_of
 from shared.errors import BackupDamaged, Disconnected, NovacronError, Unavailable
 from shared.messages.source_calls import CopyDisks
-from shared.messages.vault import OfferDisks, SaveDisks, Stage, VerifyBackup, WorkState
+from shared.messages.vault import OfferDisks, SaveDisks, Stage, VaultJobState, VerifyBackup
 from shared.records.backups import Backup
 from shared.relay.credentials import TOKEN_BYTES
 from shared.runtime import durable_files
@@ -68,7 +68,7 @@ class _Job:
         self.tokens = tokens
         disks = request.disks if isinstance(request, CopyDisks) else ()
         total = sum(disk.size_bytes for disk in disks)
-        self.state = WorkState(stage=Stage.WAITING, bytes_total=total)
+        self.state = VaultJobState(stage=Stage.WAITING, bytes_total=total)
         self.engine: Engine | None = None
         self.opened = threading.Event()
         self.was_open = False
@@ -104,7 +104,7 @@ class Jobs:
         for path in directory.glob(f"*{_SUFFIX}"):
             self._restore(path)
 
-    def poll(self, job_id: str, request: EngineRequest) -> WorkState:
+    def poll(self, job_id: str, request: EngineRequest) -> VaultJobState:
         """Return a job's state, and start the job if it is new. Raises NovacronError."""
         with self._lock:
             job = self._jobs.get(job_id)
@@ -113,7 +113,7 @@ class Jobs:
             problem = job.state.problem
             if job.is_offer and problem is not None and problem.retryable:
                 job.opened.clear()
-                job.state = WorkState(stage=Stage.WAITING)
+                job.state = VaultJobState(stage=Stage.WAITING)
             if job.engine is None and not job.opened.is_set():
                 self._start(job_id, job)
         job.opened.wait(ANSWER_LIMIT_S)

@@ -24,9 +24,9 @@ from shared.errors import (
 )
 from shared.messages.source_calls import (
     CopyDisks,
+    InspectGuests,
     ListVms,
     LockGuest,
-    LookAtGuests,
     ReadHostKey,
     ReleaseGuest,
     ShutDownGuest,
@@ -36,7 +36,7 @@ from shared.messages.vault import (
     AdoptTarget,
     BackupsDeleted,
     DeleteBackups,
-    EndWork,
+    EndJob,
     FileRead,
     ForgetTarget,
     FoundSeries,
@@ -119,14 +119,14 @@ class VaultService:
             SaveDisks: self._save,
             OfferDisks: lambda asked: self._check(asked.work, asked),
             VerifyBackup: lambda asked: self._check(asked.work, asked),
-            EndWork: self._end_job,
+            EndJob: self._end_job,
             ReadRecord: self._read_record,
             DeleteBackups: self._delete,
             KeepFile: self._keep_file,
             ReadFile: self._read_file,
             CopyDisks: self._copy,
             **dict.fromkeys(
-                (ReadHostKey, ListVms, LookAtGuests, ShutDownGuest, LockGuest, ReleaseGuest),
+                (ReadHostKey, ListVms, InspectGuests, ShutDownGuest, LockGuest, ReleaseGuest),
                 self.sources.answer,
             ),
         }
@@ -254,7 +254,7 @@ class VaultService:
         check_ids(work=job_id, vm=asked.vm, backup=asked.backup)
         return self.jobs.poll(job_id, asked)
 
-    def _end_job(self, asked: EndWork) -> Accepted:
+    def _end_job(self, asked: EndJob) -> Accepted:
         check_ids(work=asked.work)
         self.jobs.end(asked.work)
         return Accepted()

@@ -28,9 +28,9 @@ from shared.errors import (
 from shared.messages.source_calls import (
     Decided,
     GuestsSeen,
+    InspectGuests,
     ListVms,
     LockGuest,
-    LookAtGuests,
     ReadHostKey,
     ReleaseGuest,
     ShutDownGuest,
@@ -56,7 +56,7 @@ JOB_LIMIT_S = 180.0
 # A caller asks again at once. An answer that is older says too little about the present.
 RESULT_TTL_S = 15.0
 
-SourceRequest = ListVms | LookAtGuests | ShutDownGuest | LockGuest | ReleaseGuest
+SourceRequest = ListVms | InspectGuests | ShutDownGuest | LockGuest | ReleaseGuest
 JobRequest = ReadHostKey | SourceRequest
 
 
@@ -227,7 +227,7 @@ def _url(request: JobRequest) -> str:
 def _keys(request: JobRequest) -> tuple[str, ...]:
     if isinstance(request, ReadHostKey | ListVms):
         return ()
-    return request.keys if isinstance(request, LookAtGuests) else (request.key,)
+    return request.keys if isinstance(request, InspectGuests) else (request.key,)
 
 
 def _superseded(key: str) -> StateConflict:
@@ -239,7 +239,7 @@ def _order(request: JobRequest) -> dict[str, Any]:
     match request:
         case ListVms():
             return {"do": "list", "wanted": request.wanted}
-        case LookAtGuests():
+        case InspectGuests():
             return {"do": "look", "keys": request.keys, "is_decided": request.decided is not None}
         case ShutDownGuest():
             return {"do": "shut_down", "key": request.key}

@@ -20,7 +20,7 @@ from agent.storage.disk_following import DiskFollowing
 from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, HypervisorUnavailable, NovacronError, StateConflict
 from shared.journals.backups import RestoredDisk
-from shared.messages.backup_orders import BackupWork, EndFetching, FetchDisks, FollowDisks
+from shared.messages.backup_orders import BackupJobState, EndFetching, FetchDisks, FollowDisks
 from shared.messages.vault import Stage
 from shared.model import Problem
 from shared.parts.attachments import PoolFile
@@ -43,8 +43,8 @@ class _Fetch:
         self.done_bytes: dict[str, int] = {}
         self.task: asyncio.Task[None] | None = None
 
-    def state(self) -> BackupWork:
-        return BackupWork(
+    def state(self) -> BackupJobState:
+        return BackupJobState(
             stage=self.stage,
             bytes_done=sum(self.done_bytes.values()),
             bytes_total=sum(disk.size_gib for disk in self.order.disks) * GIB,
@@ -83,19 +83,19 @@ class DiskFetches:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def fetch(self, order: FetchDisks) -> BackupWork:
+    async def fetch(self, order: FetchDisks) -> BackupJobState:
         """Begin to make volumes, or return the state of the work."""
         known = self._fetches.get(order.work)
         if known is None:
             if not {disk.disk for disk in order.disks} <= order.tokens.keys():
                 lost = StateConflict("the node's agent has restarted, and has no token any more")
-                return BackupWork(stage=Stage.FAILED, problem=problem_of(lost))
+                return BackupJobState(stage=Stage.FAILED, problem=problem_of(lost))
             known = self._fetches[order.work] = _Fetch(order)
             known.task = asyncio.create_task(self._run(known))
             self._forget_oldest()
         return known.state()
 
-    async def end(self, order: EndFetching) -> BackupWork:
+    async def end(self, order: EndFetching) -> BackupJobState:
         """Stop the work and delete its volumes; DONE once nothing of it is left."""
         known = self._fetches.get(order.work)
         if known is not None and known.task is not None:
@@ -105,11 +105,11 @@ class DiskFetches:
             for disk in order.disks:
                 await self._discard(order.vm, _file_of(disk))
         except NovacronError as error:
-            return BackupWork(stage=Stage.FAILED, problem=problem_of(error))
+            return BackupJobState(stage=Stage.FAILED, problem=problem_of(error))
         self._fetches.pop(order.work, None)
-        return BackupWork(stage=Stage.DONE)
+        return BackupJobState(stage=Stage.DONE)
 
-    async def follow(self, order: FollowDisks) -> BackupWork:
+    async def follow(self, order: FollowDisks) -> BackupJobState:
         """Keep the disks connected that still read from the vault; DONE once none does."""
         left = False
         for disk in order.disks:
@@ -127,7 +127,7 @@ class DiskFetches:
             if not was_open:
                 self._wake(order.vm)  # it may wait for its disks since this node's last boot
         progress = self._following.progress(order.vm)
-        return BackupWork(
+        return BackupJobState(
             stage=Stage.WORKING if left else Stage.DONE,
             bytes_done=progress.done_bytes,
             bytes_total=progress.total_bytes,

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, cast
 
-from shared.messages.backup_orders import BackupOrder, BackupWork
+from shared.messages.backup_orders import BackupJobState, BackupOrder
 from shared.messages.queries import Query
 from shared.runtime.codec import pack, unpack
 
 # Each gets orders of one type only.
-Handler = Callable[[Any], Awaitable[BackupWork]]
+Handler = Callable[[Any], Awaitable[BackupJobState]]
 
 
 class BackupOrders:

@@ -23,7 +23,7 @@ from agent.hypervisor.disks import GuestDisks
 from agent.relay.port import Relays
 from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, NovacronError, PoolAtWork, StateConflict
-from shared.messages.backup_orders import BackupWork, EndSending, SendDisks
+from shared.messages.backup_orders import BackupJobState, EndSending, SendDisks
 from shared.messages.vault import Stage
 from shared.runtime.retry import Backoff
 from shared.runtime.timeouts import TIMEOUT_FACTOR
@@ -50,7 +50,7 @@ class _Sending:
 
     def __init__(self, order: SendDisks) -> None:
         self.order = order
-        self.state = BackupWork(stage=Stage.WAITING)
+        self.state = BackupJobState(stage=Stage.WAITING)
         self.relays = [f"{order.work}.{number}" for number in range(len(order.tokens))]
         self.task: asyncio.Task[None] | None = None
 
@@ -101,41 +101,41 @@ class DiskSendings:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def send(self, order: SendDisks) -> BackupWork:
+    async def send(self, order: SendDisks) -> BackupJobState:
         """Begin a backup, or return its state."""
         known = self._sendings.get(order.vm)
         if not self._ready or order.vm in self._endings:
-            return BackupWork(stage=Stage.WAITING)
+            return BackupJobState(stage=Stage.WAITING)
         if known is None and not order.generation and not self._is_here(order.vm):
-            return BackupWork(stage=Stage.WAITING)  # This agent may not have heard of it yet.
+            return BackupJobState(stage=Stage.WAITING)  # This agent may not have heard of it yet.
         if known is not None and known.order.work != order.work:
             # Its leader is gone, and the new one has given it up.
             self._begin_end(order.vm, order.domain_name, None)
-            return BackupWork(stage=Stage.WAITING)
+            return BackupJobState(stage=Stage.WAITING)
         if known is None and not order.tokens:
             # The vault has read all, or given up, and this agent has restarted since.
             fault = StateConflict("this node's agent does not know the backup")
-            return BackupWork(stage=Stage.FAILED, problem=problem_of(fault))
+            return BackupJobState(stage=Stage.FAILED, problem=problem_of(fault))
         if known is None:
             known = self._sendings[order.vm] = _Sending(order)
             known.task = asyncio.create_task(self._send(known))
         return known.state
 
-    async def end(self, order: EndSending) -> BackupWork:
+    async def end(self, order: EndSending) -> BackupJobState:
         """End a backup; DONE once nothing of it is left."""
         known = self._sendings.get(order.vm)
         if not self._ready:
-            return BackupWork(stage=Stage.WAITING)
+            return BackupJobState(stage=Stage.WAITING)
         if known is not None and known.order.work != order.work:
-            return BackupWork(stage=Stage.DONE)  # a newer one has replaced it
+            return BackupJobState(stage=Stage.DONE)  # a newer one has replaced it
         ending = self._begin_end(order.vm, order.domain_name, order.keep)
         await asyncio.wait({ending}, timeout=ANSWER_LIMIT_S)
         if not ending.done():
-            return BackupWork(stage=Stage.WORKING)
+            return BackupJobState(stage=Stage.WORKING)
         error = None if ending.cancelled() else ending.exception()
         if isinstance(error, NovacronError):
-            return BackupWork(stage=Stage.FAILED, problem=problem_of(error))
-        return BackupWork(stage=Stage.DONE)
+            return BackupJobState(stage=Stage.FAILED, problem=problem_of(error))
+        return BackupJobState(stage=Stage.DONE)
 
     def _has_vm(self, vm_id: str) -> bool:
         task = self._sendings[vm_id].task if vm_id in self._sendings else None
@@ -185,7 +185,7 @@ class DiskSendings:
         for name, (disk, token) in zip(sending.relays, order.tokens.items(), strict=True):
             await self._relays.send(name, order.vault, token, opened.sockets[disk])
         log.info("%s: the vault %s reads its disks", order.vm, order.vault.name)
-        sending.state = BackupWork(
+        sending.state = BackupJobState(
             stage=Stage.DONE,
             full=dict(opened.full),
             quiesced=opened.quiesced,

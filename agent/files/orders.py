@@ -26,8 +26,8 @@ from shared.errors import HypervisorError, HypervisorUnavailable, NovacronError,
 from shared.messages.file_orders import (
     EndFileFetch,
     FetchFiles,
+    FileJobState,
     FileOrder,
-    FileWork,
     InspectFiles,
     OfferFiles,
     WithdrawFiles,
@@ -113,10 +113,10 @@ class FileOrders:
                 self._offered = {w: vm for w, vm in self._offered.items() if self._offers.known(w)}
                 self._offered[order.work] = order.vm
                 await self._precedence.interrupt(order.vm, _COPIED)
-                return pack(FileWork(stage=Stage.DONE, offer=offer))
+                return pack(FileJobState(stage=Stage.DONE, offer=offer))
             case WithdrawFiles():
                 await self._offers.withdraw(order.work)
-                return pack(FileWork(stage=Stage.DONE))
+                return pack(FileJobState(stage=Stage.DONE))
             case FetchFiles():
                 return pack(await self._fetch(order))
             case EndFileFetch():
@@ -138,10 +138,10 @@ class FileOrders:
             vm == vm_id and self._offers.known(job_id) for job_id, vm in self._offered.items()
         )
 
-    async def _fetch(self, order: FetchFiles) -> FileWork:
+    async def _fetch(self, order: FetchFiles) -> FileJobState:
         if order.work in self._ended:
             ended = StateConflict("the copying of these files was ended")
-            return FileWork(stage=Stage.FAILED, problem=problem_of(ended))
+            return FileJobState(stage=Stage.FAILED, problem=problem_of(ended))
         job = self._jobs.get(order.work)
         if job is None:
             clear = partial(self._delete, order.vm, [each.copy for each in order.files])
@@ -153,25 +153,25 @@ class FileOrders:
             stalled = HypervisorError(
                 f"nothing was copied for {STALL_LIMIT_S:.0f} s: check whether the pools answer"
             )
-            return FileWork(stage=Stage.FAILED, problem=problem_of(stalled))
-        return FileWork(
+            return FileJobState(stage=Stage.FAILED, problem=problem_of(stalled))
+        return FileJobState(
             stage=job.stage,
             bytes_done=job.fetch.bytes_done,
             bytes_total=job.fetch.bytes_total,
             problem=job.problem,
         )
 
-    async def _inspect(self, order: InspectFiles) -> FileWork:
+    async def _inspect(self, order: InspectFiles) -> FileJobState:
         if order.for_move:
             await self._precedence.interrupt(order.vm, _COPIED)
         try:
-            return FileWork(stage=Stage.DONE, resting=await self._stopped.inspect(order))
+            return FileJobState(stage=Stage.DONE, resting=await self._stopped.inspect(order))
         except HypervisorUnavailable:
             raise
         except NovacronError as error:
-            return FileWork(stage=Stage.FAILED, problem=problem_of(error))
+            return FileJobState(stage=Stage.FAILED, problem=problem_of(error))
 
-    async def end(self, order: EndFileFetch) -> FileWork:
+    async def end(self, order: EndFileFetch) -> FileJobState:
         """Carry out this order; WORKING until nothing is written any more."""
         self._ended[order.work] = None
         if len(self._ended) > ENDED_RETAINED_MAX:
@@ -182,17 +182,17 @@ class FileOrders:
                 job.task.cancel()
             await asyncio.wait({job.task}, timeout=ANSWER_WITHIN_S)
             if not job.task.done():
-                return FileWork(stage=Stage.WORKING)
+                return FileJobState(stage=Stage.WORKING)
             self._jobs.pop(order.work, None)
         if self._fence.has_started_fetch(order.work):
             try:
                 await self._delete(order.vm, order.delete)
             except StateConflict as error:
-                return FileWork(stage=Stage.FAILED, problem=problem_of(error))
+                return FileJobState(stage=Stage.FAILED, problem=problem_of(error))
             if order.generation:
                 await self._fence.record_stopped(order.vm, order.generation)
             await self._fence.end_fetch(order.work)
-        return FileWork(stage=Stage.DONE)
+        return FileJobState(stage=Stage.DONE)
 
     async def _run(self, job: _FetchJob) -> None:
         order = job.fetch.order

@@ -30,7 +30,7 @@ from shared.errors import (
     StateConflict,
 )
 from shared.journals.migration import MovedFile
-from shared.messages.file_orders import InspectFiles, RestingFiles
+from shared.messages.file_orders import InspectFiles, StoppedFiles
 from shared.messages.protocol import Desired
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
@@ -56,7 +56,7 @@ class StoppedVmFiles:
         self._guard = DriftGuard(disks, fence)
         self._desired = desired
 
-    async def inspect(self, order: InspectFiles) -> RestingFiles:
+    async def inspect(self, order: InspectFiles) -> StoppedFiles:
         """Raises HypervisorUnavailable, and another NovacronError with why the VM cannot move."""
         desired = self._desired().get(order.vm)
         if desired is None or desired.disks != order.state or desired.migration is not None:
@@ -71,7 +71,7 @@ class StoppedVmFiles:
             await self._disks.stamp(PoolFile(pool=file.pool, name=file.name)) for file in files
         ]
         await self._check_stopped(desired)  # a guest need not write at once
-        return RestingFiles(
+        return StoppedFiles(
             files=files,
             stamp=hashlib.sha256(pack((files, stamps))).hexdigest(),
             size_bytes=sum(pools[file.pool].allocated_bytes[file.name] for file in files),

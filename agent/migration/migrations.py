@@ -50,7 +50,7 @@ from shared.errors import (
     StateConflict,
 )
 from shared.journals.migration import EndState, MigrationFigures, MigrationStage
-from shared.messages.file_orders import EndFileFetch, FileWork
+from shared.messages.file_orders import EndFileFetch, FileJobState
 from shared.messages.protocol import (
     Desired,
     FilesOffer,
@@ -88,7 +88,7 @@ class Migrations:
         changes: DiskChanges,
         files: FileFetches,
         images: ImageDisks,
-        end_fetch: Callable[[EndFileFetch], Awaitable[FileWork]],
+        end_fetch: Callable[[EndFileFetch], Awaitable[FileJobState]],
         wake: Callable[[str], None],
         progress: Callable[[MigrationProgress], None],
     ) -> None:

@@ -57,10 +57,10 @@ from shared.messages.queries import (
     Answer,
     DestinationCheck,
     DestinationQuestion,
-    FilesKept,
     FilesToDelete,
     Query,
     QueryKind,
+    RetainedFiles,
     SourceCheck,
 )
 from shared.model import Term
@@ -427,7 +427,7 @@ class Session:
         if query.kind is QueryKind.DELETE_FILES:
             files = unpack(query.payload, FilesToDelete).files
             retained = await self._hypervisor.delete_unused(files, Caution.POSSIBLE)
-            return pack(FilesKept(kept=retained))
+            return pack(RetainedFiles(kept=retained))
         if query.kind is QueryKind.FOREIGN_DOMAINS:
             return pack(ForeignDomains(await self._hypervisor.foreign_domains()))
         if query.kind is QueryKind.SURVEY:

@@ -46,7 +46,7 @@ from shared.errors import (
     Unavailable,
 )
 from shared.messages.protocol import Desired
-from shared.messages.standby_orders import CapturedDisk, CaptureDisks, EndCapture, StandbyWork
+from shared.messages.standby_orders import CapturedDisk, CaptureDisks, EndCapture, StandbyJobState
 from shared.messages.vault import Stage
 from shared.parts.attachments import PoolFile
 from shared.runtime.retry import Backoff
@@ -82,12 +82,12 @@ class _Capture:
 
     def __init__(self, order: CaptureDisks) -> None:
         self.order = order
-        self.state = StandbyWork(stage=Stage.WAITING)
+        self.state = StandbyJobState(stage=Stage.WAITING)
         self.answered = asyncio.Event()
         self.files: tuple[CapturedDisk, ...] = ()
         self.asked_s = asyncio.get_running_loop().time()
 
-    def answer(self, state: StandbyWork) -> None:
+    def answer(self, state: StandbyJobState) -> None:
         self.state = state
         self.answered.set()
 
@@ -146,13 +146,13 @@ class Captures:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def capture(self, order: CaptureDisks) -> StandbyWork:
+    async def capture(self, order: CaptureDisks) -> StandbyJobState:
         """Begin a capture, or return its state."""
         known = self._captures.get(order.vm)
         if known is not None and known.order.copy != order.copy:
             known.end("the leader has given it up")
             if not known.cleanup.done():
-                return StandbyWork(stage=Stage.WAITING)
+                return StandbyJobState(stage=Stage.WAITING)
         if known is None or known.order.copy != order.copy:
             known = self._captures[order.vm] = _Capture(order)
             known.writer = asyncio.create_task(self._write_and_offer(known))
@@ -165,7 +165,7 @@ class Captures:
                 await known.answered.wait()
         return known.state
 
-    async def end(self, order: EndCapture) -> StandbyWork:
+    async def end(self, order: EndCapture) -> StandbyJobState:
         """End a VM's capture, and delete the checkpoints that are not the base of a future copy.
 
         If the disks are busy, the next capture deletes those checkpoints instead.
@@ -184,7 +184,7 @@ class Captures:
         ):
             with self._precedence.using(order.vm, lambda why: None):
                 await self._shielded(self._port.keep_checkpoints(order.domain_name, order.keep))
-        return StandbyWork(stage=Stage.DONE)
+        return StandbyJobState(stage=Stage.DONE)
 
     def _end_and_forget(self, vm_id: str) -> None:
         known = self._captures.get(vm_id)
@@ -325,7 +325,7 @@ class Captures:
         period_s = FIRST_PERIOD_S
         while True:
             progress = await self._port.capture_progress(source)
-            capture.state = StandbyWork(
+            capture.state = StandbyJobState(
                 stage=Stage.WORKING,
                 bytes_done=progress.done_bytes,
                 bytes_total=progress.total_bytes,

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 
 from shared.derived.problems import problem_of
 from shared.errors import NovacronError
-from shared.messages.standby_orders import StandbyOrder, StandbyWork
+from shared.messages.standby_orders import StandbyJobState, StandbyOrder
 from shared.messages.vault import Stage
 from shared.runtime.tracing import bind
 
@@ -21,11 +21,11 @@ ANSWER_WITHIN_S = 0.5
 class Job:
     """The execution of one order. ``state`` is the answer until ``task`` has ended."""
 
-    task: asyncio.Task[StandbyWork]
+    task: asyncio.Task[StandbyJobState]
 
     def __init__(self, order: StandbyOrder) -> None:
         self.order = order
-        self.state = StandbyWork(stage=Stage.WORKING)
+        self.state = StandbyJobState(stage=Stage.WORKING)
 
 
 class Jobs:
@@ -41,10 +41,10 @@ class Jobs:
         self,
         key: str,
         order: StandbyOrder,
-        do: Callable[[Job], Awaitable[StandbyWork]],
+        do: Callable[[Job], Awaitable[StandbyJobState]],
         *,
         once: bool = False,
-    ) -> StandbyWork:
+    ) -> StandbyJobState:
         """Return the state of an order's job. A new job cancels and awaits the key's last job.
 
         The result is returned once, and an order that is repeated after that is executed again.
@@ -71,13 +71,13 @@ class Jobs:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def failure(error: NovacronError) -> StandbyWork:
-    return StandbyWork(stage=Stage.FAILED, problem=problem_of(error))
+def failure(error: NovacronError) -> StandbyJobState:
+    return StandbyJobState(stage=Stage.FAILED, problem=problem_of(error))
 
 
 async def _run(
-    job: Job, earlier: Job | None, do: Callable[[Job], Awaitable[StandbyWork]]
-) -> StandbyWork:
+    job: Job, earlier: Job | None, do: Callable[[Job], Awaitable[StandbyJobState]]
+) -> StandbyJobState:
     bind(vm=job.order.vm)
     if earlier is not None:
         try:

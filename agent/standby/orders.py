@@ -16,8 +16,8 @@ from shared.messages.standby_orders import (
     KeepCopies,
     ReceiveCopy,
     SalvageDisk,
+    StandbyJobState,
     StandbyOrder,
-    StandbyWork,
 )
 from shared.messages.vault import Stage
 from shared.runtime.codec import pack, unpack
@@ -43,10 +43,10 @@ class StandbyOrders:
         """Answer a query of the kind ``STANDBY``. Raises NovacronError."""
         return pack(await self.execute(unpack(query.payload, cast(Any, StandbyOrder))))
 
-    async def execute(self, order: StandbyOrder) -> StandbyWork:
+    async def execute(self, order: StandbyOrder) -> StandbyJobState:
         """Begin the work of an order, or return its state."""
         if not self._captures.is_ready:
-            return StandbyWork(stage=Stage.WAITING)
+            return StandbyJobState(stage=Stage.WAITING)
         match order:
             case CaptureDisks():
                 return await self._captures.capture(order)

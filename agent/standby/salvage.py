@@ -11,7 +11,7 @@ from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Hypervisor
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import DiskMissing
-from shared.messages.standby_orders import SalvageDisk, StandbyWork
+from shared.messages.standby_orders import SalvageDisk, StandbyJobState
 from shared.messages.vault import Stage
 from shared.parts.attachments import DiskFiles
 from shared.text.units import GIB
@@ -23,10 +23,10 @@ class Salvages:
         self._disks = disks
         self._fetcher = fetcher
 
-    async def salvage(self, order: SalvageDisk) -> StandbyWork:
+    async def salvage(self, order: SalvageDisk) -> StandbyJobState:
         """Raise DiskMissing if the pool answers, and has none of the disk's files."""
         if await self._is_written(order):
-            return StandbyWork(stage=Stage.WAITING)
+            return StandbyJobState(stage=Stage.WAITING)
         pool, name = order.file.pool, order.file.name
         content = await self._disks.content(pool)
         if name not in content.below:
@@ -41,7 +41,7 @@ class Salvages:
             content = await self._disks.content(pool)
         await self._fetcher.flush()
         chain = DiskFiles(disk=order.disk, files=chain_of(name, content))
-        return StandbyWork(stage=Stage.DONE, chains=(chain,))
+        return StandbyJobState(stage=Stage.DONE, chains=(chain,))
 
     async def _is_written(self, order: SalvageDisk) -> bool:
         """Return whether the old guest still runs. The VM may run here again, from other files."""

@@ -39,7 +39,7 @@ from shared.messages.standby_orders import (
     ConfirmCopy,
     KeepCopies,
     ReceiveCopy,
-    StandbyWork,
+    StandbyJobState,
 )
 from shared.messages.vault import Stage
 from shared.parts.attachments import DiskFiles, PoolFile
@@ -78,28 +78,28 @@ class SeriesStore:
     async def close(self) -> None:
         await self._jobs.close()
 
-    async def receive(self, order: ReceiveCopy) -> StandbyWork:
+    async def receive(self, order: ReceiveCopy) -> StandbyJobState:
         known = self._jobs.get(order.series)
         if known is not None and isinstance(known.order, ReceiveCopy):
             if known.order.copy == order.copy:
                 order = known.order  # its offer may have changed
         elif known is not None and not known.task.done():
-            return StandbyWork(stage=Stage.WAITING)
+            return StandbyJobState(stage=Stage.WAITING)
         receive = partial(self._receive, order)
         return await self._jobs.answer(order.series, order, receive, once=True)
 
-    async def keep(self, order: KeepCopies) -> StandbyWork:
+    async def keep(self, order: KeepCopies) -> StandbyJobState:
         if (self._fence.term.epoch, order.revision) <= self._confirmed.get(order.series, (-1, 0)):
             return failure(StaleRevision("its VM is to start from one of these copies by now"))
         self._confirmed.pop(order.series, None)
         return await self._jobs.answer(order.series, order, lambda _: self._keep(order))
 
-    async def confirm(self, order: ConfirmCopy) -> StandbyWork:
+    async def confirm(self, order: ConfirmCopy) -> StandbyJobState:
         known = self._confirmed.get(order.series, (-1, 0))
         self._confirmed[order.series] = max(known, (self._fence.term.epoch, order.revision))
         return await self._jobs.answer(order.series, order, lambda _: self._confirm(order))
 
-    async def _receive(self, order: ReceiveCopy, job: Job) -> StandbyWork:
+    async def _receive(self, order: ReceiveCopy, job: Job) -> StandbyJobState:
         captured = {each.disk: each for each in order.captured}
         if captured.keys() != {disk.name for disk in order.disks}:
             raise StateConflict("the captured disks are not those of the copy")
@@ -151,7 +151,7 @@ class SeriesStore:
         if disks:
             await self._fetcher.flush()
 
-    async def _keep(self, order: KeepCopies) -> StandbyWork:
+    async def _keep(self, order: KeepCopies) -> StandbyJobState:
         pools = await self._end_merges_and_list(order.series, order.pools)
         here = {copy_of_file(file.name) for file in _files(order.series, pools)}
         if order.keep and order.keep[-1] not in here:
@@ -161,7 +161,7 @@ class SeriesStore:
         if recorded.isdisjoint(_files(order.series, pools)):  # else the VM has started from them
             while await self._delete_unneeded(order, pools) and await self._merge(order):
                 pools = await self._contents(order.pools)
-        return StandbyWork(stage=Stage.DONE)
+        return StandbyJobState(stage=Stage.DONE)
 
     async def _delete_unneeded(self, order: KeepCopies, pools: Mapping[str, PoolVolumes]) -> bool:
         """Delete the files that no kept copy reads; return whether all of them are gone."""
@@ -202,7 +202,7 @@ class SeriesStore:
                     "little to merge old copies: make room there"
                 )
 
-    async def _confirm(self, order: ConfirmCopy) -> StandbyWork:
+    async def _confirm(self, order: ConfirmCopy) -> StandbyJobState:
         pools = await self._end_merges_and_list(
             order.series, {*order.pools, *(disk.pool for disk in order.disks)}
         )
@@ -224,7 +224,7 @@ class SeriesStore:
             await (
                 self._fetcher.flush()
             )  # a merge may have taken one of them out of a chain just now
-        return StandbyWork(stage=Stage.DONE, chains=tuple(chains), other_files=others)
+        return StandbyJobState(stage=Stage.DONE, chains=tuple(chains), other_files=others)
 
     async def _end_merges_and_list(
         self, series_id: str, names: Collection[str]

@@ -109,7 +109,7 @@ class AccessLayer:
             try:
                 await self._answered(scope, receive, send, exchange)
             finally:
-                self._tell(scope, exchange, loop.time() - started)
+                self._record_request(scope, exchange, loop.time() - started)
 
     async def _answered(
         self, scope: Scope, receive: Receive, send: Send, exchange: Exchange
@@ -177,7 +177,7 @@ class AccessLayer:
             route = f"{scope['method']} {exchange.route}"
             self._context.refusals.note(sender, route, reason, client_address(scope))
 
-    def _tell(self, scope: Scope, exchange: Exchange, duration_s: float) -> None:
+    def _record_request(self, scope: Scope, exchange: Exchange, duration_s: float) -> None:
         status = exchange.status or CLIENT_GONE
         method = scope["method"]
         self._metrics.http_request(exchange.route, method, status, duration_s)

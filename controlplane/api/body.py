@@ -83,9 +83,9 @@ class Reader(Generic[T]):
         """Return the Struct in a query string. Raises MalformedRequest, ValidationFailed."""
         if not raw and self._empty is not None:
             return self._empty
-        kept = self._queries.get(raw)
-        if kept is not None:
-            return kept
+        cached = self._queries.get(raw)
+        if cached is not None:
+            return cached
         found = self._read_query(raw)
         if len(raw) <= CACHED_QUERY_BYTES_MAX:
             if len(self._queries) >= QUERIES_CACHED_MAX:

@@ -44,13 +44,13 @@ ROUTES: tuple[Route, ...] = (
         "/cluster/settings",
         settings.get_settings,
         "Get the cluster's settings: the CPU model of guests, and the nodes that lack it",
-        pace=RateClass.APART,
+        rate_class=RateClass.APART,
     ),
     patch(
         "/cluster/settings",
         settings.change_settings,
         "Change the cluster's settings; running guests keep theirs",
-        pace=RateClass.APART,
+        rate_class=RateClass.APART,
     ),
     get(
         "/cluster/backup",
@@ -81,7 +81,7 @@ ROUTES: tuple[Route, ...] = (
         permission=None,
         summary="Check that the process answers",
         text="application/json",
-        pace=RateClass.FREE,
+        rate_class=RateClass.FREE,
     ),
     get(
         "/readyz",
@@ -89,7 +89,7 @@ ROUTES: tuple[Route, ...] = (
         "Check whether this replica can serve, with each condition",
         base="",
         handler=_readyz,
-        pace=RateClass.FREE,
+        rate_class=RateClass.FREE,
     ),
     get(
         "/metrics",
@@ -97,6 +97,6 @@ ROUTES: tuple[Route, ...] = (
         "Scrape this replica's metrics (Prometheus text format)",
         base="",
         text=CONTENT_TYPE,
-        pace=RateClass.FREE,
+        rate_class=RateClass.FREE,
     ),
 )

@@ -195,7 +195,7 @@ class Endpoint:
             raise WrongMethod(method, tuple(self._methods))
         route = prepared.route
         sent = _read_headers(scope)
-        exchange.is_counted = route.pace is RateClass.FREE
+        exchange.is_counted = route.rate_class is RateClass.FREE
         try:
             principal = self._principal(route, scope, sent, exchange)
         except Unauthenticated:
@@ -203,7 +203,7 @@ class Endpoint:
             if not await self._awaited_login(sent):
                 raise
             principal = self._principal(route, scope, sent, exchange)
-        if await self._limiter.admit(exchange, principal.address, route.pace):
+        if await self._limiter.admit(exchange, principal.address, route.rate_class):
             # A right may have ended while the request waited.
             principal = self._principal(route, scope, sent, exchange)
         query = prepared.query.query(scope["query_string"])
@@ -326,9 +326,9 @@ class Endpoint:
         except Unavailable:
             return operation, etag
 
-    async def _tagged(self, work: Awaitable[T]) -> tuple[T, str | None]:
-        """Return the result of ``work`` with its ETag; no commit can come between the two."""
-        result = await work
+    async def _tagged(self, call: Awaitable[T]) -> tuple[T, str | None]:
+        """Return the result of ``call`` with its ETag; no commit can come between the two."""
+        result = await call
         return result, etag_of(self._context.state, result)
 
     def _call(self, context: Context, request: _Request, body: object) -> Call:

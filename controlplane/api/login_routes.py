@@ -55,7 +55,7 @@ ROUTES: tuple[Route, ...] = (
         logins.renew_session,
         "Get new tokens for a refresh token, which works once",
         # Its sender counts as a stranger, and other strangers at the address must not end a login.
-        pace=RateClass.APART,
+        rate_class=RateClass.APART,
     ),
     get("/sessions", logins.list_sessions, "List the caller's sessions, oldest first"),
     delete(

@@ -256,7 +256,7 @@ def _stores_document(route: Route) -> bool:
 
 def _problems(route: Route) -> Schema:
     statuses = ["400", "422", "500", "503"]
-    if route.pace is not RateClass.FREE:
+    if route.rate_class is not RateClass.FREE:
         statuses.append("429")
     if route.permission is not None:
         statuses += ["401", "403"]

@@ -46,13 +46,13 @@ class RateClass(enum.Enum):
 class _Allowance:
     """``left`` is how many requests could be answered at ``at_s``; below 0 after long lists."""
 
-    __slots__ = ("at_s", "left", "turn", "waiting")
+    __slots__ = ("at_s", "left", "lock", "waiting")
 
     def __init__(self, left: float, at_s: float) -> None:
         self.left = left
         self.at_s = at_s
         self.waiting = 0
-        self.turn = asyncio.Lock()
+        self.lock = asyncio.Lock()
 
     def grow(self, limits: RequestLimits) -> float:
         """Add what the time since the last call gives, and return what is left."""
@@ -71,7 +71,7 @@ class RateLimiter:
         self._allowances: dict[str, _Allowance] = {}
 
     async def admit(
-        self, exchange: Exchange, address: str, pace: RateClass = RateClass.USUAL
+        self, exchange: Exchange, address: str, rate_class: RateClass = RateClass.USUAL
     ) -> bool:
         """Count a request, once it is its turn; return whether it had to wait.
 
@@ -80,9 +80,9 @@ class RateLimiter:
         """
         exchange.is_counted = True
         limits = request_limits(self._state)
-        if limits is None or pace is RateClass.FREE:
+        if limits is None or rate_class is RateClass.FREE:
             return False
-        name = _name(exchange, address, pace)
+        name = _name(exchange, address, rate_class)
         allowance = self._allowances.get(name) or self._add(name, limits)
         if not allowance.waiting and allowance.grow(limits) >= 1:
             allowance.left -= 1
@@ -105,7 +105,7 @@ class RateLimiter:
         """Wait behind the earlier requests of a name; return whether the turn came in time."""
         allowance.waiting += 1
         try:
-            async with asyncio.timeout(WAIT_S), allowance.turn:
+            async with asyncio.timeout(WAIT_S), allowance.lock:
                 while allowance.grow(limits := request_limits(self._state) or limits) < 1:
                     missing_s = (1 - allowance.left) / limits.per_second
                     await asyncio.sleep(min(max(missing_s, _SLEEP_MIN_S), _SLEEP_MAX_S))
@@ -128,12 +128,12 @@ class RateLimiter:
         return added
 
 
-def _name(exchange: Exchange, address: str, pace: RateClass) -> str:
+def _name(exchange: Exchange, address: str, rate_class: RateClass) -> str:
     """Return whose allowance counts. Keys of ``novacron init`` and their sessions have a name."""
     name = exchange.account or (
         f"key {exchange.principal}" if exchange.principal else network_of(address)
     )
-    return f"{name} {exchange.route}" if pace is RateClass.APART else name
+    return f"{name} {exchange.route}" if rate_class is RateClass.APART else name
 
 
 def _refusal(exchange: Exchange, allowance: _Allowance, limits: RequestLimits) -> TooManyRequests:

@@ -68,7 +68,7 @@ class Route(Struct, frozen=True, kw_only=True):
     pointers to the object's fields that its patch must not contain. ``secrets``: fields of the body
     of which not even a hash is stored. ``answers_once``: an idempotency key is ignored, since the
     answer cannot be given again. ``or_permission`` is enough for some requests, as the handler
-    decides. ``form``: the body is a form, as a standard of others has it. ``pace``: how its
+    decides. ``form``: the body is a form, as a standard of others has it. ``rate_class``: how its
     requests count against their sender's limit.
     """
 
@@ -95,7 +95,7 @@ class Route(Struct, frozen=True, kw_only=True):
     answers_once: bool = False
     or_permission: Permission | None = None
     form: bool = False
-    pace: RateClass = RateClass.USUAL
+    rate_class: RateClass = RateClass.USUAL
 
     @property
     def changes(self) -> bool:

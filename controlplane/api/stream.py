@@ -102,17 +102,17 @@ class EventStreams:
         """End all streams and long polls, and refuse new ones, because the replica stops."""
         self._closing.set()
 
-    async def unless_closing(self, work: Awaitable[T]) -> T:
-        """Return the result of ``work``. Raises Unavailable if the replica stops first."""
-        working = asyncio.ensure_future(work)
+    async def unless_closing(self, call: Awaitable[T]) -> T:
+        """Return the result of ``call``. Raises Unavailable if the replica stops first."""
+        task = asyncio.ensure_future(call)
         closing = asyncio.ensure_future(self._closing.wait())
         try:
-            await asyncio.wait({working, closing}, return_when=asyncio.FIRST_COMPLETED)
-            if not working.done():
+            await asyncio.wait({task, closing}, return_when=asyncio.FIRST_COMPLETED)
+            if not task.done():
                 raise Unavailable("this replica is stopping: send the request again")
-            return working.result()
+            return task.result()
         finally:
-            working.cancel()
+            task.cancel()
             closing.cancel()
 
     async def follow(
@@ -235,7 +235,7 @@ class _Follower:
                 if self._reader is not None and (moved is None or moved.done()):
                     moved = asyncio.create_task(self._reader.wait(), name="event-stream-progress")
                 try:
-                    complete = await self._tell()
+                    complete = await self._send_events()
                     if complete:
                         await self._wait({changed, *ends, *([moved] if moved else [])})
                         await self._hold(ends)
@@ -245,7 +245,7 @@ class _Follower:
             if moved is not None:
                 moved.cancel()
 
-    async def _tell(self) -> bool:
+    async def _send_events(self) -> bool:
         """Send the next range of events, and progress; return whether that were all events.
 
         Before the first range of a group, send its objects.
@@ -253,7 +253,7 @@ class _Follower:
         context, principal, query = self._context, self._principal, self._query
         self._check_login()
         if self._rows is not None and self._until is None:
-            await self._tell_objects(self._rows)
+            await self._send_objects(self._rows)
         objects = self._objects.ids()
         event_range: EventRange = await followed(
             context, principal, query, objects, self._since, self._until
@@ -276,7 +276,7 @@ class _Follower:
         await self._flush()
         return event_range.complete
 
-    async def _tell_objects(self, rows: ObjectReader) -> None:
+    async def _send_objects(self, rows: ObjectReader) -> None:
         """Send the latest rows of all objects that have changed, and begin a group of events."""
         loop = asyncio.get_running_loop()
         self._group_s = slice_s = loop.time()

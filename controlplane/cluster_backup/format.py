@@ -80,12 +80,12 @@ class BackupWriter:
         self._entries = 0
 
     def header(self, header: Header) -> bytes:
-        return self._sealed(MAGIC + _framed(header))
+        return self._encrypted(MAGIC + _framed(header))
 
     def key(self, key: str, value: bytes) -> bytes:
         self._keys += 1
         # A foreign key below NovaCron's prefix may not be text.
-        return self._sealed(_framed(Key(key.encode("utf-8", "surrogateescape"), value)))
+        return self._encrypted(_framed(Key(key.encode("utf-8", "surrogateescape"), value)))
 
     def ledger_file(self, day: date, data: bytes) -> bytes:
         parts = (
@@ -95,12 +95,12 @@ class BackupWriter:
 
     def entry(self, body: bytes) -> bytes:
         self._entries += 1
-        return self._sealed(_framed(Entry(body)))
+        return self._encrypted(_framed(Entry(body)))
 
     def end(self) -> bytes:
         return _framed(End(keys=self._keys, entries=self._entries, sha256=self._digest.digest()))
 
-    def _sealed(self, piece: bytes) -> bytes:
+    def _encrypted(self, piece: bytes) -> bytes:
         self._digest.update(piece)
         return piece
 
@@ -179,9 +179,9 @@ class BackupReader:
         elif not isinstance(frame, End):
             self._counts[type(frame)] += 1
         else:
-            self._seal(frame)
+            self._encrypt(frame)
 
-    def _seal(self, end: End) -> None:
+    def _encrypt(self, end: End) -> None:
         if (end.keys, end.entries) != (self._counts[Key], self._counts[Entry]):
             raise RecordUnreadable("the backup is damaged: a part is missing")
         if end.sha256 != self._digest.digest():

@@ -68,7 +68,7 @@ RETRY_S = 1.0
 # Once for an etcd that is full from the start, and for members that were away and return full. If
 # that does not help, the data exceeds the quota.
 SPACE_FREED_MAX = 3
-NO_ROOM = (
+NO_SPACE = (
     "etcd's quota is too small for its data, and no replica can lead until the restore is "
     "complete: give its members a larger quota (etcd_quota_bytes in Ansible's inventory, "
     "quota_bytes in [etcd]), and run the restore again"
@@ -89,7 +89,7 @@ class Present(Struct, frozen=True, kw_only=True):
         return self.keys == 0
 
 
-async def look(store: Store) -> Present:
+async def inspect_store(store: Store) -> Present:
     """Return the current state of etcd."""
     listing = await store.list(keys.ROOT)
     found = {item.key: item for item in listing.items}
@@ -169,7 +169,7 @@ class _Writing:
         self._restoration = restoration
         self._incarnation = incarnation
         self._leader_revision = 0
-        self._mark_revision = 0
+        self._marker_revision = 0
         self._commits = 0
         self._times_freed = 0
 
@@ -203,33 +203,33 @@ class _Writing:
         if holder is None or holder.replica != RESTORING:
             raise LeadershipLost("a replica leads: stop every replica first")
         self._leader_revision = leader.create_revision
-        mark = await self._store.get(keys.MARK)
-        self._mark_revision = 0 if mark is None else mark.mod_revision
+        mark = await self._store.get(keys.COMMIT_MARKER)
+        self._marker_revision = 0 if mark is None else mark.mod_revision
 
     async def _commit_all(self, writes: Sequence[Write]) -> None:
         for group in _groups(writes):
             await self._commit(group)
 
-    async def _commit(self, writes: Sequence[Write], mark: Applied | None = None) -> None:
+    async def _commit(self, writes: Sequence[Write], marker: Applied | None = None) -> None:
         """Write a group and the commit marker, and retry until etcd confirms them.
 
         As for the applier, the marker shows the outcome of an attempt whose answer was lost; and of
         two restores that hold the same key only the later one continues.
         """
         self._commits += 1
-        mark = mark or Applied(group=f"{self._incarnation}.{self._commits}", seq=0)
-        group = [*writes, Put(keys.MARK, pack(mark))]
+        marker = marker or Applied(group=f"{self._incarnation}.{self._commits}", seq=0)
+        group = [*writes, Put(keys.COMMIT_MARKER, pack(marker))]
         for _ in range(ATTEMPTS):
-            fence = CommitGuard(self._leader_revision, self._mark_revision)
+            fence = CommitGuard(self._leader_revision, self._marker_revision)
             try:
                 outcome = await self._with_space(partial(self._store.commit, fence, group))
             except (OutcomeUnknown, StoreUnavailable):
                 await asyncio.sleep(RETRY_S)
                 continue
             if isinstance(outcome, Committed):
-                self._mark_revision = outcome.revision
+                self._marker_revision = outcome.revision
             else:
-                self._mark_revision = self._check_ours(outcome, mark)
+                self._marker_revision = self._check_ours(outcome, marker)
             return
         raise StoreUnavailable("etcd does not answer: run the restore again")
 
@@ -240,14 +240,14 @@ class _Writing:
                 return await write()
             except StoreFull as error:
                 if self._times_freed == SPACE_FREED_MAX:
-                    raise StoreFull(NO_ROOM) from error
+                    raise StoreFull(NO_SPACE) from error
                 self._times_freed += 1
                 log.warning("etcd is full: freeing space in it")
                 await free_space(self._store)
 
-    def _check_ours(self, outcome: NotCommitted, mark: Applied) -> int:
+    def _check_ours(self, outcome: NotCommitted, marker: Applied) -> int:
         """Return the marker's revision if an earlier attempt wrote it. Raises LeadershipLost."""
-        if outcome.mark is None or outcome.mark.value != pack(mark):
+        if outcome.mark is None or outcome.mark.value != pack(marker):
             raise LeadershipLost("another restore has replaced this one: wait until it is complete")
         return outcome.mark.mod_revision
 
@@ -277,7 +277,7 @@ class _Writing:
 
 def _records(listing: Listing) -> list[KeyValue]:
     """Return all keys except those that running processes write about themselves."""
-    own = (keys.LEADER, keys.MARK)
+    own = (keys.LEADER, keys.COMMIT_MARKER)
     return [
         item
         for item in listing.items

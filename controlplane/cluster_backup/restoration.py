@@ -96,13 +96,13 @@ def make_restoration(
     ``also_awaited`` are names of nodes that joined after the backup. Raises RecordUnreadable for a
     backup without a cluster.
     """
-    work = _Work(header, epoch, now, ids)
+    builder = _RestorationBuilder(header, epoch, now, ids)
     for key, value in items:
-        work.take(key, value)
-    return work.finished(also_awaited)
+        builder.take(key, value)
+    return builder.finished(also_awaited)
 
 
-class _Work:
+class _RestorationBuilder:
     def __init__(self, header: Header, epoch: int, now: datetime, ids: Ids) -> None:
         self._header = header
         self._epoch = epoch
@@ -128,7 +128,7 @@ class _Work:
     def _take(self, key: str, value: bytes) -> None:
         if key == keys.LEADER or key.startswith(keys.REPLICAS):
             return
-        if key == keys.MARK:
+        if key == keys.COMMIT_MARKER:
             self._before = unpack(value, Applied)
         elif keys.holds_record(key):
             self._record(key, unpack(value, keys.record_kind(key)), value)
@@ -280,14 +280,14 @@ class _Work:
             audit = first_after_restore(audit, self._before.audit)
         history = [audit, *others]
         self._puts += [Put(keys.history_key(entry.seq), pack(entry)) for entry in history]
-        mark = Applied(
+        marker = Applied(
             group=self._ids.new("group"),
             seq=history[-1].seq,
             audit=end_at(audit) if chained else None,
         )
         return Restoration(
             cluster=cluster,
-            mark=mark,
+            mark=marker,
             puts=tuple(self._puts),
             vms=self._vms,
             nodes=(*self._nodes, *new),

@@ -35,11 +35,11 @@ async def take(
     """
     writing = BackupWriter()
     reading = _Content(cluster)
-    begun = False
+    started = False
     async with aclosing(store.scan(keys.ROOT)) as pages:
         async for page in pages:
-            head = b"" if begun else writing.header(_header(cluster, page.revision, release, now))
-            begun = True
+            head = b"" if started else writing.header(_header(cluster, page.revision, release, now))
+            started = True
             # A page may hold no key that is kept; an empty piece would mean the end.
             if piece := head + reading.page(writing, page):
                 yield piece
@@ -63,16 +63,16 @@ class _Content:
         self.last_seq = 0
 
     def page(self, writing: BackupWriter, page: Listing) -> bytes:
-        kept: list[bytes] = []
+        buffered: list[bytes] = []
         for item in page.items:
             if item.key == keys.LEADER or item.key.startswith(keys.REPLICAS):
                 continue
             if item.key == keys.CLUSTER:
                 self._is_as_known = _named(unpack(item.value, Cluster)) == _named(self._cluster)
-            elif item.key == keys.MARK:
+            elif item.key == keys.COMMIT_MARKER:
                 self.last_seq = unpack(item.value, Applied).seq
-            kept.append(writing.key(item.key, item.value))
-        return b"".join(kept)
+            buffered.append(writing.key(item.key, item.value))
+        return b"".join(buffered)
 
     def check(self) -> None:
         """Raise Unavailable unless the header matches the keys."""

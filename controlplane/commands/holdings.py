@@ -163,8 +163,8 @@ def _of_nodes(changed: Changed) -> tuple[dict[str, int], tuple[str, ...], list[s
             continue
         has_ended = after is not None and after.boot_id != before.boot_id
         if has_ended:
-            is_silent = before.state is NodeState.SILENT
-            lost[before.id] = seconds_of(before.state_since if is_silent else changed.now)
+            is_unreachable = before.state is NodeState.SILENT
+            lost[before.id] = seconds_of(before.state_since if is_unreachable else changed.now)
             revived += [vm.id for vm in changed.vms_on(before.id) if _may_run(changed, vm)]
         is_news = has_ended or before.state is not NodeState.READY
         if after is None or (after.state is NodeState.READY and is_news):

@@ -97,7 +97,7 @@ def _is_paused(vm: Vm, _: Operation) -> bool:
     return vm.status.power_seen is ObservedPower.PAUSED
 
 
-def _is_at_rest(vm: Vm, _: Operation) -> bool:
+def _is_stopped(vm: Vm, _: Operation) -> bool:
     attempt = vm.status.attempt
     return attempt is None or attempt.state is AttemptState.ENDED
 
@@ -142,8 +142,8 @@ _START = (Goal("place", _is_placed), Goal("permit", _is_permitted), Goal("run", 
 GOALS: dict[str, tuple[Goal, ...]] = {
     CREATE: _START,
     f"vm.{VmAction.START}": _START,
-    f"vm.{VmAction.SHUTDOWN}": (Goal("shut-down", _is_at_rest),),
-    f"vm.{VmAction.STOP}": (Goal("stop", _is_at_rest),),
+    f"vm.{VmAction.SHUTDOWN}": (Goal("shut-down", _is_stopped),),
+    f"vm.{VmAction.STOP}": (Goal("stop", _is_stopped),),
     f"vm.{VmAction.REBOOT}": (Goal("reboot", _has_rebooted),),
     f"vm.{VmAction.RESET}": (Goal("reset", _has_rebooted),),
     f"vm.{VmAction.PAUSE}": (Goal("pause", _is_paused),),
@@ -264,7 +264,9 @@ def request_failed(
             )
 
 
-def note_kept_files(transaction: Transaction, vm: Vm, files: tuple[str, ...], by: Author) -> None:
+def note_retained_files(
+    transaction: Transaction, vm: Vm, files: tuple[str, ...], by: Author
+) -> None:
     """Record in the deletion's operation which of a VM's files stay on their node, and why."""
     transaction.event(
         "vm.files_kept", vm.id, by, tenant=vm.tenant, node=vm.status.node, files=list(files)
@@ -304,8 +306,8 @@ def vm_removed(transaction: Transaction, vm: Vm) -> None:
     end_last_operations(transaction, vm)
 
 
-def free_volumes(transaction: Transaction, vm: Vm, kept: Collection[DiskSpec] = ()) -> None:
-    """Detach all volumes of a VM except those in ``kept``; their files stay on its node.
+def free_volumes(transaction: Transaction, vm: Vm, retained: Collection[DiskSpec] = ()) -> None:
+    """Detach all volumes of a VM except those in ``retained``; their files stay on its node.
 
     A volume that was never created for the VM, or whose attaching was refused, returns to its
     earlier state.
@@ -318,7 +320,7 @@ def free_volumes(transaction: Transaction, vm: Vm, kept: Collection[DiskSpec] = 
             had.setdefault(volume_id, () if refused else files)
         disks = (*vm.disks_before.disks, *disks)
     sizes_gib = {disk.volume: disk.size_gib for disk in disks}
-    for disk in kept:
+    for disk in retained:
         had.pop(disk.volume or "", None)
     for volume_id, files in had.items():
         volume = transaction.find(Volume, volume_id)
@@ -418,7 +420,7 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
     wanted = WANTED.get(operation.kind)
     if wanted is not None and not _agree(vm.spec.power, wanted, operation.kind):
         return _superseded(f"should now be {vm.spec.power.value}")
-    if operation.kind in REQUESTS and _is_at_rest(vm, operation) and not _comes_back(vm, operation):
+    if operation.kind in REQUESTS and _is_stopped(vm, operation) and not _comes_back(vm, operation):
         if _is_answered(vm, operation):
             return vm.status.fault or _superseded(f"should now be {vm.spec.power.value}")
         return problem("guest_not_running", "the guest ended before it received the request")

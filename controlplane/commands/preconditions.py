@@ -73,11 +73,11 @@ class Conditional(Struct, Generic[Result], frozen=True, kw_only=True):
     def decide(self, transaction: Transaction) -> Decided[Result]:
         if self.key is None:
             return Decided(self._decide_new(transaction), replayed=False)
-        kept = transaction.find(IdempotencyRecord, self.key.id)
-        if kept is not None and is_retained(kept, transaction.now):
-            check_same(kept, self.key)
-            return Decided(cast(Result, kept.result), replayed=True)
-        if kept is None and transaction.count(IdempotencyRecord) >= KEYS_MAX:
+        stored = transaction.find(IdempotencyRecord, self.key.id)
+        if stored is not None and is_retained(stored, transaction.now):
+            check_same(stored, self.key)
+            return Decided(cast(Result, stored.result), replayed=True)
+        if stored is None and transaction.count(IdempotencyRecord) >= KEYS_MAX:
             raise Overloaded(
                 f"the cluster stores {KEYS_MAX} idempotency keys, the maximum: send the request "
                 "without one, or later"
@@ -120,8 +120,8 @@ class ForgetKeys(Struct, frozen=True, kw_only=True):
     def decide(self, transaction: Transaction) -> None:
         assert len(self.ids) <= FORGET_MAX, "keys are forgotten in steps"
         for record_id in self.ids:
-            kept = transaction.find(IdempotencyRecord, record_id)
-            if kept is not None and not is_retained(kept, transaction.now):
+            stored = transaction.find(IdempotencyRecord, record_id)
+            if stored is not None and not is_retained(stored, transaction.now):
                 transaction.delete(IdempotencyRecord, record_id)
 
 

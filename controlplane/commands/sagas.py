@@ -290,8 +290,8 @@ def _marked(
         step, state=state, at=transaction.now, no_return=step.no_return or no_return
     )
     undoing = state is StepState.UNDOING
-    begun = undoing or state is StepState.RUNNING
-    phase = f"undo-{step.name}" if undoing else step.name if begun else operation.phase
+    started = undoing or state is StepState.RUNNING
+    phase = f"undo-{step.name}" if undoing else step.name if started else operation.phase
     return replace(operation, steps=tuple(steps), phase=phase)
 
 

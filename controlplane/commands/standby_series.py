@@ -55,15 +55,17 @@ def put_series(transaction: Transaction, series: StandbySeries) -> None:
     before = transaction.find(StandbySeries, series.id)
     if series != before:
         transaction.put(series)
-        _promise(transaction, series.node, () if before is None else before.disks, series.disks)
+        _update_allocation(
+            transaction, series.node, () if before is None else before.disks, series.disks
+        )
 
 
 def delete_series(transaction: Transaction, series: StandbySeries) -> None:
     transaction.delete(StandbySeries, series.id)
-    _promise(transaction, series.node, series.disks, ())
+    _update_allocation(transaction, series.node, series.disks, ())
 
 
-def _promise(
+def _update_allocation(
     transaction: Transaction,
     node_id: str,
     before: tuple[StandbyDisk, ...],
@@ -72,5 +74,5 @@ def _promise(
     node = transaction.find(Node, node_id)
     if node is None or before == after:
         return
-    promised = Counter(node.standby_gib) + Counter(gib_by_pool(after))
-    transaction.put(replace(node, standby_gib=dict(promised - Counter(gib_by_pool(before)))))
+    allocated = Counter(node.standby_gib) + Counter(gib_by_pool(after))
+    transaction.put(replace(node, standby_gib=dict(allocated - Counter(gib_by_pool(before)))))

@@ -35,11 +35,13 @@ def while_idle(transaction: Transaction, vm: Vm) -> Vm:
     if not vm.status.rests_on:
         return vm
     before = transaction.find(Vm, vm.id)
-    has_work = disks_change(vm) or has_mergeable_files(vm.disks)
-    if has_level(transaction, HARDWARE_LEVEL) and not has_work:
+    has_disk_job = disks_change(vm) or has_mergeable_files(vm.disks)
+    if has_level(transaction, HARDWARE_LEVEL) and not has_disk_job:
         if before is None or _where(before) != _where(vm):
             return vm  # This change itself proves it.
-        if before.status.rests_on == vm.status.rests_on and _work_on(before) == _work_on(vm):
+        if before.status.rests_on == vm.status.rests_on and _activity_of(before) == _activity_of(
+            vm
+        ):
             return vm
     return replace(vm, status=replace(vm.status, rests_on=""))
 
@@ -103,7 +105,7 @@ def _where(vm: Vm) -> tuple[str | None, Attempt | None]:
     return vm.status.node, vm.status.attempt
 
 
-def _work_on(vm: Vm) -> tuple[object, ...]:
+def _activity_of(vm: Vm) -> tuple[object, ...]:
     """Return what changes whenever a node may start a VM, or work on its disks."""
     claims = (vm.status.migration, vm.status.backup, vm.status.unproven)
     return claims, vm.disks, vm.disks_before, vm.spec.disks, vm.adoption, vm.deleting

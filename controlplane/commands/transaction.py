@@ -466,7 +466,7 @@ class Transaction:
         """Return the number of writes in the transaction; the ledger's note may need one more."""
         return len(self._changes) + len(self._history) + len(self._trimmed)
 
-    def sealed(self, last_seq: int, audit: ChainEnd | None = None) -> SealedTransaction:
+    def prepare(self, last_seq: int, audit: ChainEnd | None = None) -> PreparedTransaction:
         """Number the history entries densely after ``last_seq`` and return all writes.
 
         ``audit`` is the last audit record by now, which the new ones are linked to.
@@ -484,7 +484,7 @@ class Transaction:
             for key, record in self._changes.items():
                 if isinstance(record, Operation):
                     self._changes[key] = self._completed(record)
-        return SealedTransaction(
+        return PreparedTransaction(
             changes=tuple((kind, record_id, r) for (kind, record_id), r in self._changes.items()),
             history=tuple(numbered),
             trimmed=tuple(self._trimmed),
@@ -538,7 +538,7 @@ class Transaction:
         return name_in(self, kind, object_id) or name_in(self._state, kind, object_id)
 
 
-class SealedTransaction(Struct, frozen=True):
+class PreparedTransaction(Struct, frozen=True):
     """``audit`` is the last audit record after these writes."""
 
     changes: tuple[tuple[type[Record], str, Record | None], ...]

@@ -25,7 +25,7 @@ MANUAL_PATH = "/docs"
 DOCUMENT = "manual.html"
 _FOLDER = Path(__file__).parent / "docs"
 _PAGE = ".md"
-_PICTURE = ".png"
+_IMAGE_SUFFIX = ".png"
 _INDEX = "README.md"
 _MOVED = re.compile(r"# Moved\n.*\]\(([^)#]+)", re.DOTALL)
 _NOT_IN_ANCHORS = re.compile(r"[^\w\- ]")
@@ -42,7 +42,7 @@ class Manual:
     @functools.cached_property
     def names(self) -> frozenset[str]:
         """The files of the manual, by their paths below its folder."""
-        found = (path for path in self._folder.rglob("*") if path.suffix in (_PAGE, _PICTURE))
+        found = (path for path in self._folder.rglob("*") if path.suffix in (_PAGE, _IMAGE_SUFFIX))
         return frozenset(path.relative_to(self._folder).as_posix() for path in found)
 
     def name_at(self, path: str) -> str | None:
@@ -62,7 +62,7 @@ class Manual:
         """Return a file, rendered and compressed. It takes a moment, so a thread should do it."""
         if known := self._files.get(name):
             return known
-        if name.endswith(_PICTURE):
+        if name.endswith(_IMAGE_SUFFIX):
             file = ConsoleFile(name, (self._folder / name).read_bytes())
         else:
             if target := self.moved_to(name):

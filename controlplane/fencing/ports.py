@@ -16,7 +16,7 @@ class Fencing(Struct, frozen=True, kw_only=True):
 
     A node is recorded as silent ``silence_limit_s`` after its last heartbeat. ``replicas`` returns
     the registered replicas, ``agents`` the versions of the connected agents by node id,
-    ``count_silent`` how many nodes are silent at once, and how many there are.
+    ``count_unreachable`` how many nodes are silent at once, and how many there are.
     """
 
     power: PowerSwitch
@@ -26,4 +26,4 @@ class Fencing(Struct, frozen=True, kw_only=True):
     silence_limit_s: float
     replicas: Callable[[], Iterable[Replica]]
     agents: Callable[[], Mapping[str, str]]
-    count_silent: Callable[[], tuple[int, int]]
+    count_unreachable: Callable[[], tuple[int, int]]

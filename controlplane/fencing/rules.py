@@ -173,7 +173,7 @@ def _elected(facts: RecordFacts) -> str:
 
 def _connecting(facts: RecordFacts) -> str:
     """Hold without an alarm while living nodes still look for the new leader."""
-    if facts.leads_s >= AGENTS_CONNECT_S or not _are_many_silent(facts):
+    if facts.leads_s >= AGENTS_CONNECT_S or not _are_many_unreachable(facts):
         return ""
     return (
         f"{facts.silent} of {facts.nodes} nodes have not connected to the control plane's new "
@@ -181,13 +181,13 @@ def _connecting(facts: RecordFacts) -> str:
     )
 
 
-def _are_many_silent(facts: RecordFacts) -> bool:
+def _are_many_unreachable(facts: RecordFacts) -> bool:
     many = 2 * facts.silent >= facts.nodes or facts.silent >= facts.settings.silent_max
     return facts.silent > 1 and many
 
 
-def _brake(facts: RecordFacts) -> str:
-    if not _are_many_silent(facts):
+def _mass_outage(facts: RecordFacts) -> str:
+    if not _are_many_unreachable(facts):
         return ""
     return (
         f"{facts.silent} of {facts.nodes} nodes are silent at once, which looks like a fault of "
@@ -202,7 +202,7 @@ RECORD_RULES: tuple[Rule[RecordFacts], ...] = (
     Rule("silent_briefly", _early, lifted=True, passes=True),
     Rule("after_election", _elected, lifted=True, passes=True),
     Rule("nodes_connecting", _connecting, lifted=True, passes=True),
-    Rule("many_silent", _brake, lifted=True),
+    Rule("many_silent", _mass_outage, lifted=True),
 )
 
 # Rules on the node's machine and on etcd.

@@ -27,18 +27,18 @@ def wrong_devices(power: NodePower) -> list[PowerDevice]:
     return [device for device in power.devices if answer_of(power, device) is False]
 
 
-def names_of_off(power: NodePower | None, said: Mapping[str, bool]) -> str:
-    """Return the names of the devices that have said "off", by what ``said`` has."""
+def names_of_off(power: NodePower | None, power_states: Mapping[str, bool]) -> str:
+    """Return the names of the devices that have said "off", by what ``power_states`` has."""
     devices = () if power is None else power.devices
-    return ", ".join(name_of(each) for each in devices if said.get(identity(each)) is False)
+    return ", ".join(name_of(each) for each in devices if power_states.get(identity(each)) is False)
 
 
 def answers_after(
-    power: NodePower, said: Mapping[str, bool], now: datetime
+    power: NodePower, power_states: Mapping[str, bool], now: datetime
 ) -> tuple[DeviceAnswer, ...]:
-    """Return the answers of a node's devices; ``said`` has new ones, by the device's identity."""
+    """Return the answers of a node's devices; ``power_states`` has new ones, by identity."""
     known = {each.device: each for each in power.answers}
-    for name, is_on in said.items():
+    for name, is_on in power_states.items():
         if name not in known or known[name].is_on is not is_on:
             known[name] = DeviceAnswer(device=name, is_on=is_on, since=now)
     return answers_for(power.devices, known.values())

@@ -63,7 +63,7 @@ class DeviceGroups(abc.ABC):
     ) -> None:
         failures: list[str] = []
         for devices in _groups(node):
-            found = await self._doubts(node, devices, known)
+            found = await self._why_off_is_unproven(node, devices, known)
             if found:
                 log.info("%s: not asked for off: %s", node.name, "; ".join(found))
             else:
@@ -91,21 +91,23 @@ class DeviceGroups(abc.ABC):
     async def status(self, node: Node) -> Mapping[str, bool]:
         devices = [device for group in _groups(node) for device in group]
         found = await self._ask_all(node, devices, Action.STATUS)
-        said = {identity(device): answer.is_on for device, answer in found if not answer.why}
+        power_states = {
+            identity(device): answer.is_on for device, answer in found if not answer.why
+        }
         if failures := _reasons(found):
-            raise PowerFailed("; ".join(failures), said)
-        return said
+            raise PowerFailed("; ".join(failures), power_states)
+        return power_states
 
-    async def _doubts(
+    async def _why_off_is_unproven(
         self, node: Node, devices: list[PowerDevice], known: Collection[str]
     ) -> list[str]:
         """Return why the "off" of a group would prove nothing; empty if it is a proof."""
-        said = [(device, _answer(node, device)) for device in devices]
-        if wrong := [device for device, is_on in said if is_on is False]:
+        power_states = [(device, _answer(node, device)) for device in devices]
+        if wrong := [device for device, is_on in power_states if is_on is False]:
             return [f"{name_of(device)} {_WRONG}" for device in wrong]
-        unheard = [device for device, is_on in said if is_on is None]
+        unconfirmed = [device for device, is_on in power_states if is_on is None]
         found = await self._ask_all(
-            node, [device for device in unheard if identity(device) not in known], Action.STATUS
+            node, [device for device in unconfirmed if identity(device) not in known], Action.STATUS
         )
         is_off = [device for device, answer in found if not (answer.why or answer.is_on)]
         return [*_reasons(found), *(f"{name_of(device)} {_UNPROVEN}" for device in is_off)]

@@ -218,9 +218,9 @@ def _lines(text: str) -> list[str]:
 
 def reason_in(text: str) -> str:
     """Return the reason in an agent's errors, with what to do if that is known."""
-    said = next((line for line in reversed(_lines(text)) if line and line != _USAGE), "")
-    reason = _OBJECT.sub("", said)[-_REASON_MAX:] or "it failed without a reason"
-    advice = next((hint.advice for hint in _HINTS if re.search(hint.pattern, said)), "")
+    last_line = next((line for line in reversed(_lines(text)) if line and line != _USAGE), "")
+    reason = _OBJECT.sub("", last_line)[-_REASON_MAX:] or "it failed without a reason"
+    advice = next((hint.advice for hint in _HINTS if re.search(hint.pattern, last_line)), "")
     return f"{reason}: {advice}" if advice else reason
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.encryption import Encryptor, Sealed, available
+from controlplane.encryption import Ciphertext, Encryptor, available
 from shared.parts.node_power import PowerDevice
 
 
@@ -15,16 +15,18 @@ def with_password(
     if not password:
         return replace(device, password=b"", key_id="")
     keys = available(encryptor, "the passwords of power devices")
-    sealed = keys.seal(password.encode(), _owner(node_id))
-    return replace(device, password=sealed.data, key_id=sealed.key_id)
+    encrypted = keys.encrypt(password.encode(), _owner(node_id))
+    return replace(device, password=encrypted.data, key_id=encrypted.key_id)
 
 
 def password_of(encryptor: Encryptor | None, node_id: str, device: PowerDevice) -> str:
     """Return a device's password. Raises Unavailable without the key, RecordUnreadable."""
     if not device.password:
         return ""
-    sealed = Sealed(device.key_id, device.password)
-    text = available(encryptor, "the passwords of power devices").open(sealed, _owner(node_id))
+    encrypted = Ciphertext(device.key_id, device.password)
+    text = available(encryptor, "the passwords of power devices").decrypt(
+        encrypted, _owner(node_id)
+    )
     return text.decode()
 
 

@@ -15,14 +15,14 @@ NoteSwitched = Callable[[Collection[str]], Awaitable[None]]
 class PowerFailed(NovacronError):
     """A node's power devices did not do what was asked; the text has the cause and what to do.
 
-    ``said`` is what the other devices have said, if they were asked for their power.
+    ``power_states`` is what the other devices have said, if they were asked for their power.
     """
 
     code = "power_failed"
 
-    def __init__(self, text: str, said: Mapping[str, bool] | None = None) -> None:
+    def __init__(self, text: str, power_states: Mapping[str, bool] | None = None) -> None:
         super().__init__(text)
-        self.said = said or {}
+        self.power_states = power_states or {}
 
 
 async def note_nothing(devices: Collection[str]) -> None:

@@ -18,7 +18,7 @@ Result = TypeVar("Result")
 # Commits that are requested together share etcd's round trip.
 TOGETHER_MAX = 50
 # Fills two groups of two writes for each command: one is decided while the other is written.
-UNDER_WAY_MAX = 128
+IN_FLIGHT_MAX = 128
 
 
 async def submit_each(
@@ -35,7 +35,7 @@ async def submit_each(
             except NovacronError as error:
                 results[number] = error
 
-    await asyncio.gather(*(submit_next() for _ in range(min(UNDER_WAY_MAX, len(commands)))))
+    await asyncio.gather(*(submit_next() for _ in range(min(IN_FLIGHT_MAX, len(commands)))))
     return [results[number] for number in range(len(commands))]
 
 

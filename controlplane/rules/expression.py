@@ -118,8 +118,8 @@ def _environment() -> Any:
 def _faults(text: str) -> Iterator[FieldError]:
     found = _FAULTS.findall(text) or [("1", text)]
     for column, message in found:
-        said = _KIND.sub("", message).replace(" (in container '')", "")
-        yield FieldError("/expression", "bad_expression", f"column {column}: {said}")
+        cleaned = _KIND.sub("", message).replace(" (in container '')", "")
+        yield FieldError("/expression", "bad_expression", f"column {column}: {cleaned}")
 
 
 def _costly(text: str) -> Iterator[FieldError]:

@@ -9,7 +9,12 @@ from controlplane.scheduler.moves import standby_request
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import memberships_of
 from controlplane.scheduler.standby_starts import CopyStart, StartChecker
-from controlplane.scheduler.standbys import StandbyPlace, StandbyWish, copies_request, place_standby
+from controlplane.scheduler.standbys import (
+    StandbyPlace,
+    StandbyPreference,
+    copies_request,
+    place_standby,
+)
 from controlplane.state import ClusterState
 from shared.derived.sharing import may_use
 from shared.derived.standby_rules import (
@@ -24,8 +29,8 @@ from shared.records.identity import Share, Tenant
 from shared.records.standbys import Standby, gib_by_pool
 
 
-def start_of(vm: Vm, kept: StandbyCopyRef) -> CopyStart:
-    return CopyStart(vm, kept.series.node, frozenset(disk.pool for disk in kept.copy.disks))
+def start_of(vm: Vm, copy_ref: StandbyCopyRef) -> CopyStart:
+    return CopyStart(vm, copy_ref.series.node, frozenset(disk.pool for disk in copy_ref.copy.disks))
 
 
 def newest_starts(state: ClusterState, own: Node) -> list[CopyStart]:
@@ -60,7 +65,7 @@ def node_search(
     others = [start for start in next_starts(state, own) if start.vm.id != vm.id]
     request = copies_request(vm, gib_by_pool(disks_to_copy(standby, vm, own, ())))
     restarts = standby.on_node_loss is NodeLoss.RESTART
-    wish = StandbyWish(node=standby.node, excluded=excluded, restarts=restarts)
+    preference = StandbyPreference(node=standby.node, excluded=excluded, restarts=restarts)
 
     def search(planner: Planner) -> StandbyPlace:
         checks = StartChecker(planner.snapshot, rules.applied).check(own, others)
@@ -69,7 +74,7 @@ def node_search(
         for start in others:
             if not checks[start.vm.id].reasons and start.vm.spec.power is not Power.STOPPED:
                 planner.add(standby_request(start.vm, own, start.node), start.node)
-        return place_standby(planner, rules.applied(vm, request), own.id, wish)
+        return place_standby(planner, rules.applied(vm, request), own.id, preference)
 
     return search
 
@@ -81,7 +86,10 @@ def only_copies_on(state: ClusterState, node_id: str) -> list[Vm]:
         vm
         for vm in vms.values()
         if vm is not None
-        and {kept.series.node for kept in copies_elsewhere(state.standby_series_of(vm.id), vm)}
+        and {
+            copy_ref.series.node
+            for copy_ref in copies_elsewhere(state.standby_series_of(vm.id), vm)
+        }
         == {node_id}
     )
     return sorted(found, key=lambda vm: (vm.name, vm.id))

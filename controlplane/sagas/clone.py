@@ -61,7 +61,7 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 # time.
 PLACE_LIMIT = timedelta(minutes=1)
 # Long enough for a node to reboot; the copy then restarts.
-SILENT_LIMIT = timedelta(minutes=10)
+UNREACHABLE_LIMIT = timedelta(minutes=10)
 # Most guests start within seconds. After this time the saga succeeds anyway: the disks are copied.
 START_LIMIT = timedelta(minutes=5) * TIMEOUT_FACTOR
 # A reachable node deletes the temporary snapshot within this time; other nodes do so later.
@@ -87,7 +87,7 @@ async def _place(context: StepContext) -> Outcome:
     return Waits("no node has been chosen yet")
 
 
-async def _forget(context: StepContext) -> Outcome:
+async def _delete_clone(context: StepContext) -> Outcome:
     return Done(give_up)
 
 
@@ -117,7 +117,7 @@ async def _snapshot(context: StepContext) -> Outcome:
     return Writes(hold_original)
 
 
-async def _let_go(context: StepContext) -> Outcome:
+async def _release_original(context: StepContext) -> Outcome:
     return Done(free_original)
 
 
@@ -128,14 +128,14 @@ async def _copy(context: StepContext) -> Outcome:
     files = tuple(_copies(context, original, clone))
     order = FetchFiles(work=context.operation.id, vm=clone.id, files=files)
     try:
-        work = await copy_files(context, journal.source, journal.node, order)
+        job = await copy_files(context, journal.source, journal.node, order)
     except Unavailable as away:
         return await poll_again(str(away))
     except StepFailed as failed:
         raise StepFailed(_copy_fault(context, failed.problem)) from failed
-    if work.stage is Stage.DONE:
+    if job.stage is Stage.DONE:
         return Done(unchanged)
-    context.report_progress(work.bytes_done, work.bytes_total)
+    context.report_progress(job.bytes_done, job.bytes_total)
     return await poll_again("the disks are being copied")
 
 
@@ -188,9 +188,9 @@ CLONING = Saga(
     kind=CLONE,
     steps=(
         # Comes first, so that no snapshot is taken for a clone that fits on no node.
-        Step(name="place", action=_place, undo=_forget),
+        Step(name="place", action=_place, undo=_delete_clone),
         # The claim and the snapshot prevent merges and deletions of the files to be copied.
-        Step(name="snapshot", action=_snapshot, undo=_let_go),
+        Step(name="snapshot", action=_snapshot, undo=_release_original),
         # The clone stays claimed, so it cannot start from incomplete disks.
         Step(name="copy", action=_copy, undo=_stop_copying),
         # Survives the loss of the clone's node: the transaction checks the binding again.
@@ -249,8 +249,8 @@ def _check_nodes(context: StepContext, clone: Vm, source: str) -> None:
         node = context.state.find(Node, checked_id)
         if node is None or node.is_off or (whose == "clone" and clone.status.node != checked_id):
             raise StepFailed(problem("node_lost", f"the {whose}'s node was lost", retryable=True))
-        silent_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
-        if node.state is NodeState.SILENT and silent_for > SILENT_LIMIT:
+        unreachable_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
+        if node.state is NodeState.SILENT and unreachable_for > UNREACHABLE_LIMIT:
             why = f"the {whose}'s node stopped answering"
             raise StepFailed(problem("node_unreachable", why, retryable=True))
 
@@ -276,9 +276,11 @@ def _copies(context: StepContext, original: Vm, clone: Vm) -> Iterator[FileCopy]
 def _copy_fault(context: StepContext, fault: Problem) -> Problem:
     """Return the problem for a failed copy; only users who may see nodes get the agent's error."""
     node = context.state.find(Node, journal_of(context.operation).node)
-    said = FieldError(f"/nodes/{'' if node is None else node.name}", fault.code, fault.detail)
+    agent_error = FieldError(
+        f"/nodes/{'' if node is None else node.name}", fault.code, fault.detail
+    )
     why = "the disks could not be copied, and the original is unchanged: clone it again"
-    return problem("clone_failed", why, errors=(said,), retryable=True)
+    return problem("clone_failed", why, errors=(agent_error,), retryable=True)
 
 
 async def _end_copy(context: StepContext) -> str:
@@ -286,16 +288,18 @@ async def _end_copy(context: StepContext) -> str:
 
     Errors of the original's node are ignored, because its offer of the files expires by itself.
     """
-    work, journal = context.operation, journal_of(context.operation)
+    operation, journal = context.operation, journal_of(context.operation)
     why = ""
     if journal.node in context.state.nodes and not context.is_off(journal.node):
         try:
-            order = EndFileFetch(work=work.id, vm=work.target)
+            order = EndFileFetch(work=operation.id, vm=operation.target)
             if (await order_files(context, journal.node, order)).stage is not Stage.DONE:
                 why = "the clone's node is ending the copying"
         except (Unavailable, StepFailed) as error:
             why = str(error)
     if journal.source != journal.node:
         with contextlib.suppress(Unavailable, StepFailed):
-            await order_files(context, journal.source, WithdrawFiles(work=work.id, vm=work.target))
+            await order_files(
+                context, journal.source, WithdrawFiles(work=operation.id, vm=operation.target)
+            )
     return why

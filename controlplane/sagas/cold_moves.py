@@ -20,7 +20,7 @@ from controlplane.scheduler.moves import avoiding, cold_request
 from controlplane.scheduler.place import Candidate, plan
 from shared.derived.problems import problem
 from shared.derived.standby_rules import copy_nodes
-from shared.derived.unpinned_vms import is_at_rest
+from shared.derived.unpinned_vms import is_stopped
 from shared.derived.vm_properties import may_have_run
 from shared.errors import FieldError, NodeUnreachable, Overloaded
 from shared.journals.migration import MigrationJournal
@@ -43,7 +43,7 @@ async def move_cold(context: StepContext) -> Outcome:
     if stored is None or stored.record.status.node != journal.source:
         raise StepFailed(problem("superseded", "the VM has left its node meanwhile"))
     vm, source = stored.record, context.state.nodes[journal.source].record
-    if not is_at_rest(vm):
+    if not is_stopped(vm):
         raise StepFailed(problem("superseded", "the VM has started meanwhile: migrate it again"))
     if why := reason_to_stay(vm, source, context.parts.clock.now()):
         raise StepFailed(problem("migration_blocked", f"{vm.name!r} cannot leave its node: {why}"))

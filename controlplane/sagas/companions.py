@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from controlplane.commands.vm.migrations import MOTIONLESS
+from controlplane.commands.vm.migrations import IDLE_STAGES
 from controlplane.sagas.context import StepContext, StepFailed
 from controlplane.sagas.preflight import blockers_of
 from controlplane.scheduler.companions import without_followers
@@ -32,8 +32,8 @@ async def check_companions(context: StepContext, vm: Vm) -> None:
     """
     followers = _followers(context)
     claims = [each.status.migration for each in followers]
-    have_begun = any(claim is not None and claim.generation for claim in claims)
-    if have_begun or len(followers) < len(_journal(context).companions):
+    have_started = any(claim is not None and claim.generation for claim in claims)
+    if have_started or len(followers) < len(_journal(context).companions):
         return  # They are apart already, and are to come together again.
     for each, claim in zip(followers, claims, strict=True):
         operation = None if claim is None else context.state.operations.get(claim.operation)
@@ -79,7 +79,7 @@ def _followers(context: StepContext) -> list[Vm]:
     return [
         vm
         for vm, claim in zip(vms, claims, strict=True)
-        if claim is not None and claim.stage not in MOTIONLESS
+        if claim is not None and claim.stage not in IDLE_STAGES
     ]
 
 

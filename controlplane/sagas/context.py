@@ -100,7 +100,7 @@ class Screenshot(Protocol):
 
 
 async def no_screenshot(vm: Vm) -> bytes:
-    """Take no picture, for a replica that reaches no screens. Raises NodeUnreachable."""
+    """Take no screenshot, for a replica that reaches no screens. Raises NodeUnreachable."""
     raise NodeUnreachable(f"this replica cannot reach the screen of {vm.name!r}")
 
 
@@ -127,7 +127,7 @@ def _ignore(progress: MigrationProgress) -> None:
 class SagaDependencies(Struct, frozen=True):
     """Dependencies of all sagas of one term; ``since`` is the start of the term.
 
-    ``file_limits`` are those of the replica's configuration file. ``picture`` takes screenshots.
+    ``file_limits`` are those of the replica's configuration file. ``screenshot`` takes screenshots.
     ``progress`` gets how far long work is, for clients. ``addresses`` returns the replicas'
     addresses for agents, by name.
     """
@@ -142,7 +142,7 @@ class SagaDependencies(Struct, frozen=True):
     since: datetime
     fencing: Fencing
     ovn: OvnConnections | None = None
-    picture: Screenshot = no_screenshot
+    screenshot: Screenshot = no_screenshot
     serial: Serial = no_serial
     vaults: VaultCalls = no_vaults
     progress: Callable[[MigrationProgress], None] = _ignore

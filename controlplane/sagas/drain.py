@@ -32,7 +32,7 @@ from controlplane.commands.node.drains import (
 from controlplane.commands.sagas import is_past_return, unchanged
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.commands.vm.migration_requests import MOVABLE_PHASES
-from controlplane.commands.vm.migrations import MOTIONLESS
+from controlplane.commands.vm.migrations import IDLE_STAGES
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.context import (
     Done,
@@ -83,7 +83,7 @@ TRIES_MAX = 3
 RETRY_FIRST = timedelta(seconds=20)
 # A cancelled migration ends within seconds, unless one of its nodes is unreachable. After this time
 # a cancelled drain uncordons the node anyway; the migration ends once its guest is located.
-RECALL_LIMIT = timedelta(seconds=60)
+CANCEL_LIMIT = timedelta(seconds=60)
 # Error codes that a retry cannot fix. ``guest_ended`` is not among them: the guest is restarted.
 TERMINAL = frozenset({"unschedulable", "migration_blocked", "cancelled"})
 # Running migrations report several times a minute. The list of remaining VMs is written only when
@@ -95,7 +95,7 @@ REASON_CHARS_MAX = 400
 NAMES_MAX = 5
 NO_OTHER_NODE = "no other node with access to its disks can run it"
 # Each stage of a rollback takes seconds; after this time the migration is reported as stuck.
-STANDS_AFTER = timedelta(seconds=60)
+STUCK_AFTER = timedelta(seconds=60)
 # The drain stops waiting for a VM in a crash loop. The first five crashes cost 30 s of backoff in
 # total; each further crash costs more than all earlier ones together, up to five minutes.
 CRASHES_MAX = 5
@@ -123,27 +123,27 @@ async def _evacuate(context: StepContext) -> Outcome:
         return _report_remaining(context, node, copied) if copied else Done(drained)
     if context.is_off(node.id):
         raise StepFailed(_lost(node))
-    if ends := _new_ends(context, node, vms):
+    if ends := _newly_ended_tries(context, node, vms):
         return Writes(note_ends(ends))
     planner, now = context.parts.capacity.planner(), _now(context)
     rules, copies = PlacementRules(context.state), has_level(context.state, STORAGE_LEVEL)
-    at_rest = await context.parts.offload(
+    if_stopped = await context.parts.offload(
         lambda: [
             action_when_stopped(node, vm, planner, now, rules.applied, copies=copies) for vm in vms
         ]
     )
     chosen = chosen_alone = [
         (vm, _choose_action(context, node, vm, action))
-        for vm, action in zip(vms, at_rest, strict=True)
+        for vm, action in zip(vms, if_stopped, strict=True)
     ]
-    under_way = sum(_is_moving_away(context, node, vm) for vm in vms)
-    found = grouped(context.state, node, vms) if under_way < MOVES_AT_ONCE else None
+    in_progress = sum(_is_moving_away(context, node, vm) for vm in vms)
+    found = grouped(context.state, node, vms) if in_progress < MOVES_AT_ONCE else None
     if found is not None:
         chosen = await context.parts.offload(
             lambda: move_together(chosen_alone, found, planner, rules.applied)
         )
     for vm, action in chosen:
-        if action.kind is DrainActionKind.MOVE and under_way < MOVES_AT_ONCE:
+        if action.kind is DrainActionKind.MOVE and in_progress < MOVES_AT_ONCE:
             return Writes(
                 move_vm(
                     vm.id,
@@ -166,10 +166,14 @@ def _report_remaining(
     staying = [vm for vm, action in chosen if action.kind is DrainActionKind.STAY]
     if staying and (unconnected := context.unconnected()):
         return Waits(f"{unconnected} may still connect, and take the remaining VMs")
-    deaf = [node for stored in context.state.nodes.values() if (node := stored.record).deaf_since]
-    if staying and any(_is_deaf_for_a_moment(context, node) for node in deaf):
+    libvirt_down = [
+        node
+        for stored in context.state.nodes.values()
+        if (node := stored.record).libvirt_down_since
+    ]
+    if staying and any(_libvirt_may_be_restarting(context, node) for node in libvirt_down):
         return Waits("libvirt on another node may be back soon, and take the remaining VMs")
-    names = ", ".join(node.name for node in deaf[:NAMES_MAX])
+    names = ", ".join(node.name for node in libvirt_down[:NAMES_MAX])
     left = tuple(
         VmLeft(
             vm=vm.id,
@@ -190,15 +194,15 @@ def _report_remaining(
     return Waits(f"{len(chosen) - len(staying)} VMs are leaving the node")
 
 
-def _is_deaf_for_a_moment(context: StepContext, node: Node) -> bool:
+def _libvirt_may_be_restarting(context: StepContext, node: Node) -> bool:
     """Return whether a connected node's libvirtd may only be restarting."""
-    since = node.deaf_since
+    since = node.libvirt_down_since
     if since is None or node.state is not NodeState.READY:
         return False
     return _now(context) - max(since, context.parts.since) <= ASK_LIMIT
 
 
-async def _recall(context: StepContext) -> Outcome:
+async def _cancel_migrations(context: StepContext) -> Outcome:
     """Cancel the drain's migrations; those past their switchover run to completion.
 
     If the node is powered off, its migrations end by themselves once they have located their
@@ -208,10 +212,10 @@ async def _recall(context: StepContext) -> Outcome:
         return Done(unchanged)
     tries = journal_of(context.operation).tries
     stored = [context.state.operations.get(attempt.operation) for attempt in tries]
-    open_ones = [child.record for child in stored if child is not None]
-    if any(not child.undoing and not is_past_return(child) for child in open_ones):
+    children = [child.record for child in stored if child is not None]
+    if any(not child.undoing and not is_past_return(child) for child in children):
         return Writes(cancel_moves)
-    if open_ones and not context.is_over_limit(RECALL_LIMIT):
+    if children and not context.is_over_limit(CANCEL_LIMIT):
         return Waits("its migrations must end first")
     return Done(unchanged)
 
@@ -225,7 +229,7 @@ DRAINING = Saga(
         Step(name="cordon", action=_cordon, undo=_uncordon),
         # Survives users who start, stop or migrate VMs meanwhile: every pass reads the records
         # again, and ``drained`` checks in its transaction that the node is empty.
-        Step(name="evacuate", action=_evacuate, undo=_recall),
+        Step(name="evacuate", action=_evacuate, undo=_cancel_migrations),
     ),
 )
 
@@ -233,7 +237,7 @@ DRAINING = Saga(
 
 
 def _choose_action(
-    context: StepContext, node: Node, vm: Vm, at_rest: DrainAction | None
+    context: StepContext, node: Node, vm: Vm, if_stopped: DrainAction | None
 ) -> DrainAction:
     """Return the next action for a VM that has a guest or files on the node."""
     journal = journal_of(context.operation)
@@ -257,8 +261,8 @@ def _choose_action(
         )
     if tie := backup_tie(vm):
         return DrainAction(DrainActionKind.WAIT, tie)
-    if at_rest is not None:
-        return _unless_refused(journal, vm, at_rest)
+    if if_stopped is not None:
+        return _unless_refused(journal, vm, if_stopped)
     return _action_after_tries(context, journal, vm)
 
 
@@ -360,12 +364,15 @@ def _action_with_local_disk(vm: Vm, disk: str, now: datetime) -> DrainAction:
 
 def _migration_delay(context: StepContext, claim: MigrationClaim) -> str:
     """Return what an open migration waits for; empty when it makes progress."""
-    away = [end for end in (claim.source, claim.destination) if end and _is_away(context, end)]
-    if away:
-        return f"its migration waits for node {' and '.join(_describe_away(context, away))}"
+    unreachable = [
+        end for end in (claim.source, claim.destination) if end and _is_unreachable(context, end)
+    ]
+    if unreachable:
+        nodes = " and ".join(_describe_unreachable(context, unreachable))
+        return f"its migration waits for node {nodes}"
     stored = context.state.operations.get(claim.operation)
-    stands = stored is not None and claim.stage in MOTIONLESS
-    if stored is not None and stands and _now(context) - stored.record.updated_at > STANDS_AFTER:
+    is_idle = stored is not None and claim.stage in IDLE_STAGES
+    if stored is not None and is_idle and _now(context) - stored.record.updated_at > STUCK_AFTER:
         return (
             f"its migration ({claim.operation}) is stuck at {claim.stage.value!r}: check whether "
             "the libvirtd of both of its nodes answers"
@@ -383,24 +390,24 @@ def _is_moving_away(context: StepContext, node: Node, vm: Vm) -> bool:
     claim = vm.status.migration
     if stopped_move_of(vm) is not None:
         return vm.status.node == node.id
-    if claim is None or vm.status.node != node.id or claim.stage in MOTIONLESS:
+    if claim is None or vm.status.node != node.id or claim.stage in IDLE_STAGES:
         return False
-    return claim.destination is None or not _is_away(context, claim.destination)
+    return claim.destination is None or not _is_unreachable(context, claim.destination)
 
 
-def _describe_away(context: StepContext, away: list[str]) -> list[str]:
+def _describe_unreachable(context: StepContext, unreachable: list[str]) -> list[str]:
     found = []
-    for node_id in away:
+    for node_id in unreachable:
         node = context.state.find(Node, node_id)
-        is_deaf = node is not None and node.state is NodeState.READY
-        why = "whose libvirtd does not answer" if is_deaf else "which is not connected"
+        is_libvirt_down = node is not None and node.state is NodeState.READY
+        why = "whose libvirtd does not answer" if is_libvirt_down else "which is not connected"
         found.append(f"{node_id if node is None else node.name}, {why}")
     return found
 
 
-def _is_away(context: StepContext, node_id: str) -> bool:
+def _is_unreachable(context: StepContext, node_id: str) -> bool:
     stored = context.state.nodes.get(node_id)
-    return stored is None or stored.record.unheard_since is not None
+    return stored is None or stored.record.unreachable_since is not None
 
 
 def _action_after_tries(context: StepContext, journal: DrainJournal, vm: Vm) -> DrainAction:
@@ -424,7 +431,7 @@ def _action_after_tries(context: StepContext, journal: DrainJournal, vm: Vm) -> 
 # Outcomes of the drain's migrations.
 
 
-def _new_ends(context: StepContext, node: Node, vms: list[Vm]) -> tuple[DrainTry, ...]:
+def _newly_ended_tries(context: StepContext, node: Node, vms: list[Vm]) -> tuple[DrainTry, ...]:
     """Return the tries that ended since the last pass and left their VM on the node."""
     here = {vm.id for vm in vms if vm.status.node == node.id}
     return tuple(

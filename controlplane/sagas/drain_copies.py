@@ -46,7 +46,7 @@ def copies_stay(vm: Vm, why: str) -> str:
 def why_no_source(state: ClusterState, vm: Vm) -> str:
     """Return why a VM's node cannot send a new copy; empty if it can."""
     own = state.find(Node, vm.status.node or "")
-    return "its own node does not answer" if own is None or own.unheard_since else ""
+    return "its own node does not answer" if own is None or own.unreachable_since else ""
 
 
 def _why_stuck(state: ClusterState, vm: Vm) -> str:

@@ -53,7 +53,9 @@ PAUSE_AFTER_FAILURE_S = 1.0
 # Most waits end within moments; an operator needs to see only the long ones.
 LOG_WAIT_AFTER_S = 5.0
 # Steps that may need an undo. A pending step has done nothing.
-_TOUCHED = frozenset({StepState.RUNNING, StepState.DONE, StepState.FAILED, StepState.UNDOING})
+_STARTED_STATES = frozenset(
+    {StepState.RUNNING, StepState.DONE, StepState.FAILED, StepState.UNDOING}
+)
 
 
 class SagaEngine:
@@ -96,8 +98,8 @@ class SagaEngine:
             await self._parts.submit(GiveUpSaga(operation_id=operation_id))
             return True
         if operation.undoing:
-            return await self._back(saga, operation)
-        return await self._forward(saga, operation)
+            return await self._run_undo(saga, operation)
+        return await self._run_action(saga, operation)
 
     def _is_overdue(self, operation: Operation) -> bool:
         if operation.undoing or is_past_return(operation):
@@ -112,7 +114,7 @@ class SagaEngine:
                 # Subscribe before the step runs, so that a change during the step is not missed.
                 waits = [self._parts.state.changes.next(), self._woken.next()]
                 try:
-                    if not await self._look(operation_id):
+                    if not await self._try_advance(operation_id):
                         await asyncio.wait(
                             waits, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED
                         )
@@ -123,7 +125,7 @@ class SagaEngine:
             del self._driven[operation_id]
             self._waits.pop(operation_id, None)
 
-    async def _look(self, operation_id: str) -> bool:
+    async def _try_advance(self, operation_id: str) -> bool:
         """Call ``advance`` and log retryable errors. Return whether to continue without waiting."""
         try:
             return await self.advance(operation_id)
@@ -138,7 +140,7 @@ class SagaEngine:
             await asyncio.sleep(PAUSE_AFTER_FAILURE_S)
             return True
 
-    async def _forward(self, saga: Saga, operation: Operation) -> bool:
+    async def _run_action(self, saga: Saga, operation: Operation) -> bool:
         step = saga.step(_first(operation, {StepState.RUNNING}).name)
         try:
             outcome = await step.action(StepContext(self._parts, operation))
@@ -150,9 +152,9 @@ class SagaEngine:
                 FailStep(operation_id=operation.id, step=step.name, fault=failed.problem)
             )
             return True
-        return await self._take(operation, step, outcome)
+        return await self._commit_outcome(operation, step, outcome)
 
-    async def _back(self, saga: Saga, operation: Operation) -> bool:
+    async def _run_undo(self, saga: Saga, operation: Operation) -> bool:
         step = _next_undo(saga, operation)
         if step is None:
             await self._parts.submit(EndUndone(operation_id=operation.id))
@@ -163,9 +165,9 @@ class SagaEngine:
             await self._parts.submit(BeginUndo(operation_id=operation.id, step=step.name))
             return True
         outcome = await step.undo(StepContext(self._parts, operation))
-        return await self._take(operation, step, outcome)
+        return await self._commit_outcome(operation, step, outcome)
 
-    async def _take(self, operation: Operation, step: Step, outcome: Outcome) -> bool:
+    async def _commit_outcome(self, operation: Operation, step: Step, outcome: Outcome) -> bool:
         """Commit a step's outcome. Return False if the step waits."""
         if isinstance(outcome, Waits):
             self._note_wait(operation.id, step.name, outcome.why)
@@ -206,6 +208,6 @@ def _next_undo(saga: Saga, operation: Operation) -> Step | None:
     """Return the step to undo next: the last one that may have had an effect."""
     for recorded in reversed(operation.steps):
         step = saga.step(recorded.name)
-        if recorded.state in _TOUCHED and step.undo is not None:
+        if recorded.state in _STARTED_STATES and step.undo is not None:
             return step
     return None

@@ -47,7 +47,7 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.fence_facts import find_hold, lets_a_vm_run
+from controlplane.sagas.fence_facts import find_hold, would_unblock_a_vm
 from shared.derived.problems import problem
 from shared.journals.fencing import FenceJournal, Hold
 from shared.model import Node, NodeState
@@ -59,21 +59,21 @@ log = logging.getLogger(__name__)
 
 # Intervals at which a hold is checked again; the longer one if only an operator can lift the hold.
 POLL_PERIOD_S = 1.0
-POLL_S = 10.0
+OPERATOR_POLL_PERIOD_S = 10.0
 # A hold with the same code but a new text, such as an updated count, is rewritten only this often.
-TEXT_HOLDS = timedelta(seconds=30)
+HOLD_REWRITE_INTERVAL = timedelta(seconds=30)
 # Pauses after a failure of the power devices: short at first, long after five minutes. Many devices
 # lock an account after repeated logins with a wrong password.
 RETRY = timedelta(seconds=10)
-RETRY_OFTEN = timedelta(minutes=5)
+RETRY_LATE_AFTER = timedelta(minutes=5)
 RETRY_LATE = timedelta(minutes=2)
 # An attempt with less time until its deadline would be cut short, so a new attempt is recorded.
-LEAST_LEFT = timedelta(seconds=60)
+ATTEMPT_TIME_MIN = timedelta(seconds=60)
 # A node has really returned once it has been ready this long. A node that connected just before it
 # lost power is recorded as unreachable again sooner.
 RETURNED_AFTER = timedelta(seconds=20)
 # The largest assumed clock skew between two replicas.
-CLOCKS_DIFFER = timedelta(seconds=5)
+CLOCK_SKEW_MAX = timedelta(seconds=5)
 ON_LIMIT = timedelta(minutes=10)
 OFF_STEP = "off"
 NO_DEVICES = "the node has no power devices any more"
@@ -88,7 +88,7 @@ WRONG_MACHINE = (
 async def _poll(context: StepContext) -> Outcome:
     """Wait until no rule forbids fencing. An operator's request fails instead of waiting."""
     journal, node = journal_of(context.operation), _node(context)
-    why = _needless(context, node)
+    why = _reason_to_skip(context, node)
     if why or node is None:
         return _nothing_left(journal, why)
     hold = await find_hold(context, node)
@@ -97,7 +97,7 @@ async def _poll(context: StepContext) -> Outcome:
         return Done(begin_off)
     if journal.asked:
         return _nothing_left(journal, hold.why)
-    return await _held(context, node, hold)
+    return await _wait_on_hold(context, node, hold)
 
 
 async def _off(context: StepContext) -> Outcome:
@@ -112,18 +112,18 @@ async def _off(context: StepContext) -> Outcome:
         return Done(nothing_left("the node answers again"))
     if node.power is None or not node.power.devices:
         return Done(nothing_left(NO_DEVICES))
-    if (left := _left_of_attempt(context, node)) > LEAST_LEFT:
+    if (left := _attempt_time_left(context, node)) > ATTEMPT_TIME_MIN:
         return await _switch_off(context, node, left.total_seconds())
     # The last attempt has failed or was another leader's, or the node has answered in between.
     # Check the rules again before a new attempt.
     failed = bool(journal.fault) and not journal.term
     if failed and journal.asked:
         return Done(nothing_left(journal.fault))
-    retry = RETRY_LATE if context.is_over_limit(RETRY_OFTEN) else RETRY
+    retry = RETRY_LATE if context.is_over_limit(RETRY_LATE_AFTER) else RETRY
     if failed and now - context.operation.updated_at < retry:
         return Waits(journal.fault)
     hold = await find_hold(context, node)
-    return Writes(begin_off) if hold is None else await _held(context, node, hold)
+    return Writes(begin_off) if hold is None else await _wait_on_hold(context, node, hold)
 
 
 async def _on(context: StepContext) -> Outcome:
@@ -163,7 +163,7 @@ def _node(context: StepContext) -> Node | None:
     return None if stored is None else stored.record
 
 
-def _needless(context: StepContext, node: Node | None) -> str:
+def _reason_to_skip(context: StepContext, node: Node | None) -> str:
     """Return why fencing is no longer needed or possible; empty if it should proceed."""
     if node is None:
         return "the node was removed"
@@ -173,7 +173,7 @@ def _needless(context: StepContext, node: Node | None) -> str:
         return "the node answers again"
     if node.power is None or not node.power.devices:
         return NO_DEVICES
-    if not journal_of(context.operation).asked and not lets_a_vm_run(context.state, node):
+    if not journal_of(context.operation).asked and not would_unblock_a_vm(context.state, node):
         return "no VM could run elsewhere without the node"
     return ""
 
@@ -185,29 +185,29 @@ def _nothing_left(journal: FenceJournal, why: str) -> Outcome:
     return Done(nothing_left(why))
 
 
-async def _held(context: StepContext, node: Node, hold: Hold) -> Outcome:
+async def _wait_on_hold(context: StepContext, node: Node, hold: Hold) -> Outcome:
     """Record a changed hold, or else sleep: checking the rules may query etcd and other nodes."""
     before, updated_at = journal_of(context.operation).hold, context.operation.updated_at
-    is_old = context.parts.clock.now() - updated_at > TEXT_HOLDS
+    is_old = context.parts.clock.now() - updated_at > HOLD_REWRITE_INTERVAL
     if before is None or before.code != hold.code or (before != hold and is_old):
         if hold.for_person:
             log.warning("%s is not switched off: %s", node.name, hold.why)
         return Writes(note_hold(hold))
-    await _pause(context, POLL_S if hold.for_person else POLL_PERIOD_S)
+    await _pause(context, OPERATOR_POLL_PERIOD_S if hold.for_person else POLL_PERIOD_S)
     return Waits(hold.why)
 
 
-def _left_of_attempt(context: StepContext, node: Node) -> timedelta:
+def _attempt_time_left(context: StepContext, node: Node) -> timedelta:
     """Return the time until the deadline of the current power-off attempt.
 
     Returns zero if the attempt is not this leader's, or the node's state has changed since it
     began.
     """
     journal = journal_of(context.operation)
-    begun = last_attempt(journal)
+    started_at = last_attempt(journal)
     if journal.term != context.parts.fencing.term or journal.off_until is None:
         return timedelta()
-    if begun is None or node.state_since > begun:
+    if started_at is None or node.state_since > started_at:
         return timedelta()
     return journal.off_until - context.parts.clock.now()
 
@@ -281,7 +281,7 @@ async def _supplies_on(context: StepContext, node: Node) -> Outcome:
     if journal.switched == ():
         return Done(unchanged)
     is_foreign = journal.term not in ("", context.parts.fencing.term)
-    if is_foreign and journal.off_until is not None and now < journal.off_until + CLOCKS_DIFFER:
+    if is_foreign and journal.off_until is not None and now < journal.off_until + CLOCK_SKEW_MAX:
         return Waits("the last leader's attempt to switch it off may still be under way")
     return await _switch_on(context, node, unchanged, one_supply)
 
@@ -292,7 +292,7 @@ async def _switch_on(
     """Power the node on, retrying for ``ON_LIMIT``; then commit ``effect``, or else ``failed``."""
     journal = journal_of(context.operation)
     late = journal.late_until
-    if late is not None and context.parts.clock.now() < late + CLOCKS_DIFFER:
+    if late is not None and context.parts.clock.now() < late + CLOCK_SKEW_MAX:
         return Waits("an attempt to switch it off may still be under way")
     power, limit_s = context.parts.fencing.power, off_limit(node).total_seconds()
     fault = await _fault_of(lambda: power.on(node, journal.switched), limit_s)

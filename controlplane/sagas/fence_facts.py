@@ -43,7 +43,7 @@ from shared.version import release_of
 # other trip the brake as well. After that it counts as one that is missing on purpose.
 OFF_COUNTS_S = 900.0
 # Thousands of silent nodes would otherwise count each other all the time.
-COUNT_HOLDS_S = 0.5
+COUNT_TTL_S = 0.5
 # The first release whose agents try to reach other nodes.
 PROBES_SINCE = (0, 5)
 # Nodes that are asked in all, if some of them cannot judge.
@@ -51,7 +51,7 @@ WITNESSES_MAX = 8
 _MAY_HAVE_ARRIVED = (MigrationStage.LOOK, MigrationStage.CLEAN)
 
 
-class SilentNodes:
+class UnreachableNodeCounter:
     """Counts the nodes that are silent at once, for all sagas together, once in a while."""
 
     def __init__(self, state: ClusterState, trusts: Callable[[str], bool], clock: Clock) -> None:
@@ -65,7 +65,7 @@ class SilentNodes:
     def count(self) -> tuple[int, int]:
         """Return how many nodes are silent, and how many there are."""
         now_s = asyncio.get_running_loop().time()
-        if now_s - self._counted_s >= COUNT_HOLDS_S:
+        if now_s - self._counted_s >= COUNT_TTL_S:
             self._counted_s = now_s
             self._last = self._count()
         return self._last
@@ -77,8 +77,8 @@ class SilentNodes:
             for stored in self._state.nodes.values()
             if (off := stored.record.off) is None or (now - off.at).total_seconds() < OFF_COUNTS_S
         ]
-        silent = (n.state is not NodeState.READY or not self._trusts(n.id) for n in nodes)
-        return sum(silent), len(nodes)
+        unreachable = (n.state is not NodeState.READY or not self._trusts(n.id) for n in nodes)
+        return sum(unreachable), len(nodes)
 
 
 async def find_hold(context: StepContext, node: Node) -> Hold | None:
@@ -111,7 +111,7 @@ async def machine_hold(context: StepContext, node: Node) -> str | None:
     return None if hold is None else hold.why
 
 
-def lets_a_vm_run(state: ClusterState, node: Node) -> bool:
+def would_unblock_a_vm(state: ClusterState, node: Node) -> bool:
     """Return whether a VM could run again elsewhere if the node were proven off."""
     return any(_waits_for(state.vms[vm_id].record, node) for vm_id in state.vm_ids_on(node.id))
 
@@ -134,13 +134,13 @@ def _waits_for(vm: Vm, node: Node) -> bool:
 def _record_facts(context: StepContext, node: Node) -> RecordFacts:
     parts, cluster = context.parts, context.state.cluster()
     now = parts.clock.now()
-    silent, nodes = parts.fencing.count_silent()
+    unreachable, nodes = parts.fencing.count_unreachable()
     return RecordFacts(
         node=node.name,
         now=now,
         settings=NodeLossSettings() if cluster is None else cluster.node_loss,
         silent_s=(now - node.state_since).total_seconds() + parts.fencing.silence_limit_s,
-        silent=silent,
+        silent=unreachable,
         nodes=nodes,
         leads_s=(now - parts.since).total_seconds(),
         hands_off=node.hands_off,
@@ -152,7 +152,7 @@ async def _machine_facts(context: StepContext, node: Node) -> MachineFacts:
     fencing = context.parts.fencing
     loop = asyncio.get_running_loop()
     began_s = loop.time()
-    await fencing.store.get(keys.MARK)
+    await fencing.store.get(keys.COMMIT_MARKER)
     store_s = loop.time() - began_s
     members = await fencing.store.members()
     return MachineFacts(

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from controlplane.sagas.context import StepContext, StepFailed
 from controlplane.sagas.vault_jobs import ask_agent
-from shared.messages.file_orders import FetchFiles, FileOrder, FileWork, OfferFiles
+from shared.messages.file_orders import FetchFiles, FileJobState, FileOrder, OfferFiles
 from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import Stage
 from shared.records.images import Image, image_order
 from shared.runtime.codec import pack, unpack
 
 
-async def order_files(context: StepContext, node_id: str, order: FileOrder) -> FileWork:
+async def order_files(context: StepContext, node_id: str, order: FileOrder) -> FileJobState:
     """Send an order to a node, and return the job's state. Raises StepFailed for a failed job."""
     query = Query(
         id=f"{context.operation.id}-{type(order).__name__}",
@@ -26,15 +26,15 @@ async def order_files(context: StepContext, node_id: str, order: FileOrder) -> F
         domain_name="",
         payload=pack(order),
     )
-    work = unpack(await ask_agent(context, node_id, query), FileWork)
-    if work.stage is Stage.FAILED and work.problem is not None:
-        raise StepFailed(work.problem)
-    return work
+    job = unpack(await ask_agent(context, node_id, query), FileJobState)
+    if job.stage is Stage.FAILED and job.problem is not None:
+        raise StepFailed(job.problem)
+    return job
 
 
 async def copy_files(
     context: StepContext, source: str, destination: str, order: FetchFiles
-) -> FileWork:
+) -> FileJobState:
     """Have ``destination`` copy files from ``source``, which may be the same node.
 
     Fills in the order's ``peer``, ``offer`` and ``images``. Call this until the job is DONE. After

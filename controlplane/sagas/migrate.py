@@ -56,9 +56,9 @@ from controlplane.sagas.migration_choice import (
     no_destination,
     node_of,
 )
-from controlplane.sagas.migration_losses import node_lost, reason_to_wait, trace_of
-from controlplane.sagas.migration_outcome import MigrationOutcome, Trace, verdict
-from controlplane.sagas.migration_queue import stand_aside
+from controlplane.sagas.migration_losses import destination_writes, node_lost, reason_to_wait
+from controlplane.sagas.migration_outcome import DestinationWrites, MigrationOutcome, verdict
+from controlplane.sagas.migration_queue import yield_queue_position
 from controlplane.sagas.migration_refusals import blocked, failure
 from controlplane.scheduler.moves import copied_disks
 from shared.derived.problems import problem
@@ -98,7 +98,7 @@ async def _admit(context: StepContext) -> Outcome:
         try:
             await check_companions(context, vm)
         except NodeUnreachable as unreachable:
-            return stand_aside(context, _await_answer(context, unreachable))
+            return yield_queue_position(context, _await_answer(context, unreachable))
     return Done(admit(chosen, context.parts.limits))
 
 
@@ -208,9 +208,9 @@ def _await_files(context: StepContext, vm: Vm, claim: MigrationClaim, why: str) 
         raise StepFailed(problem("guest_ended", "the guest ended before the migration"))
     _check_boot(context, claim)
     ends = (node_of(context, claim.source), node_of(context, claim.destination))
-    silent = [node.name for node in ends if node.unheard_since is not None]
-    if silent and context.is_over_limit(PREPARE_LIMIT):
-        fault = f"{silent[0]!r} stopped answering while the VM's files were merged or copied"
+    unreachable = [node.name for node in ends if node.unreachable_since is not None]
+    if unreachable and context.is_over_limit(PREPARE_LIMIT):
+        fault = f"{unreachable[0]!r} stopped answering while the VM's files were merged or copied"
         raise StepFailed(problem("destination_not_ready", fault))
     return Waits(why)
 
@@ -230,9 +230,9 @@ async def _undo_prepare(context: StepContext) -> Outcome:
     report = _report(context, vm, claim, claim.destination)
     if report is not None and report.stage is MigrationStage.CLEAN and report.settled:
         return Done(unchanged)
-    away = not context.nodes.trusts(claim.destination) and context.is_over_limit(CLEAN_LIMIT)
-    away = away or context.is_off(claim.destination)
-    if away or _has_only_files(report, MigrationStage.CLEAN):
+    unreachable = not context.nodes.trusts(claim.destination) and context.is_over_limit(CLEAN_LIMIT)
+    unreachable = unreachable or context.is_off(claim.destination)
+    if unreachable or _has_only_files(report, MigrationStage.CLEAN):
         return Done(to_stage(MigrationStage.CLEAN, unclean=True))
     return Waits("the destination is cleaning up")
 
@@ -244,7 +244,7 @@ async def _transfer(context: StepContext) -> Outcome:
         return Done(unchanged)
     if claim.stage is MigrationStage.TRANSFER:
         report = _report(context, vm, claim, claim.source)
-        if _is_over(context, claim, report):
+        if _has_job_ended(context, claim, report):
             return Writes(to_stage(MigrationStage.LOOK))
         _check_may_begin(context, claim, report)
         return Waits("the guest is migrating")
@@ -271,7 +271,7 @@ async def _undo_transfer(context: StepContext) -> Outcome:
     if stage is MigrationStage.TRANSFER:
         return Writes(to_stage(MigrationStage.ABORT))
     if stage is MigrationStage.ABORT:
-        over = _is_over(context, claim, _report(context, vm, claim, source))
+        over = _has_job_ended(context, claim, _report(context, vm, claim, source))
         return (
             Writes(to_stage(MigrationStage.LOOK))
             if over
@@ -317,13 +317,15 @@ async def _finalize(context: StepContext) -> Outcome:
     vm, claim = _claimed(context)
     report = _report(context, vm, claim, claim.source)
     lost = context.is_off(claim.source)
-    swept = report is not None and report.stage is MigrationStage.FINALIZE and report.settled
+    cleaned_up = report is not None and report.stage is MigrationStage.FINALIZE and report.settled
     figures = None if report is None else report.figures
     # A guest that is still paused after the switchover is about to be resumed by the destination.
-    goes_on = vm.spec.power is not Power.RUNNING or vm.status.power_seen is not ObservedPower.PAUSED
-    if ((swept or lost) and goes_on) or context.is_over_limit(FINALIZE_LIMIT):
+    has_resumed = (
+        vm.spec.power is not Power.RUNNING or vm.status.power_seen is not ObservedPower.PAUSED
+    )
+    if ((cleaned_up or lost) and has_resumed) or context.is_over_limit(FINALIZE_LIMIT):
         empty = lost or _has_only_files(report, MigrationStage.FINALIZE)
-        return Done(close_claim(figures, swept=swept, empty=empty))
+        return Done(close_claim(figures, cleaned_up=cleaned_up, empty=empty))
     return Waits("the source is cleaning up, and the guest is resuming")
 
 
@@ -424,7 +426,7 @@ def _ends(context: StepContext, vm: Vm, claim: MigrationClaim) -> tuple[EndState
 
 def _has_arrived(context: StepContext, vm: Vm, claim: MigrationClaim) -> bool:
     """Return whether the last known states already prove that the destination has the guest."""
-    return verdict(*_ends(context, vm, claim), Trace.LOCAL) is MigrationOutcome.SWITCHED
+    return verdict(*_ends(context, vm, claim), DestinationWrites.LOCAL) is MigrationOutcome.SWITCHED
 
 
 def _has_switched(context: StepContext, vm: Vm, claim: MigrationClaim) -> bool:
@@ -444,7 +446,9 @@ def _has_switched(context: StepContext, vm: Vm, claim: MigrationClaim) -> bool:
     return _has_arrived(context, vm, claim)
 
 
-def _is_over(context: StepContext, claim: MigrationClaim, report: MigrationReport | None) -> bool:
+def _has_job_ended(
+    context: StepContext, claim: MigrationClaim, report: MigrationReport | None
+) -> bool:
     """Return whether the source's migration job has ended and cannot start again."""
     over = report is not None and report.stage is claim.stage and report.over
     return over or context.is_off(claim.source)
@@ -454,7 +458,7 @@ def _decide(context: StepContext, vm: Vm, claim: MigrationClaim) -> MigrationOut
     source, destination = _fresh_ends(context, vm, claim)
     stored = context.state.nodes.get(claim.destination or "")
     lost = stored is not None and stored.record.lost
-    return verdict(source, destination, trace_of(vm, claim, source, lost=lost))
+    return verdict(source, destination, destination_writes(vm, claim, source, lost=lost))
 
 
 def _fresh_ends(context: StepContext, vm: Vm, claim: MigrationClaim) -> tuple[EndState, EndState]:
@@ -508,11 +512,11 @@ def _check_may_begin(
 def _check_ends(context: StepContext, claim: MigrationClaim) -> None:
     """Raise StepFailed if the source or the destination is powered off."""
     if context.is_off(claim.source):
-        rest = "the VM starts on another node if its disks can be reached from there"
-        raise StepFailed(node_lost(node_of(context, claim.source), rest))
+        consequence = "the VM starts on another node if its disks can be reached from there"
+        raise StepFailed(node_lost(node_of(context, claim.source), consequence))
     if claim.destination is not None and context.is_off(claim.destination):
-        rest = "the VM stays where it was"
-        raise StepFailed(node_lost(node_of(context, claim.destination), rest))
+        consequence = "the VM stays where it was"
+        raise StepFailed(node_lost(node_of(context, claim.destination), consequence))
 
 
 def _check_boot(context: StepContext, claim: MigrationClaim) -> None:

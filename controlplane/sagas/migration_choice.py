@@ -20,7 +20,7 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.migration_queue import await_slot, first_free, stand_aside
+from controlplane.sagas.migration_queue import await_slot, first_free, yield_queue_position
 from controlplane.sagas.migration_refusals import blocked, unschedulable
 from controlplane.sagas.preflight import blockers_of
 from controlplane.scheduler.moves import move_request
@@ -46,7 +46,7 @@ async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | W
     )
     fitting = [candidate for candidate in candidates if candidate.fits]
     if not fitting:
-        return stand_aside(context, await no_destination(context, vm, candidates))
+        return yield_queue_position(context, await no_destination(context, vm, candidates))
     copies_on = copy_nodes(context.state.standby_series_of(vm.id))
     fitting = [candidate for candidate in fitting if candidate.node not in copies_on] or fitting
     if claim.destination is None:
@@ -59,7 +59,7 @@ async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | W
             claim.source,
             candidate.node,
             context.parts.limits,
-            lambda node_id: node_of(context, node_id).unheard_since is None,
+            lambda node_id: node_of(context, node_id).unreachable_since is None,
         )
         if not full:
             return candidate.node

@@ -2,28 +2,30 @@
 
 from __future__ import annotations
 
-from controlplane.sagas.migration_outcome import Trace
+from controlplane.sagas.migration_outcome import DestinationWrites
 from shared.derived.problems import problem
 from shared.derived.vm_properties import arrives_paused
 from shared.journals.migration import EndState, MigrationClaim
 from shared.model import Node, Problem, Vm
 
 
-def trace_of(vm: Vm, claim: MigrationClaim, source: EndState, *, lost: bool) -> Trace:
+def destination_writes(
+    vm: Vm, claim: MigrationClaim, source: EndState, *, lost: bool
+) -> DestinationWrites:
     """Return what a destination that is off may have of the guest; ``lost``: it never returns.
 
     The definition of an adopted VM is on its nodes only, so it counts like a disk.
     """
     adopted = vm.adoption is not None
     if arrives_paused(vm.spec) and not (adopted and source is EndState.ABSENT):
-        return Trace.NONE
+        return DestinationWrites.NONE
     if not claim.copied and not adopted:
-        return Trace.SHARED
+        return DestinationWrites.SHARED
     if not lost:
-        return Trace.LOCAL
+        return DestinationWrites.LOCAL
     # Where all disks were copied, the source's own ones are as its paused guest left them.
     as_left = len(claim.copied) == len(vm.spec.disks) and not adopted
-    return Trace.NONE if as_left else Trace.GONE
+    return DestinationWrites.NONE if as_left else DestinationWrites.GONE
 
 
 def reason_to_wait(vm: Vm, source: Node, destination: Node) -> str:
@@ -42,5 +44,5 @@ def reason_to_wait(vm: Vm, source: Node, destination: Node) -> str:
     )
 
 
-def node_lost(node: Node, rest: str) -> Problem:
-    return problem("node_lost", f"node {node.name!r} was lost during the migration: {rest}")
+def node_lost(node: Node, consequence: str) -> Problem:
+    return problem("node_lost", f"node {node.name!r} was lost during the migration: {consequence}")

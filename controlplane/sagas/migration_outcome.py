@@ -33,7 +33,7 @@ class MigrationOutcome(enum.Enum):
     LOST = "lost"
 
 
-class Trace(enum.Enum):
+class DestinationWrites(enum.Enum):
     """The writes that a guest may have made on a destination that is now powered off.
 
     - NONE: no writes, because the guest was to arrive paused.
@@ -83,7 +83,12 @@ VERDICTS: dict[tuple[EndState, EndState], MigrationOutcome] = {
 # the source has not switched over. A paused guest may have, even in state HELD, because the agent
 # pauses a guest that libvirt resumed after the switchover. If it may have run on the destination,
 # it is never resumed: its memory would be older than its disks, or than the newest data.
-_TRACES = (Trace.NONE, Trace.SHARED, Trace.LOCAL, Trace.GONE)
+_OFF_COLUMNS = (
+    DestinationWrites.NONE,
+    DestinationWrites.SHARED,
+    DestinationWrites.LOCAL,
+    DestinationWrites.GONE,
+)
 _OFF_ROWS: dict[EndState, tuple[MigrationOutcome, ...]] = {
     _E.MOVING: (_V.WAIT, _V.WAIT, _V.WAIT, _V.WAIT),
     _E.RUNNING: (_V.STAYED, _V.STAYED, _V.STAYED, _V.STAYED),
@@ -94,18 +99,18 @@ _OFF_ROWS: dict[EndState, tuple[MigrationOutcome, ...]] = {
     _E.OFF: (_V.LOST, _V.SWITCHED, _V.WAIT, _V.LOST),
     _E.UNKNOWN: (_V.WAIT, _V.WAIT, _V.WAIT, _V.WAIT),
 }
-OFF_VERDICTS: dict[tuple[EndState, Trace], MigrationOutcome] = {
-    (source, trace): verdict
+OFF_VERDICTS: dict[tuple[EndState, DestinationWrites], MigrationOutcome] = {
+    (source, writes): verdict
     for source, row in _OFF_ROWS.items()
-    for trace, verdict in zip(_TRACES, row, strict=True)
+    for writes, verdict in zip(_OFF_COLUMNS, row, strict=True)
 }
 
 
-def verdict(source: EndState, destination: EndState, trace: Trace) -> MigrationOutcome:
+def verdict(source: EndState, destination: EndState, writes: DestinationWrites) -> MigrationOutcome:
     """Return the outcome for the states of both ends; WAIT for an impossible combination.
 
-    ``trace`` matters only if the destination is powered off.
+    ``writes`` matters only if the destination is powered off.
     """
     if destination is EndState.OFF:
-        return OFF_VERDICTS.get((source, trace), MigrationOutcome.WAIT)
+        return OFF_VERDICTS.get((source, writes), MigrationOutcome.WAIT)
     return VERDICTS.get((source, destination), MigrationOutcome.WAIT)

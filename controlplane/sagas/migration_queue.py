@@ -45,7 +45,7 @@ def first_free(context: StepContext, nodes: Iterable[str]) -> str | Waits | Writ
     return _awaits(context, tuple(sorted(busy)) if journal.requested is None else None, full)
 
 
-def stand_aside(context: StepContext, waits: Waits) -> Waits | Writes:
+def yield_queue_position(context: StepContext, waits: Waits) -> Waits | Writes:
     """Wait for something other than a slot, and let those behind go first."""
     return _awaits(context, (), waits.why)
 
@@ -57,8 +57,8 @@ def _for_slot(context: StepContext, why: str) -> Waits | Writes:
 
 def _awaits(context: StepContext, nodes: tuple[str, ...] | None, why: str) -> Waits | Writes:
     journal = _journal(context)
-    is_said = journal.awaited == nodes or journal.destination is not None
-    if is_said or not has_level(context.state, STORAGE_LEVEL):
+    is_recorded = journal.awaited == nodes or journal.destination is not None
+    if is_recorded or not has_level(context.state, STORAGE_LEVEL):
         return Waits(why)
     return Writes(note_awaited(nodes))
 

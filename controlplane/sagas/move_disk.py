@@ -51,12 +51,12 @@ log = logging.getLogger(__name__)
 # Parameters.
 
 # Long enough for a node to reboot; it then restarts the copy.
-SILENT_LIMIT = timedelta(minutes=10)
+UNREACHABLE_LIMIT = timedelta(minutes=10)
 # A node that is unreachable, or whose pool hangs, deletes the copies later.
 CLEAN_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 # Queries are long polls, which the agent answers as soon as the copies are ready, so they need no
 # pause in between.
-QUESTIONS_IN_A_ROW = 20
+POLLS_PER_CALL = 20
 
 # Actions and undos, in the order of the steps.
 
@@ -66,10 +66,10 @@ async def _copy(context: StepContext) -> Outcome:
     operation, journal = context.operation, journal_of(context.operation)
     if not journal.node:
         return Done(unchanged)
-    for _ in range(QUESTIONS_IN_A_ROW):
-        _check_place(context)
+    for _ in range(POLLS_PER_CALL):
+        _check_vm_and_node(context)
         try:
-            state = await _ask(context)
+            state = await _query_progress(context)
         except Unavailable as away:
             return await poll_again(str(away))
         if state.problem is not None:
@@ -94,7 +94,7 @@ async def _delete_copies(context: StepContext) -> Outcome:
         await _delete_from_elsewhere(context)
         return Done(free_vm)
     try:
-        if not (await _ask(context)).has_files:
+        if not (await _query_progress(context)).has_files:
             return Done(free_vm)
     except Unavailable as away:
         log.info("%s: %s", operation.id, away)
@@ -111,7 +111,7 @@ async def _switch(context: StepContext) -> Outcome:
     if move is not None and move.switching:
         return Waits("the node has not answered for the change of the disk yet")
     if move is not None:
-        _check_place(context)
+        _check_vm_and_node(context)
         return Writes(name_copies)
     if not journal.node or (vm is not None and has_moved(vm, journal)):
         return Done(unchanged)
@@ -122,7 +122,7 @@ async def _switch(context: StepContext) -> Outcome:
     raise StepFailed(problem("move_interrupted", why, retryable=True))
 
 
-async def _switch_no_more(context: StepContext) -> Outcome:
+async def _undo_switch(context: StepContext) -> Outcome:
     """Wait for a switch in progress. If it has succeeded, the saga goes forward again."""
     operation, journal = context.operation, journal_of(context.operation)
     vm = context.state.find(Vm, operation.target)
@@ -145,7 +145,7 @@ MOVING_DISK = Saga(
         # Survives any crash: the VM's disk still consists of the original files only.
         Step(name="copy", action=_copy, undo=_delete_copies),
         # Survives a guest that stops just before the switch: the agent then refuses the change.
-        Step(name="switch", action=_switch, undo=_switch_no_more, no_return=True),
+        Step(name="switch", action=_switch, undo=_undo_switch, no_return=True),
         Step(name="finish", action=_finish, why="the guest writes to the copies"),
     ),
 )
@@ -153,7 +153,7 @@ MOVING_DISK = Saga(
 # Parts of the actions.
 
 
-def _check_place(context: StepContext) -> None:
+def _check_vm_and_node(context: StepContext) -> None:
     """Raise StepFailed if the VM or its disk has changed, or its node is lost or unreachable."""
     vm = context.state.find(Vm, context.operation.target)
     why = "the VM was deleted" if vm is None else why_overtaken(vm, context.operation)
@@ -163,13 +163,13 @@ def _check_place(context: StepContext) -> None:
     if stored is None or stored.record.is_off:
         raise StepFailed(problem("node_lost", "the VM's node was lost during the move"))
     node = stored.record
-    silent_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
-    if node.state is NodeState.SILENT and silent_for > SILENT_LIMIT:
+    unreachable_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
+    if node.state is NodeState.SILENT and unreachable_for > UNREACHABLE_LIMIT:
         why = "the VM's node stopped answering during the move"
         raise StepFailed(problem("node_unreachable", why, retryable=True))
 
 
-async def _ask(context: StepContext) -> MoveState:
+async def _query_progress(context: StepContext) -> MoveState:
     """Return the progress of the copy, as the agent reports it. Raises Unavailable."""
     query = _query(context, QueryKind.DISK_MOVE, AskMoveState(operation=context.operation.id))
     try:

@@ -29,7 +29,7 @@ from shared.model import Node, NodeState
 # Parameters.
 
 # Silence is recorded after about 10 s.
-SILENT_LIMIT = timedelta(seconds=60)
+UNREACHABLE_LIMIT = timedelta(seconds=60)
 # Other nodes that were switched off at the same moment are recorded as silent by then.
 OTHERS_LIMIT = timedelta(seconds=10)
 ON_LIMIT = timedelta(minutes=10)
@@ -48,10 +48,10 @@ async def _begin(context: StepContext) -> Outcome:
     if (why := await machine_hold(context, node)) is not None:
         raise StepFailed(problem("machine_needed", why))
     try:
-        said = await context.parts.fencing.power.status(node)
+        power_states = await context.parts.fencing.power.status(node)
     except PowerFailed as failed:
         raise StepFailed(problem(failed.code, str(failed))) from failed
-    if wrong := names_of_off(node.power, said):
+    if wrong := names_of_off(node.power, power_states):
         raise StepFailed(
             problem(
                 "wrong_machine",
@@ -59,7 +59,7 @@ async def _begin(context: StepContext) -> Outcome:
                 "cables, addresses and plugs, and leave out devices that it does not need",
             )
         )
-    return Done(answered(said))
+    return Done(answered(power_states))
 
 
 async def _off(context: StepContext) -> Outcome:
@@ -89,7 +89,7 @@ async def _watch(context: StepContext) -> Outcome:
             )
         )
     if node.state is NodeState.READY:
-        if context.is_over_limit(SILENT_LIMIT):
+        if context.is_over_limit(UNREACHABLE_LIMIT):
             raise StepFailed(
                 problem(
                     "wrong_machine",

@@ -13,7 +13,7 @@ from controlplane.scheduler.moves import copied_disks, runs_under
 from shared.derived.unpinned_vms import disks_with_files, unshared_disks
 from shared.derived.vm_properties import may_have_run
 from shared.errors import FieldError
-from shared.messages.file_orders import FileWork, InspectFiles, RestingFiles
+from shared.messages.file_orders import FileJobState, InspectFiles, StoppedFiles
 from shared.messages.queries import (
     DestinationCheck,
     DestinationQuestion,
@@ -26,7 +26,7 @@ from shared.runtime.codec import pack, unpack
 
 Ask = Callable[[str, Query], Awaitable[bytes]]
 
-AT_REST = SourceCheck()
+STOPPED_GUEST = SourceCheck()
 
 
 async def blockers_of(
@@ -51,7 +51,7 @@ async def arrival_blockers(
     vm: Vm,
     destination: Node,
     copied: tuple[str, ...] = (),
-    guest: SourceCheck = AT_REST,
+    guest: SourceCheck = STOPPED_GUEST,
 ) -> tuple[FieldError, ...]:
     """Return a node's reasons against a VM's arrival, such as disks that it cannot see.
 
@@ -75,7 +75,7 @@ async def arrival_blockers(
 
 async def stopped_blockers(
     ask: Ask, query_id: str, vm: Vm, source: Node, destination: Node, *, for_move: bool = False
-) -> tuple[RestingFiles, tuple[FieldError, ...]]:
+) -> tuple[StoppedFiles, tuple[FieldError, ...]]:
     """Return the files of a stopped VM, and every reason of both nodes against copying them.
 
     Raises NodeUnreachable, Overloaded, HypervisorUnavailable.
@@ -96,17 +96,17 @@ async def stopped_blockers(
 
 async def stopped_vm_files(
     ask: Ask, query_id: str, vm: Vm, source: Node, *, for_move: bool
-) -> tuple[RestingFiles, tuple[FieldError, ...]]:
+) -> tuple[StoppedFiles, tuple[FieldError, ...]]:
     """Return the files of a stopped VM, or its node's reason against copying them."""
     disks = disks_with_files(vm, source)
     order = InspectFiles(vm=vm.id, state=vm.disks, disks=disks, for_move=for_move)
     query = _query(query_id, vm, QueryKind.FILES, pack(order))
-    work = unpack(await ask(source.id, query), FileWork)
-    if work.problem is not None:
-        refusal = FieldError(f"/nodes/{source.name}", work.problem.code, work.problem.detail)
-        return RestingFiles(), (refusal,)
-    assert work.resting is not None, "it has either failed or found them"
-    return work.resting, ()
+    job = unpack(await ask(source.id, query), FileJobState)
+    if job.problem is not None:
+        refusal = FieldError(f"/nodes/{source.name}", job.problem.code, job.problem.detail)
+        return StoppedFiles(), (refusal,)
+    assert job.resting is not None, "it has either failed or found them"
+    return job.resting, ()
 
 
 def _query(query_id: str, vm: Vm, kind: QueryKind, payload: bytes = b"") -> Query:

@@ -36,8 +36,8 @@ async def release_stopped(context: StepContext, vm: Vm, new_node: str | None) ->
         return Writes(release_vm(vm.id, new_node))
     node = context.state.nodes[new_node].record
     query_id = f"{context.operation.id}-{vm.id}"
-    silent = journal_of(context.operation).unanswered
-    since = next((each.since for each in silent if each.node == new_node), None)
+    unreachable = journal_of(context.operation).unanswered
+    since = next((each.since for each in unreachable if each.node == new_node), None)
     try:
         blockers = await arrival_blockers(context.nodes.ask, query_id, vm, node)
     except (NodeUnreachable, Overloaded) as error:

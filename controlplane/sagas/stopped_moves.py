@@ -38,7 +38,7 @@ from controlplane.sagas.context import (
 )
 from controlplane.sagas.file_jobs import copy_files, order_files
 from controlplane.sagas.migration_losses import node_lost
-from controlplane.sagas.migration_queue import await_slot, first_free, stand_aside
+from controlplane.sagas.migration_queue import await_slot, first_free, yield_queue_position
 from controlplane.sagas.preflight import stopped_blockers, stopped_vm_files
 from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem
@@ -49,8 +49,8 @@ from shared.messages.file_orders import (
     EndFileFetch,
     FetchFiles,
     FileCopy,
+    FileJobState,
     FileOrder,
-    FileWork,
     WithdrawFiles,
 )
 from shared.messages.vault import Stage
@@ -59,7 +59,7 @@ from shared.parts.attachments import PoolFile
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # Long enough for an agent or libvirtd to restart.
-AWAY_LIMIT = timedelta(seconds=120) * TIMEOUT_FACTOR
+UNREACHABLE_LIMIT = timedelta(seconds=120) * TIMEOUT_FACTOR
 # A node deletes files within seconds. An unreachable node deletes them when it returns.
 CLEANUP_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 
@@ -69,7 +69,7 @@ def is_stopped_move(operation: Operation) -> bool:
     return isinstance(operation.saga, MigrationJournal) and operation.saga.stopped is not None
 
 
-def _patient(action: Callable[[StepContext, Vm], Awaitable[Outcome]]) -> Act:
+def _while_stopped(action: Callable[[StepContext, Vm], Awaitable[Outcome]]) -> Act:
     """Wrap an action: fail once the VM has started, and retry while a node is briefly down."""
 
     @wraps(action)
@@ -83,42 +83,42 @@ def _patient(action: Callable[[StepContext, Vm], Awaitable[Outcome]]) -> Act:
         except NovacronError as error:
             if not error.retryable:
                 raise
-            if _is_given_up(context):
+            if _has_timed_out(context):
                 detail = f"a node does not answer, so {vm.name!r} stays where it was: {error}"
                 raise StepFailed(problem("node_unreachable", detail)) from error
-            return await _aside(context, str(error))
+            return await _yield_and_poll(context, str(error))
 
     return act
 
 
-async def _aside(context: StepContext, why: str) -> Outcome:
+async def _yield_and_poll(context: StepContext, why: str) -> Outcome:
     """Wait one poll interval. A migration that is still queued lets later ones pass meanwhile."""
-    outcome = stand_aside(context, Waits(why))
+    outcome = yield_queue_position(context, Waits(why))
     return await poll_again(why) if isinstance(outcome, Waits) else outcome
 
 
 # Actions and undos, in the order of the steps.
 
 
-@_patient
+@_while_stopped
 async def _admit(context: StepContext, vm: Vm) -> Outcome:
     """Choose the destination, check both nodes for blockers, and reserve slots and capacity."""
     journal, _ = journals_of(context.operation)
     source = _node(context, journal.source)
     if may_run_elsewhere(vm):
-        if not context.is_over_limit(AWAY_LIMIT):
-            return stand_aside(context, Waits("an earlier node has yet to clean up"))
+        if not context.is_over_limit(UNREACHABLE_LIMIT):
+            return yield_queue_position(context, Waits("an earlier node has yet to clean up"))
         why = f"{vm.name!r} cannot leave its node: an earlier node may still run it"
         raise StepFailed(problem("migration_blocked", why))
     if is_recovering(context.state.cluster()) or vm.status.unproven is not None:
-        return stand_aside(context, Waits(RECOVERING))
+        return yield_queue_position(context, Waits(RECOVERING))
     if (waits := await_slot(context)) is not None:
         return waits
     try:
         chosen = _node(context, await choose_cold(context, vm, source, journal.requested))
     except StepFailed:
         if unconnected := context.unconnected():
-            return stand_aside(context, Waits(f"{unconnected} may still connect"))
+            return yield_queue_position(context, Waits(f"{unconnected} may still connect"))
         raise
     free = first_free(context, (chosen.id,))
     if not isinstance(free, str):
@@ -135,7 +135,7 @@ async def _undo_admit(context: StepContext) -> Outcome:
     return Done(end_claim)
 
 
-@_patient
+@_while_stopped
 async def _transfer(context: StepContext, vm: Vm) -> Outcome:
     """Wait until the destination has copied, verified and flushed all files."""
     if (await _copy(context, vm)).stage is Stage.DONE:
@@ -149,18 +149,18 @@ async def _undo_transfer(context: StepContext) -> Outcome:
     vm = context.state.find(Vm, operation.target)
     if vm is not None and stopped_move_of(vm) == operation.id:
         return Writes(end_claim)
-    if _cleans_up(context, vm, journal.destination):
+    if _awaits_cleanup(context, vm, journal.destination):
         return Waits("the destination deletes its copies")
-    await _tell(context, journal.source, WithdrawFiles(work=operation.id, vm=operation.target))
+    await _try_order(context, journal.source, WithdrawFiles(work=operation.id, vm=operation.target))
     return Done(unchanged)
 
 
-@_patient
+@_while_stopped
 async def _switch(context: StepContext, vm: Vm) -> Outcome:
     """Bind the VM to the destination, if the copies still exist and the originals are unchanged."""
     journal, move = journals_of(context.operation)
-    work = await _copy(context, vm)
-    if work.stage is not Stage.DONE:
+    job = await _copy(context, vm)
+    if job.stage is not Stage.DONE:
         return await poll_again("the files are being copied again")
     source, ask = _node(context, journal.source), context.nodes.ask
     found, blockers = await stopped_vm_files(ask, context.operation.id, vm, source, for_move=True)
@@ -170,7 +170,7 @@ async def _switch(context: StepContext, vm: Vm) -> Outcome:
     if blockers:
         detail = f"{vm.name!r} has changed on its node, and stays there: migrate it again"
         raise StepFailed(problem("superseded", detail, blockers))
-    return Done(arrive(found.uefi_variables, work.bytes_total))
+    return Done(arrive(found.uefi_variables, job.bytes_total))
 
 
 async def _finalize(context: StepContext) -> Outcome:
@@ -178,12 +178,12 @@ async def _finalize(context: StepContext) -> Outcome:
     operation, (journal, _) = context.operation, journals_of(context.operation)
     assert journal.destination is not None, "it was admitted"
     keep = EndFileFetch(work=operation.id, vm=operation.target, generation=journal.generation)
-    has_ended = await _tell(context, journal.destination, keep)
+    has_ended = await _try_order(context, journal.destination, keep)
     if not has_ended and not context.is_over_limit(CLEANUP_LIMIT):
         return await poll_again("the destination does not answer")
-    if _cleans_up(context, context.state.find(Vm, operation.target), journal.source):
+    if _awaits_cleanup(context, context.state.find(Vm, operation.target), journal.source):
         return Waits("the source deletes its files")
-    await _tell(context, journal.source, WithdrawFiles(work=operation.id, vm=operation.target))
+    await _try_order(context, journal.source, WithdrawFiles(work=operation.id, vm=operation.target))
     return Done(unchanged)
 
 
@@ -234,28 +234,28 @@ def _stopped(context: StepContext) -> Vm:
     return vm
 
 
-def _is_given_up(context: StepContext) -> bool:
+def _has_timed_out(context: StepContext) -> bool:
     """Return whether to stop waiting for a node that does not answer.
 
     The limit counts from the start of the step. A transfer may take much longer than the limit, so
     there it counts from when the node became unreachable.
     """
-    if not context.is_over_limit(AWAY_LIMIT):
+    if not context.is_over_limit(UNREACHABLE_LIMIT):
         return False
     if context.operation.phase != "transfer":
         return True
     now = context.parts.clock.now()
-    return any(now - (node.unheard_since or now) > AWAY_LIMIT for node in _ends(context))
+    return any(now - (node.unreachable_since or now) > UNREACHABLE_LIMIT for node in _ends(context))
 
 
-async def _copy(context: StepContext, vm: Vm) -> FileWork:
+async def _copy(context: StepContext, vm: Vm) -> FileJobState:
     """Start or poll the copy job, and publish its progress."""
     journal, move = journals_of(context.operation)
     assert journal.destination is not None, "it was admitted"
     order = FetchFiles(work=context.operation.id, vm=vm.id, files=tuple(map(_copy_of, move.files)))
-    work = await copy_files(context, journal.source, journal.destination, order)
-    context.report_progress(work.bytes_done, work.bytes_total)
-    return work
+    job = await copy_files(context, journal.source, journal.destination, order)
+    context.report_progress(job.bytes_done, job.bytes_total)
+    return job
 
 
 def _copy_of(moved: MovedFile) -> FileCopy:
@@ -263,13 +263,13 @@ def _copy_of(moved: MovedFile) -> FileCopy:
     return FileCopy(original=file, copy=file, below=below, original_below=below, image=moved.image)
 
 
-def _cleans_up(context: StepContext, vm: Vm | None, node_id: str | None) -> bool:
+def _awaits_cleanup(context: StepContext, vm: Vm | None, node_id: str | None) -> bool:
     """Return whether to keep waiting for a node to delete its files of the VM."""
     has_files = vm is not None and any(left.node == node_id for left in vm.status.leftovers)
     return has_files and not context.is_off(node_id) and not context.is_over_limit(CLEANUP_LIMIT)
 
 
-async def _tell(context: StepContext, node_id: str, order: FileOrder) -> bool:
+async def _try_order(context: StepContext, node_id: str, order: FileOrder) -> bool:
     """Send a best-effort order, whose loss endangers no file. Return whether it completed."""
     try:
         return (await order_files(context, node_id, order)).stage is Stage.DONE

@@ -14,7 +14,7 @@ from typing import TypeVar
 from controlplane.sagas.context import StepContext, StepFailed, Waits
 from shared.derived.problems import problem, problem_of
 from shared.errors import NovacronError
-from shared.messages.backup_orders import BackupOrder, BackupWork
+from shared.messages.backup_orders import BackupJobState, BackupOrder
 from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import Refused, VaultAnswer, VaultRequest
 from shared.records.backups import BackupTarget, Vault
@@ -58,7 +58,7 @@ async def ask_vault(context: StepContext, vault: Vault, request: VaultRequest, k
     return answer
 
 
-async def ask_node(context: StepContext, node_id: str, order: BackupOrder) -> BackupWork:
+async def ask_node(context: StepContext, node_id: str, order: BackupOrder) -> BackupJobState:
     """Send a backup order to a node, and return the state of its job.
 
     Raises NodeUnreachable, Overloaded, or StepFailed if the node refuses.
@@ -70,7 +70,7 @@ async def ask_node(context: StepContext, node_id: str, order: BackupOrder) -> Ba
         domain_name="",
         payload=pack(order),
     )
-    return unpack(await ask_agent(context, node_id, query), BackupWork)
+    return unpack(await ask_agent(context, node_id, query), BackupJobState)
 
 
 async def ask_agent(context: StepContext, node_id: str, query: Query) -> bytes:

@@ -26,7 +26,7 @@ Refuses = Callable[[PlacementRequest, "Nodes"], Mask | None]
 Measure = Callable[[PlacementRequest, "Nodes"], Floats]
 
 # Rows of the array of figures: of vCPUs and then of memory what is taken, and their limits; CPUs.
-_VCPUS, _MEMORY, _TAKEN, _LIMITS, _CPUS = 0, 1, slice(0, 2), slice(2, 4), 4
+_VCPUS, _MEMORY, _ALLOCATED, _LIMITS, _CPUS = 0, 1, slice(0, 2), slice(2, 4), 4
 # Rows of each pool's array: its own free space, and what a shared one's follows from.
 _FREE, _CAPACITY, _REPORTED_FREE, _IS_SHARED = range(4)
 # Rows of the array of each name of devices, in thousandths of one, or size of huge pages, in MiB.
@@ -249,7 +249,7 @@ class Nodes:
     """All nodes, or some, as one request sees them: an array for each figure.
 
     ``vcpus_after`` and ``memory_after_mib`` are what would be taken with the VM there, and
-    ``cpu_used`` and ``memory_used`` its shares of the limits, at most 1. ``taken_after`` and
+    ``cpu_used`` and ``memory_used`` its shares of the limits, at most 1. ``allocated_after`` and
     ``limits`` have vCPUs and memory in one array. A node that refuses the request for another
     reason may have any figure.
     """
@@ -261,19 +261,19 @@ class Nodes:
         self._free_gib: dict[str, Floats] = {}
         # The first reasons against the nodes, as far as they are known.
         self.first: npt.NDArray[np.int64] = np.empty(0, np.int64)
-        self.look_at(None)
+        self.refresh_rows(None)
 
-    def look_at(self, rows: Rows | None) -> None:
+    def refresh_rows(self, rows: Rows | None) -> None:
         """Read the present figures of some nodes, or of all."""
         figures = self._columns.figures(rows)
         # CPU and memory in one step each: on few nodes, the number of steps is what costs.
-        after, limits = figures[_TAKEN] + self._needed, figures[_LIMITS]
+        after, limits = figures[_ALLOCATED] + self._needed, figures[_LIMITS]
         used = np.minimum(after / limits, ONE)
         self._rows = rows
         self._free_gib.clear()
         self.cpus, self.vcpus_limit, self.memory_limit_mib = figures[_CPUS], limits[0], limits[1]
         self.vcpus_after, self.memory_after_mib = after[0], after[1]
-        self.taken_after, self.limits = after, limits
+        self.allocated_after, self.limits = after, limits
         self.cpu_used, self.memory_used = used[0], used[1]
 
     def free_gib(self, pool: str) -> Floats:

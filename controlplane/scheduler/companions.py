@@ -90,17 +90,17 @@ def place_together(
 
     So do the rules of those that are ``staying``. The planner is afterwards as before.
     """
-    ordered = list(_linked_in_turn(requests))
+    ordered = list(_in_link_order(requests))
     loads = [planner.remove(vm) for vm, _ in ordered]
     # Until they have moved, they take what they do where they are.
-    kept = [without_groups(each) for each in loads]
-    for each in kept:
+    ungrouped = [without_groups(each) for each in loads]
+    for each in ungrouped:
         planner.put_back(each)
     try:
         lonely = _left_alone(planner, staying)
         return _try_nodes(planner, ordered, wanted, lonely)
     finally:
-        for each, before in zip(kept, loads, strict=True):
+        for each, before in zip(ungrouped, loads, strict=True):
             planner.take_away(each)
             planner.put_back(before)
 
@@ -109,7 +109,7 @@ def find_places(
     planner: Planner, requests: Sequence[tuple[Vm, PlacementRequest]]
 ) -> dict[str, str]:
     """Return a node for each of some VMs that count nowhere; empty if there is none."""
-    return _try_nodes(planner, list(_linked_in_turn(requests)), None, ())
+    return _try_nodes(planner, list(_in_link_order(requests)), None, ())
 
 
 def without_groups(loads: Mapping[str, Load], but: str | None = None) -> dict[str, Load]:
@@ -256,16 +256,16 @@ def links(one: Vm, other: Vm) -> Links:
     return frozenset(found)
 
 
-def _linked_in_turn(
+def _in_link_order(
     requests: Sequence[tuple[Vm, PlacementRequest]],
 ) -> Iterator[tuple[Vm, PlacementRequest]]:
     """Yield the first VM, then again and again one that is linked to those before it."""
     left, done = list(requests), list[Vm]()
     while left:
-        turn = next(
+        following = next(
             (i for i, (vm, _) in enumerate(left) if any(links(vm, each) for each in done)), 0
         )
-        vm, request = left.pop(turn)
+        vm, request = left.pop(following)
         done.append(vm)
         yield vm, request
 

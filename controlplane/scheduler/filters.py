@@ -5,8 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from controlplane.scheduler.checks import capacity as room
-from controlplane.scheduler.checks import devices, facilities, groups, moves, nodes, vectorized
+from controlplane.scheduler.checks import (
+    capacity,
+    devices,
+    facilities,
+    groups,
+    moves,
+    nodes,
+    vectorized,
+)
 from controlplane.scheduler.columns import Refuses
 from controlplane.scheduler.reasons import Check, ReasonCode
 from controlplane.scheduler.request import PlacementRequest, domain_labels
@@ -16,15 +23,15 @@ class Filter(NamedTuple):
     """A check, and the requests that it can refuse at all (the fast path skips it for others).
 
     ``once``: it applies when a VM gets its place, and not again to one that keeps it. A check of
-    what changes with each VM that is placed, or with the request's size, has ``room``: its answers
-    for all nodes at once, and its only code. The answers of the others are kept until the node
-    itself changes; ``settled`` ones too, but only for requests of the same size.
+    what changes with each VM that is placed, or with the request's size, has ``array_check``: its
+    answers for all nodes at once, and its only code. The answers of the others are kept until the
+    node itself changes; ``settled`` ones too, but only for requests of the same size.
     """
 
     check: Check
     concerns: Callable[[PlacementRequest], bool]
     once: bool = False
-    room: tuple[ReasonCode, Refuses] | None = None
+    array_check: tuple[ReasonCode, Refuses] | None = None
     settled: bool = False
 
 
@@ -55,15 +62,15 @@ def _has_max_skew(request: PlacementRequest) -> bool:
 # A node that others share is not named to the VM's tenant, so that this is checked before the rest.
 _FILTERS: tuple[Filter, ...] = (
     Filter(
-        room.bound_elsewhere,
+        capacity.bound_elsewhere,
         lambda request: request.bound_to is not None,
-        room=(ReasonCode.BOUND_ELSEWHERE, vectorized.bound_elsewhere),
+        array_check=(ReasonCode.BOUND_ELSEWHERE, vectorized.bound_elsewhere),
         settled=True,
     ),
     Filter(
-        room.runs_here,
+        capacity.runs_here,
         _leaves_a_node,
-        room=(ReasonCode.RUNS_HERE, vectorized.runs_here),
+        array_check=(ReasonCode.RUNS_HERE, vectorized.runs_here),
         settled=True,
     ),
     Filter(nodes.reserved, _always),
@@ -73,27 +80,32 @@ _FILTERS: tuple[Filter, ...] = (
     Filter(nodes.tainted, _always),
     Filter(nodes.inventory, _always),
     Filter(
-        room.memory, _always, once=True, room=(ReasonCode.INSUFFICIENT_MEMORY, vectorized.memory)
-    ),
-    Filter(room.cpu, _always, once=True, room=(ReasonCode.INSUFFICIENT_CPU, vectorized.cpu)),
-    Filter(
-        room.vcpu_count,
+        capacity.memory,
         _always,
         once=True,
-        room=(ReasonCode.TOO_MANY_VCPUS, vectorized.vcpu_count),
+        array_check=(ReasonCode.INSUFFICIENT_MEMORY, vectorized.memory),
+    ),
+    Filter(
+        capacity.cpu, _always, once=True, array_check=(ReasonCode.INSUFFICIENT_CPU, vectorized.cpu)
+    ),
+    Filter(
+        capacity.vcpu_count,
+        _always,
+        once=True,
+        array_check=(ReasonCode.TOO_MANY_VCPUS, vectorized.vcpu_count),
         settled=True,
     ),
     Filter(
         devices.devices,
         lambda request: bool(request.devices),
         once=True,
-        room=(ReasonCode.INSUFFICIENT_DEVICES, vectorized.devices),
+        array_check=(ReasonCode.INSUFFICIENT_DEVICES, vectorized.devices),
     ),
     Filter(
         devices.hugepages,
         lambda request: bool(request.hugepages_mib),
         once=True,
-        room=(ReasonCode.INSUFFICIENT_HUGEPAGES, vectorized.hugepages),
+        array_check=(ReasonCode.INSUFFICIENT_HUGEPAGES, vectorized.hugepages),
     ),
     Filter(
         nodes.node_labels,
@@ -107,12 +119,16 @@ _FILTERS: tuple[Filter, ...] = (
     Filter(facilities.overlay_networks, lambda request: bool(request.ovn_mtu)),
     Filter(facilities.artefacts, lambda request: bool(request.artefacts)),
     Filter(facilities.pools, _has_disks),
-    Filter(room.disk_space, _has_disks, room=(ReasonCode.INSUFFICIENT_DISK, vectorized.disk_space)),
+    Filter(
+        capacity.disk_space,
+        _has_disks,
+        array_check=(ReasonCode.INSUFFICIENT_DISK, vectorized.disk_space),
+    ),
     Filter(moves.can_migrate, _moves),
     Filter(
-        room.left_behind,
+        capacity.left_behind,
         lambda request: bool(request.left_behind),
-        room=(ReasonCode.LEFT_BEHIND, vectorized.left_behind),
+        array_check=(ReasonCode.LEFT_BEHIND, vectorized.left_behind),
         settled=True,
     ),
     Filter(moves.virtualization, _moves),
@@ -124,13 +140,13 @@ _FILTERS: tuple[Filter, ...] = (
         groups.affinity,
         lambda request: bool(request.affinity),
         once=True,
-        room=(ReasonCode.AFFINITY, vectorized.affinity),
+        array_check=(ReasonCode.AFFINITY, vectorized.affinity),
     ),
     Filter(
         groups.anti_affinity,
         lambda request: bool(request.affinity or request.anti_affinity),
         once=True,
-        room=(ReasonCode.ANTI_AFFINITY, vectorized.anti_affinity),
+        array_check=(ReasonCode.ANTI_AFFINITY, vectorized.anti_affinity),
     ),
 )
 # Which domain may have one more VM depends on the nodes that could take it.
@@ -140,7 +156,7 @@ FILTERS = (
         groups.max_skew_among((entry.check, entry.concerns) for entry in _FILTERS),
         _has_max_skew,
         once=True,
-        room=(ReasonCode.MAX_SKEW, vectorized.max_skew),
+        array_check=(ReasonCode.MAX_SKEW, vectorized.max_skew),
     ),
 )
 _ASKED_AGAIN = tuple(entry for entry in FILTERS if not entry.once)
@@ -153,7 +169,7 @@ def filters_for(request: PlacementRequest) -> tuple[Filter, ...]:
 def capacity_codes(request: PlacementRequest) -> frozenset[ReasonCode]:
     """Return the reasons against a request that other VMs' places can change."""
     return frozenset(
-        entry.room[0]
+        entry.array_check[0]
         for entry in filters_for(request)
-        if entry.room is not None and entry.concerns(request)
+        if entry.array_check is not None and entry.concerns(request)
     )

@@ -140,8 +140,8 @@ def _cases(
         least = 0
         if now and not capacity_codes(request) & _GROUPS:
             gone = sum(int(times[at[node.id]]) for node in lost if node.id in at)
-            taken = sum(_displaced(vm, request) for vm, _ in waiting)
-            least = max(0, now - gone - taken)
+            displaced = sum(_displaced(vm, request) for vm, _ in waiting)
+            least = max(0, now - gone - displaced)
         waiting.sort(key=lambda each: restart_order(each[0]))
         cases.append(_Case(tuple(lost), tuple(waiting), least))
     return sorted(cases, key=lambda case: case.least)
@@ -209,9 +209,9 @@ def _shared_limit(
     spaces = list(sharing.values())
     if any(space != spaces[0] for space in spaces):
         return None
-    promised = planner.snapshot.shared_gib
+    allocated = planner.snapshot.shared_gib
     limits = [
-        int((capacity_gib - promised.get(name, 0)) // request.disks_gib[name])
+        int((capacity_gib - allocated.get(name, 0)) // request.disks_gib[name])
         for space in spaces[:1]
         for name, capacity_gib in space.items()
     ]

@@ -167,7 +167,7 @@ class Losses:
             self._demands, self._ruled = {}, ruled  # The rules' answers may have changed.
         before = planner.snapshot.copy()
         on = {node.id: node for node in nodes if not node.is_off and here.get(node.id)}
-        self._demands = {key: kept for key, kept in self._demands.items() if key in on}
+        self._demands = {key: cached for key, cached in self._demands.items() if key in on}
         for node in sorted(on.values(), key=lambda node: (node.id != first, node.name, node.id)):
             need, asked = self._demand(node, here[node.id])
             stranded = list(need.blocked)

@@ -111,8 +111,8 @@ def cold_request(vm: Vm, node: Node, *, stays: bool = False) -> PlacementRequest
 def leaving_request(vm: Vm, source: Node) -> PlacementRequest:
     """Return the request of ``vm`` for its migration from ``source``, live if it runs."""
     attempt = vm.status.attempt
-    rests = attempt is None or attempt.state is AttemptState.ENDED
-    return (cold_request if rests else move_request)(vm, source)
+    is_stopped = attempt is None or attempt.state is AttemptState.ENDED
+    return (cold_request if is_stopped else move_request)(vm, source)
 
 
 def loss_blocker(vm: Vm, lost: Node) -> str:

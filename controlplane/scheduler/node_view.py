@@ -113,7 +113,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
 def with_loads(view: NodeView, loads: Iterable[Load]) -> NodeView:
     """Add all ``loads`` up first, so that a node with many VMs is copied once."""
     vcpus = memory_mib = 0
-    promised: dict[str, int] = {}
+    allocated: dict[str, int] = {}
     groups: dict[GroupKey, GroupCount] = {}
     devices: dict[str, int] = {}
     hugepages: dict[int, int] = {}
@@ -121,7 +121,7 @@ def with_loads(view: NodeView, loads: Iterable[Load]) -> NodeView:
         vcpus += load.vcpus
         memory_mib += load.memory_mib
         for pool, size_gib in load.disks_gib.items():
-            promised[pool] = promised.get(pool, 0) + size_gib
+            allocated[pool] = allocated.get(pool, 0) + size_gib
         for group, repels in load.groups.items():
             groups[group] = _count(groups.get(group, GroupCount()), repels, sign=1)
         for name, amount in load.devices.items():
@@ -132,7 +132,7 @@ def with_loads(view: NodeView, loads: Iterable[Load]) -> NodeView:
         view,
         allocated_vcpus=vcpus,
         allocated_memory_mib=memory_mib,
-        pools=_with_pool_allocations(view.pools, promised, sign=1),
+        pools=_with_pool_allocations(view.pools, allocated, sign=1),
         groups=groups,
         devices=_with_device_allocations(view.devices, devices, sign=1),
         hugepages=_with_device_allocations(view.hugepages, hugepages, sign=1),

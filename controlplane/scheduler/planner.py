@@ -92,7 +92,7 @@ class _Answer(Struct):
 
     nodes: Nodes
     settled: Codes
-    room: list[tuple[int, Refuses]]
+    array_checks: list[tuple[int, Refuses]]
     scores: list[Score]
     is_whole: bool
     facts: Codes
@@ -157,7 +157,7 @@ class Planner:
 
     def could_take(self, request: PlacementRequest) -> Mask:
         """Return which nodes, by name, refuse a VM for nothing but its size and other VMs."""
-        entries = [(place, each) for place, each in _places(request) if each.room is None]
+        entries = [(place, each) for place, each in _places(request) if each.array_check is None]
         able = self._lasting_answers(request, entries) == FITS
         able[self._lost_rows()] = False
         return able
@@ -342,12 +342,17 @@ class Planner:
     def _first_answer(self, request: PlacementRequest) -> _Answer:
         entries = _places(request)
         nodes = Nodes(self._columns, request)
-        settled = self._lasting_answers(request, [each for each in entries if not each[1].room])
+        settled = self._lasting_answers(
+            request, [each for each in entries if not each[1].array_check]
+        )
         changing = []
         for place, entry in entries:
-            if entry.room is None:
+            if entry.array_check is None:
                 continue
-            code, refuses = _PLACE * place + _REASON_NUMBERS[entry.room[0]], entry.room[1]
+            code, refuses = (
+                _PLACE * place + _REASON_NUMBERS[entry.array_check[0]],
+                entry.array_check[1],
+            )
             if entry.settled:
                 settled = _refuse(settled, refuses(request, nodes), code)
             else:
@@ -356,7 +361,7 @@ class Planner:
         answer = _Answer(
             nodes=nodes,
             settled=settled,
-            room=changing,
+            array_checks=changing,
             scores=scores_for(request, self._columns),
             is_whole=bool(request.affinity)
             or shares_pool
@@ -368,7 +373,7 @@ class Planner:
 
     def _answer_all(self, answer: _Answer, request: PlacementRequest) -> None:
         answer.seen = self._changes
-        answer.first, answer.rank = self._look(answer, request, None)
+        answer.first, answer.rank = self._evaluate(answer, request, None)
         codes, counts = np.unique(answer.first, return_counts=True)
         answer.counts = Counter(dict(zip(codes.tolist(), counts.tolist(), strict=True)))
         answer.refusals = _by_reason(answer.counts)
@@ -379,7 +384,7 @@ class Planner:
             self._answer_all(answer, request)
             return
         answer.seen = self._changes
-        first, rank = self._look(answer, request, rows)
+        first, rank = self._evaluate(answer, request, rows)
         before = answer.first.take(rows)
         answer.rank[rows] = rank
         if before.tobytes() != first.tobytes():
@@ -390,13 +395,13 @@ class Planner:
             answer.counts.update(first[once].tolist())
             answer.refusals = _by_reason(answer.counts)
 
-    def _look(
+    def _evaluate(
         self, answer: _Answer, request: PlacementRequest, rows: Rows | None
     ) -> tuple[Codes, Floats]:
         """Return the first reason against each node, and the scores; -1 for those that refuse."""
-        answer.nodes.look_at(rows)
+        answer.nodes.refresh_rows(rows)
         first = answer.settled.copy() if rows is None else answer.settled.take(rows)
-        for code, refuses in answer.room:
+        for code, refuses in answer.array_checks:
             answer.nodes.first = first
             first = _refuse(first, refuses(request, answer.nodes), code)
         rank = total(request, answer.nodes, answer.scores)

@@ -53,7 +53,7 @@ def with_sizes(snapshot: Snapshot, sizes: CommonSizes) -> Snapshot:
     # Nearly always it is the same object.
     if sizes is before or sizes == before:
         return snapshot
-    return replace(snapshot, mix=VmMix(sizes, _taken_mib) if sizes else None)
+    return replace(snapshot, mix=VmMix(sizes, _needed_mib) if sizes else None)
 
 
 def with_loads(snapshot: Snapshot, loads: Mapping[str, float]) -> Snapshot:
@@ -64,5 +64,5 @@ def with_loads(snapshot: Snapshot, loads: Mapping[str, float]) -> Snapshot:
     return replace(snapshot, busy=BusyNodes(loads) if loads else None)
 
 
-def _taken_mib(size: VmSize) -> int:
+def _needed_mib(size: VmSize) -> int:
     return memory_needed_mib(size.memory_mib, size.vcpus, hugepages_mib=size.hugepages_mib)

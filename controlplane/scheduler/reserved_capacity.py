@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from controlplane.scheduler.moves import cold_request
 from controlplane.scheduler.request import ReservedCapacity, load_of_request, request_of
-from shared.derived.unpinned_vms import is_at_rest
+from shared.derived.unpinned_vms import is_stopped
 from shared.derived.vm_properties import keeps_reservation
 from shared.journals.rebalancing import RebalanceJournal
 from shared.model import Node, Operation, Power, Record, Vm
@@ -46,7 +46,7 @@ def reserved_capacity(records: Records, operation_ids: Iterable[str]) -> Reserve
 
 def waits_for_capacity(vm: Vm, own: Node | None) -> bool:
     """Return whether a VM should run, and has no room for that; ``own`` is its node, if any."""
-    if vm.spec.power is Power.STOPPED or not is_at_rest(vm):
+    if vm.spec.power is Power.STOPPED or not is_stopped(vm):
         return False
     return own is None or own.is_off or not keeps_reservation(vm)
 

@@ -88,7 +88,7 @@ def _free(request: PlacementRequest, mix: VmMix, nodes: Nodes) -> tuple[Floats, 
     """
     amounts = [request.devices.get(name, 0) for name in mix.devices]
     needs = np.array([request.vcpus, request.memory_needed_mib, *amounts], dtype=np.float64)
-    after, whole = nodes.limits - nodes.taken_after, nodes.limits
+    after, whole = nodes.limits - nodes.allocated_after, nodes.limits
     if mix.devices:
         pairs = zip(mix.devices, amounts, strict=True)
         after = np.vstack((after, *(nodes.free_devices(name) - amount for name, amount in pairs)))

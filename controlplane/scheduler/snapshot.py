@@ -160,8 +160,8 @@ class Snapshot(Struct, frozen=True):
         before = self.nodes.get(node.id)
         self.nodes[node.id] = empty
         counted = (_counted_once(loads_of(vm), self.nodes) for vm in vms)
-        taken = [loads[node.id] for loads in (*counted, self.held_loads()) if node.id in loads]
-        view = self.nodes[node.id] = with_loads(empty, [foreign_load(node, vms), *taken])
+        node_loads = [loads[node.id] for loads in (*counted, self.held_loads()) if node.id in loads]
+        view = self.nodes[node.id] = with_loads(empty, [foreign_load(node, vms), *node_loads])
         if before is not None:
             self._add_sums(before, sign=-1)
         self._add_sums(view, sign=1)

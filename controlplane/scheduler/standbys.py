@@ -26,7 +26,7 @@ class StandbyPlace(Struct, frozen=True):
     can_start: bool = False
 
 
-class StandbyWish(Struct, frozen=True, kw_only=True):
+class StandbyPreference(Struct, frozen=True, kw_only=True):
     """The ids of the preferred ``node`` and of an ``excluded`` one.
 
     ``restarts``: the VM is to start unasked, for which its hard affinity rules count.
@@ -54,7 +54,7 @@ def share_rack(first: Labels, second: Labels) -> bool:
 
 
 def place_standby(
-    planner: Planner, request: PlacementRequest, own: str, wish: StandbyWish
+    planner: Planner, request: PlacementRequest, own: str, preference: StandbyPreference
 ) -> StandbyPlace:
     """Return the best node beside the VM's ``own`` that has room for its copies and could run it.
 
@@ -66,11 +66,11 @@ def place_standby(
     if home is None:
         return StandbyPlace(None, "the VM has no node")
     soft = tuple(replace(rule, hard=False) for rule in request.affinity)
-    start = request if wish.restarts else replace(request, affinity=soft)
+    start = request if preference.restarts else replace(request, affinity=soft)
     masks = zip(
         planner.views, takers_if_empty(planner, request), planner.fitting(start), strict=True
     )
-    barred = (own, wish.excluded)
+    barred = (own, preference.excluded)
     able = [(view, bool(fits)) for view, can, fits in masks if can and view.id not in barred]
 
     def left_gib(view: NodeView) -> float:
@@ -78,12 +78,19 @@ def place_standby(
 
     def rank(found: tuple[NodeView, bool]) -> tuple[bool, bool, bool, float]:
         view, fits = found
-        return fits, view.id == wish.node, not share_rack(home.labels, view.labels), left_gib(view)
+        return (
+            fits,
+            view.id == preference.node,
+            not share_rack(home.labels, view.labels),
+            left_gib(view),
+        )
 
     best = max((each for each in able if left_gib(each[0]) >= 0), key=rank, default=None)
     if best is not None:
         return StandbyPlace(best[0], can_start=best[1])
-    room = ", ".join(f"{gib} GiB in pool {pool}" for pool, gib in sorted(request.disks_gib.items()))
+    space = ", ".join(
+        f"{gib} GiB in pool {pool}" for pool, gib in sorted(request.disks_gib.items())
+    )
     if able:
-        return StandbyPlace(None, f"no other node has room for its copies ({room})")
-    return StandbyPlace(None, f"no other node could run the VM and keep its copies ({room})")
+        return StandbyPlace(None, f"no other node has room for its copies ({space})")
+    return StandbyPlace(None, f"no other node could run the VM and keep its copies ({space})")

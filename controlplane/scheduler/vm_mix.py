@@ -27,12 +27,12 @@ class VmMix:
 
     __slots__ = ("_needs", "_shares", "devices", "number", "sizes")
 
-    def __init__(self, sizes: CommonSizes, taken_mib: Callable[[VmSize], int]) -> None:
-        """``taken_mib`` returns the memory that a VM takes on its node."""
+    def __init__(self, sizes: CommonSizes, needed_mib: Callable[[VmSize], int]) -> None:
+        """``needed_mib`` returns the memory that a VM takes on its node."""
         self.number, self.sizes = next(_numbers), sizes
         self.devices = tuple(sorted({name for size, _ in sizes for name, _ in size.devices}))
         needs = [
-            (size.vcpus, taken_mib(size), *(dict(size.devices).get(n, 0) for n in self.devices))
+            (size.vcpus, needed_mib(size), *(dict(size.devices).get(n, 0) for n in self.devices))
             for size, _ in sizes
         ]
         # An array for each amount, with a line for each size.

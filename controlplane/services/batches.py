@@ -93,13 +93,13 @@ class _Batch:
         slots = asyncio.Semaphore(TOGETHER_MAX)
         until_s = asyncio.get_running_loop().time() + BEGIN_LIMIT_S
 
-        async def in_turn(position: int, reference: str) -> BatchItem:
+        async def run_limited(position: int, reference: str) -> BatchItem:
             async with slots:
                 return await self._item(position, reference, until_s)
 
         async with asyncio.TaskGroup() as tasks:
             running = [
-                tasks.create_task(in_turn(position, reference))
+                tasks.create_task(run_limited(position, reference))
                 for position, reference in enumerate(self._order.vms)
             ]
         return tuple(task.result() for task in running)

@@ -35,7 +35,7 @@ ANY = "*"
 _TAG = r'(?:W/)?"[\x21\x23-\x7e]*"'
 _TAGS = re.compile(rf"\s*{_TAG}\s*(?:,\s*{_TAG}\s*)*\Z")
 _REVISION = re.compile(r'"([0-9]{1,18})\.([0-9]{1,18})(?:-[^"]*)?"')
-_MARK_BYTES = 6
+_DIGEST_BYTES = 6
 
 
 def etag_of(state: ClusterState, view: object) -> str | None:
@@ -46,15 +46,15 @@ def etag_of(state: ClusterState, view: object) -> str | None:
         is_old = view.status.node_silent_since is not None
         return f'"{view.revision}-silent"' if is_old else f'"{view.revision}"'
     if isinstance(view, ImageView):
-        return f'"{view.revision}-{_mark(view)}"'
+        return f'"{view.revision}-{_digest(view)}"'
     if isinstance(view, NodeView):
-        return f'"{view.revision}-{_mark(view.allocated)}"'
+        return f'"{view.revision}-{_digest(view.allocated)}"'
     if isinstance(view, SummaryView):
-        return f'"{view.revision}-{_mark(view)}"'
+        return f'"{view.revision}-{_digest(view)}"'
     if isinstance(view, OperationView):
         stored = state.operations.get(view.id)
         revision = 0 if stored is None else stored.revision
-        return f'"{object_revision(epoch_of(state), revision) or "ended"}-{_mark(view)}"'
+        return f'"{object_revision(epoch_of(state), revision) or "ended"}-{_digest(view)}"'
     if isinstance(view, Raw):
         return f'"{tag_of(bytes(view))}"'
     return None
@@ -111,5 +111,5 @@ def _object_id(context: Context, principal: Principal, path: dict[str, str]) -> 
     return path.get("operation", "")
 
 
-def _mark(part: Struct) -> str:
-    return hashlib.blake2b(to_json(part), digest_size=_MARK_BYTES).hexdigest()
+def _digest(part: Struct) -> str:
+    return hashlib.blake2b(to_json(part), digest_size=_DIGEST_BYTES).hexdigest()

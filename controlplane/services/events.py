@@ -26,7 +26,7 @@ from controlplane.services.schemas.views import (
     event_view,
     progress_frame_view,
 )
-from controlplane.services.scope import authorize, needs, object_ids, owners_seen, scope_mark
+from controlplane.services.scope import authorize, needs, object_ids, owners_seen, scope_fingerprint
 from controlplane.store.history_filter import EntryFilter, owner_of
 from controlplane.telemetry.progress import ProgressFrame
 from shared.errors import FieldError, HistoryGone, ValidationFailed
@@ -58,7 +58,7 @@ async def list_events(context: Context, principal: Principal, query: EventQuery)
         raise ValidationFailed((FieldError("/objects", "not_allowed", message),))
     if query.last is not None:
         return await _last_events(context, principal, query, query.last)
-    filters = (scope_mark(principal), query.since, query.object, query.kind)
+    filters = (scope_fingerprint(principal), query.since, query.object, query.kind)
     objects = object_ids(context, principal, query.object)
     here = walk(context.state, query.cursor, *filters, objects=objects)
     since = await page_start(context, here, query.since)

@@ -119,17 +119,17 @@ class ObjectChanges:
 
     def _nodes(self) -> Iterator[str]:
         for before, now in self._changes(Vm):
-            yield from _differing(_taken(before), _taken(now))
+            yield from _differing(_allocation(before), _allocation(now))
             # Whether a silent node needs a person depends on what its VMs wait for.
             yield from (
-                each for each in _nodes_of(before) | _nodes_of(now) if self._is_silent(each)
+                each for each in _nodes_of(before) | _nodes_of(now) if self._is_unreachable(each)
             )
         for earlier, operation in self._changes(Operation):
             yield from (each.target for each in (earlier, operation) if each and each.kind == FENCE)
         if any(each.revision > self._revision for each in self._state.clusters.values()):
             yield from self._state.nodes
 
-    def _is_silent(self, node_id: str) -> bool:
+    def _is_unreachable(self, node_id: str) -> bool:
         node = self._state.find(Node, node_id)
         return node is not None and node.state is NodeState.SILENT
 
@@ -236,7 +236,7 @@ def _shown_by_vms(node: Node | None) -> object:
     if node is None:
         return None
     has_power = node.power is not None and bool(node.power.devices)
-    return node.name, node.state, node.unheard_since, node.off, has_power
+    return node.name, node.state, node.unreachable_since, node.off, has_power
 
 
 def _shown_by_networks(before: Node | None, now: Node | None) -> bool:
@@ -257,7 +257,7 @@ def _shown_by_standbys(vm: Vm | None) -> object:
     return vm and (vm.name, vm.labels, vm.deleting)
 
 
-def _taken(vm: Vm | None) -> dict[str, object]:
+def _allocation(vm: Vm | None) -> dict[str, object]:
     """Return what a VM adds to the sums of each of its nodes."""
     if vm is None:
         return {}

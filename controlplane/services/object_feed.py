@@ -126,8 +126,8 @@ class ObjectFeed:
         if self.moment().epoch != since.epoch:
             return None
         if since.revision not in self._changes:
-            is_kept = state.then(Vm, since.revision) is not None
-            found = ObjectChanges(state, since.revision) if is_kept else None
+            is_retained = state.then(Vm, since.revision) is not None
+            found = ObjectChanges(state, since.revision) if is_retained else None
             self._changes[since.revision] = found
         return self._changes[since.revision]
 

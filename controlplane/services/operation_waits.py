@@ -17,7 +17,7 @@ def node_to_wait_for(state: ClusterState, operation: Operation) -> str:
         return ""
     nodes = (state.find(Node, node_id) for node_id in _nodes(state, operation))
     for node in nodes:
-        since = None if node is None or node.is_off else node.unheard_since
+        since = None if node is None or node.is_off else node.unreachable_since
         if node is None or since is None:
             continue
         if node.state is NodeState.SILENT:

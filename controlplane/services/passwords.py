@@ -159,8 +159,10 @@ class Attempts:
 
     def _forget(self, now: float) -> None:
         """Drop the names that have all their attempts, or else those that have the most."""
-        kept = sorted(((at, name) for name, at in self._whole_at.items() if at > now), reverse=True)
-        self._whole_at = {name: at for at, name in kept[: COUNTERS_MAX // 2]}
+        retained = sorted(
+            ((at, name) for name, at in self._whole_at.items() if at > now), reverse=True
+        )
+        self._whole_at = {name: at for at, name in retained[: COUNTERS_MAX // 2]}
 
 
 def _is_too_long(password: str) -> bool:

@@ -100,7 +100,7 @@ def owners_seen(principal: Principal) -> Owners:
     return Owners(None if scope.every else (scope.tenant,), cell=principal.sees_cell)
 
 
-def scope_mark(principal: Principal) -> str:
+def scope_fingerprint(principal: Principal) -> str:
     """Return what tells the principal's scope from others in the fingerprint of a cursor.
 
     For one tenant it is the same as in release 0.4: lists go on while replicas are upgraded.

@@ -326,10 +326,10 @@ class Snapshots:
         return self._cache
 
     async def _built(self, offload: Offload) -> SnapshotCache:
-        kept = SnapshotCache(self._state, EveryNode(), self._settings, self._loads)
+        cache = SnapshotCache(self._state, EveryNode(), self._settings, self._loads)
         try:
-            await kept.build(offload)
+            await cache.build(offload)
         except BaseException:
-            kept.close()
+            cache.close()
             raise
-        return kept
+        return cache

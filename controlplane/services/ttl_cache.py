@@ -24,8 +24,8 @@ class TtlCache(Generic[T]):
     ``cost_factor``: an answer is kept for at least this many times as long as it took to make.
     """
 
-    def __init__(self, kept_s: float, cost_factor: float = 0.0) -> None:
-        self._ttl_s = kept_s
+    def __init__(self, ttl_s: float, cost_factor: float = 0.0) -> None:
+        self._ttl_s = ttl_s
         self._cost_factor = cost_factor
         self._cache: dict[Hashable, _Cached[T]] = {}
         self._making: dict[Hashable, asyncio.Lock] = {}
@@ -36,19 +36,19 @@ class TtlCache(Generic[T]):
         try:
             async with making:
                 now_s = clock.boottime_s()
-                kept = self._cache.get(key)
-                if kept is None or now_s >= kept.until_s:
+                cached = self._cache.get(key)
+                if cached is None or now_s >= cached.until_s:
                     self._forget(now_s)
                     answer = await make()
                     took_s = clock.boottime_s() - now_s
-                    kept_s = max(self._ttl_s, self._cost_factor * took_s)
-                    kept = self._cache[key] = _Cached(now_s + kept_s, answer)
-                return kept.answer
+                    ttl_s = max(self._ttl_s, self._cost_factor * took_s)
+                    cached = self._cache[key] = _Cached(now_s + ttl_s, answer)
+                return cached.answer
         finally:
             if not making.locked() and self._making.get(key) is making:
                 del self._making[key]
 
     def _forget(self, now_s: float) -> None:
-        old = [key for key, kept in self._cache.items() if now_s >= kept.until_s]
+        old = [key for key, cached in self._cache.items() if now_s >= cached.until_s]
         for key in old:
             del self._cache[key]

@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 
 # More than a cell has proxies. Any client with a login can add its own address.
 ADDRESSES_MAX = 16
-KEPT = timedelta(hours=1)
+RETENTION = timedelta(hours=1)
 
 
 class UntrustedProxies:
@@ -23,4 +23,4 @@ class UntrustedProxies:
 
     def recent(self, now: datetime) -> list[str]:
         """Return the addresses of the last hour."""
-        return sorted(address for address, at in self._seen.items() if now - at < KEPT)
+        return sorted(address for address, at in self._seen.items() if now - at < RETENTION)

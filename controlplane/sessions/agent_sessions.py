@@ -149,12 +149,12 @@ class AgentSessions:
         """Return the ids of the nodes that have accepted this term and are connected, sorted."""
         return tuple(sorted(node_id for node_id in self._sessions if self.greeted(node_id)))
 
-    def silent_for_s(self, node_id: str) -> float | None:
+    def idle_for_s(self, node_id: str) -> float | None:
         """Return the time since a connected node's last message; None when it is not connected."""
         session = self._sessions.get(node_id)
         if session is None or not session.greeted:
             return None
-        return asyncio.get_running_loop().time() - session.heard_s
+        return asyncio.get_running_loop().time() - session.last_message_s
 
     def agents(self) -> AgentList:
         """Return the versions of the connected agents."""
@@ -316,8 +316,8 @@ class AgentSessions:
         living = None if node_id is None else self._sessions.get(node_id)
         if living is None or living.boot_id == hello.boot_id:
             return
-        silent_s = asyncio.get_running_loop().time() - living.heard_s
-        if silent_s < self._settings.silence_limit_s:
+        idle_s = asyncio.get_running_loop().time() - living.last_message_s
+        if idle_s < self._settings.silence_limit_s:
             raise Conflict(
                 f"{hello.node_name!r} is already connected with another boot ID "
                 f"({living.boot_id}): check whether two machines use its certificate"
@@ -372,19 +372,19 @@ class AgentSessions:
         while True:
             message = await session.channel.receive()
             check_admitted(self._state, session.node_name, session.serial)
-            session.heard_s = asyncio.get_running_loop().time()
+            session.last_message_s = asyncio.get_running_loop().time()
             if isinstance(message, Heartbeat) and message.commit:
-                session.say(message)
+                session.queue_report(message)
             elif isinstance(message, Heartbeat):
                 term = self._applier.term
                 await session.channel.send(HeartbeatSeen(term=term, number=message.number))
             elif isinstance(message, ReportsTogether):
                 for report in message.reports:
                     self._note_migration_report(session, report)
-                    session.say(report)
+                    session.queue_report(report)
             elif isinstance(message, VmReport | InventoryReport):
                 self._note_migration_report(session, message)
-                session.say(message)
+                session.queue_report(message)
             elif isinstance(message, MigrationProgress):
                 self._progress(message)
             elif isinstance(message, ImageProgress):

@@ -6,7 +6,7 @@ import logging
 
 from msgspec.structs import replace
 
-from controlplane.encryption import Encryptor, Sealed
+from controlplane.encryption import Ciphertext, Encryptor
 from controlplane.state import ClusterState
 from shared.errors import NovacronError
 from shared.journals.migration import MigrationStage
@@ -39,8 +39,8 @@ def with_seed(
         )
         return desired
     try:
-        opened = encryptor.open(
-            Sealed(record.key_id, record.sealed), owner_of(record.id, record.tenant)
+        opened = encryptor.decrypt(
+            Ciphertext(record.key_id, record.sealed), owner_of(record.id, record.tenant)
         )
         return replace(desired, seed=unpack(opened, Seed))
     except NovacronError as error:

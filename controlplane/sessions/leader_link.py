@@ -51,7 +51,7 @@ ASK_LIMIT_S = 12.0 * TIMEOUT_FACTOR
 # replicas a few milliseconds after its election.
 POLL_S = 0.05
 # Interval at which a request in progress checks whether the leader has changed.
-DOUBT_S = 0.25
+LEADER_CHECK_PERIOD_S = 0.25
 # The watch brings a commit to a follower within milliseconds.
 CATCH_UP_S = 3.0
 
@@ -158,7 +158,7 @@ class LeaderLink:
         calling = asyncio.ensure_future(call)
         try:
             while not calling.done():
-                await asyncio.wait({calling}, timeout=DOUBT_S)
+                await asyncio.wait({calling}, timeout=LEADER_CHECK_PERIOD_S)
                 if not calling.done() and self._leader_address() != address:
                     raise OutcomeUnknown(f"the leader at {address} was replaced before it answered")
             return calling.result()

@@ -111,23 +111,23 @@ class PeerReads:
         has any. Raises Unavailable if a peer that may have earlier entries did not answer.
         """
         best: tuple[HistoryEntry, ...] = ()
-        silent: NovacronError | None = None
+        unreachable: NovacronError | None = None
         request = ReadHistory(after=after, until=until)
         for address in self._peers():
             try:
                 answer = await self._call(address, request, SEGMENT_LIMIT_S)
                 entries = _expect(answer, Segment).entries()
             except NovacronError as error:
-                silent = error
+                unreachable = error
                 continue
             if entries and (not best or entries[0].seq < best[0].seq):
                 best = entries
             if best and best[0].seq == after + 1:
                 return best
-        if silent is not None:
+        if unreachable is not None:
             raise Unavailable(
-                f"a replica did not report how much history it has: {silent}"
-            ) from silent
+                f"a replica did not report how much history it has: {unreachable}"
+            ) from unreachable
         return best
 
     def addresses(self) -> tuple[str, ...]:

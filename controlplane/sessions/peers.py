@@ -71,7 +71,7 @@ class CopiedByPeers:
     def __init__(self) -> None:
         self._copied: dict[str, int] = {}
 
-    def tell(self, replica: str, seq: int) -> None:
+    def record(self, replica: str, seq: int) -> None:
         self._copied[replica] = seq
 
     def by(self, replica: str) -> int:
@@ -168,7 +168,7 @@ class PeerAnswers:
             raise Forbidden(
                 f"the certificate of {identity.name} is not valid for {exchange.replica}"
             )
-        self.copied.tell(exchange.replica, exchange.copied_seq)
+        self.copied.record(exchange.replica, exchange.copied_seq)
         for frame in exchange.progress:
             if frame.operation in self._state.operations:
                 self._progress.take(frame)

@@ -9,7 +9,7 @@ from controlplane.commands.node.nodes import ReportInventory, TouchNode
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.reports import ObserveVms
 from controlplane.sessions.cleanups import cleanup_of
-from controlplane.sessions.session import AgentSession, Said
+from controlplane.sessions.session import AgentSession, QueuedReports
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
 from shared.errors import (
@@ -39,13 +39,13 @@ class ReportWriter:
     async def run(self, session: AgentSession) -> None:
         """Commit a session's queued reports until cancelled."""
         while True:
-            said = await session.next_said()
+            queued = await session.next_reports()
             try:
-                await self._commit(session, said)
+                await self._commit(session, queued)
             except (StoreFull, StoreCorrupt) as full:
                 # Keep the session and the report, and retry until etcd has space again.
                 log.warning("a report from %s must wait for etcd: %s", session.node_name, full)
-                session.say_again(said)
+                session.requeue_reports(queued)
                 await asyncio.sleep(STORE_FULL_PAUSE_S)
 
     async def commit_vm_reports(self, session: AgentSession, reports: tuple[VmReport, ...]) -> None:
@@ -68,19 +68,19 @@ class ReportWriter:
                 log.error("refused a report on %s: %s", vm_id, why, extra=extra)
             reports = reports[result.count :]
 
-    async def _commit(self, session: AgentSession, said: Said) -> None:
-        if isinstance(said, Heartbeat):
+    async def _commit(self, session: AgentSession, queued: QueuedReports) -> None:
+        if isinstance(queued, Heartbeat):
             await self._applier.submit(TouchNode(node_id=session.node_id))
-            await session.channel.send(HeartbeatSeen(term=self._applier.term, number=said.number))
+            await session.channel.send(HeartbeatSeen(term=self._applier.term, number=queued.number))
             return
-        if not isinstance(said, InventoryReport):
-            await self.commit_vm_reports(session, said)
+        if not isinstance(queued, InventoryReport):
+            await self.commit_vm_reports(session, queued)
             return
         await self._applier.submit(
             ReportInventory(
                 node_id=session.node_id,
-                inventory=said.inventory,
-                foreign_domains=said.foreign_domains,
-                faults=said.faults,
+                inventory=queued.inventory,
+                foreign_domains=queued.foreign_domains,
+                faults=queued.faults,
             )
         )

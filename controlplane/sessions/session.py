@@ -25,14 +25,14 @@ from shared.transport.channel import Channel
 
 AgentChannel = Channel[LeaderMessage, AgentMessage]
 # Reports on several VMs, the node's inventory, or a heartbeat that asks for a commit.
-Said = tuple[VmReport, ...] | InventoryReport | Heartbeat
+QueuedReports = tuple[VmReport, ...] | InventoryReport | Heartbeat
 # An agent has five workers, and each waits for one such heartbeat at a time.
 PROBES_MAX = 8
 
 
 class AgentSession:
-    """``heard_s`` is the time of the last message, on the loop's clock; ``greeted`` is true once
-    the node has accepted the term.
+    """``last_message_s`` is the time of the last message, on the loop's clock; ``greeted`` is true
+    once the node has accepted the term.
 
     ``serial`` is the serial number of the agent's certificate.
     """
@@ -46,7 +46,7 @@ class AgentSession:
         self.boot_id = hello.boot_id
         self.agent_version = hello.agent_version
         self.channel = channel
-        self.heard_s = now_s
+        self.last_message_s = now_s
         self.greeted = False
         self.sent: dict[str, Desired] = {}
         self.dirty: dict[str, None] = {}
@@ -57,14 +57,14 @@ class AgentSession:
         self._reports: dict[str, VmReport] = {}
         self._inventory: InventoryReport | None = None
         self._probes: tuple[Heartbeat, ...] = ()
-        self._said = asyncio.Event()
+        self._has_reports = asyncio.Event()
 
     def mark(self, vm_id: str) -> None:
         """Mark a VM as changed, so that its desired state is sent again if it differs."""
         self.dirty[vm_id] = None
         self.wake.set()
 
-    def say(self, message: VmReport | InventoryReport | Heartbeat) -> None:
+    def queue_report(self, message: VmReport | InventoryReport | Heartbeat) -> None:
         """Queue a report of the agent; a newer report on the same VM replaces the older."""
         if isinstance(message, Heartbeat):
             self._probes = (*self._probes, message)[-PROBES_MAX:]
@@ -73,31 +73,31 @@ class AgentSession:
         else:
             self._reports.pop(message.vm_id, None)
             self._reports[message.vm_id] = message
-        self._said.set()
+        self._has_reports.set()
 
-    def say_again(self, said: Said) -> None:
+    def requeue_reports(self, queued: QueuedReports) -> None:
         """Put reports back that could not be committed, unless a newer one has arrived."""
-        if isinstance(said, InventoryReport):
-            self._inventory = self._inventory or said
-        elif not isinstance(said, Heartbeat):
-            for report in said:
+        if isinstance(queued, InventoryReport):
+            self._inventory = self._inventory or queued
+        elif not isinstance(queued, Heartbeat):
+            for report in queued:
                 self._reports.setdefault(report.vm_id, report)
-        self._said.set()
+        self._has_reports.set()
 
-    async def next_said(self) -> Said:
+    async def next_reports(self) -> QueuedReports:
         """Wait for reports and take them from the queue, oldest first."""
         while not self._reports and self._inventory is None and not self._probes:
-            self._said.clear()
-            await self._said.wait()
+            self._has_reports.clear()
+            await self._has_reports.wait()
         if self._probes:
             probe, self._probes = self._probes[0], self._probes[1:]
             return probe
         if self._reports:
             vm_ids = list(islice(self._reports, TOGETHER_MAX))
             return tuple(self._reports.pop(vm_id) for vm_id in vm_ids)
-        said, self._inventory = self._inventory, None
-        assert said is not None, "one of the two was there"
-        return said
+        queued, self._inventory = self._inventory, None
+        assert queued is not None, "one of the two was there"
+        return queued
 
     def settle_query(self, answer: Answer) -> None:
         waiting = self.queries.get(answer.query_id)

@@ -53,23 +53,23 @@ class TelemetryServer:
         except NovacronError as error:
             await channel.send(TelemetryRefused(problem=problem_of(error)))
             raise
-        taken = 0
+        received = 0
         while True:
             message = await channel.receive()
             check_admitted(self._state, identity.name, serial)
             if isinstance(message, Batch):
                 self._take(node_id, message)
                 # The first answer tells the agent that its samples are taken here.
-                if taken % ACKNOWLEDGED_TOGETHER == 0:
+                if received % ACKNOWLEDGED_TOGETHER == 0:
                     await channel.send(BatchSeen(number=message.number))
-                taken += 1
+                received += 1
 
     def _take(self, node_id: str, batch: Batch) -> None:
         for sample in batch.samples:
             if self._may_report(node_id, sample):
                 self._windows.add(sample)
         if batch.samples and math.isfinite(latest := batch.samples[-1].at):
-            self._windows.batch_came(node_id, latest, self._clock.now().timestamp())
+            self._windows.record_batch(node_id, latest, self._clock.now().timestamp())
 
     async def _greet(
         self, channel: Channel[TelemetryAnswer, TelemetryMessage], identity: Identity

@@ -26,7 +26,7 @@ from typing import Any, TypeVar
 
 from msgspec import Struct
 
-from controlplane.commands.transaction import Command, SealedTransaction, Transaction
+from controlplane.commands.transaction import Command, PreparedTransaction, Transaction
 from controlplane.state import ClusterState
 from controlplane.store import keys
 from controlplane.store.port import (
@@ -79,7 +79,7 @@ class TermOver(LeadershipLost):
         self.ambiguous = ambiguous
 
 
-class _Waiting(Struct, eq=False):
+class _QueuedCommand(Struct, eq=False):
     """A queued command. Compared by identity, which keeps a search among thousands cheap."""
 
     command: Command[Any]
@@ -105,7 +105,7 @@ class Applier:
         store: Store,
         state: ClusterState,
         term: Term,
-        mark: KeyValue | None,
+        marker: KeyValue | None,
         ids: IdSource,
         clock: Clock,
         until_writable: Callable[[], Awaitable[None]],
@@ -114,11 +114,13 @@ class Applier:
         self._store = store
         self._state = state
         self._term = term
-        self._mark_revision = 0 if mark is None else mark.mod_revision
-        self._applied = Applied(group="", seq=0) if mark is None else unpack(mark.value, Applied)
+        self._marker_revision = 0 if marker is None else marker.mod_revision
+        self._applied = (
+            Applied(group="", seq=0) if marker is None else unpack(marker.value, Applied)
+        )
         self._ids = ids
         self._clock = clock
-        self._waiting: deque[_Waiting] = deque()
+        self._waiting: deque[_QueuedCommand] = deque()
         self._wake = asyncio.Event()
         self._until_writable = until_writable
         self._group_writes_max = group_writes_max
@@ -149,7 +151,7 @@ class Applier:
                 f"{WAITING_COMMANDS_MAX} changes are already waiting for etcd: try again later"
             )
         result: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        waiting = _Waiting(command, result, log_fields())
+        waiting = _QueuedCommand(command, result, log_fields())
         self._waiting.append(waiting)
         self._wake.set()
         try:
@@ -177,7 +179,7 @@ class Applier:
             self.close(lost)
             raise
 
-    def _timed_out(self, waiting: _Waiting) -> NovacronError:
+    def _timed_out(self, waiting: _QueuedCommand) -> NovacronError:
         """Remove the command if it is still queued, and return the error for its caller."""
         if waiting in self._waiting:
             self._waiting.remove(waiting)
@@ -191,52 +193,54 @@ class Applier:
     async def _commit_group(self) -> None:
         """Decide as many queued commands as fit into one transaction, and commit them."""
         transaction = Transaction(self._state, self._ids, self._clock.now(), self._term)
-        fit = self._group_writes_max
-        group: list[tuple[_Waiting, Any]] = []
+        writes_max = self._group_writes_max
+        group: list[tuple[_QueuedCommand, Any]] = []
         while self._waiting and not (group and self._one_by_one):
             savepoint = transaction.savepoint()
             waiting = self._waiting[0]
             try:
                 decided = waiting.command.decide(transaction)
-                if transaction.size() > fit and not group:
+                if transaction.size() > writes_max and not group:
                     raise ChangeTooLarge(
                         f"the change needs {transaction.size()} writes, but one transaction holds "
-                        f"at most {fit}: split the request"
+                        f"at most {writes_max}: split the request"
                     )
             except Exception as error:
                 transaction.rollback(savepoint)
                 decided = _Refused(_refusal(error, waiting))
-            if transaction.size() > fit:
+            if transaction.size() > writes_max:
                 transaction.rollback(savepoint)
                 break
             self._waiting.popleft()
             group.append((waiting, decided))
         self._one_by_one = max(0, self._one_by_one - len(group))
         if group:
-            sealed = transaction.sealed(self._applied.seq, self._applied.audit)
-            await self._write(sealed, group)
+            prepared = transaction.prepare(self._applied.seq, self._applied.audit)
+            await self._write(prepared, group)
 
-    async def _write(self, sealed: SealedTransaction, group: list[tuple[_Waiting, Any]]) -> None:
-        if not sealed:
+    async def _write(
+        self, prepared: PreparedTransaction, group: list[tuple[_QueuedCommand, Any]]
+    ) -> None:
+        if not prepared:
             await self._resolve_unwritten(group)
             return
         try:
-            writes = _writes(sealed)
+            writes = _writes(prepared)
         except Exception as error:
             self._refuse_or_split(group, _refusal(error, group[0][0]))
             return
-        committing = asyncio.create_task(self._commit(writes, sealed, group))
+        committing = asyncio.create_task(self._commit(writes, prepared, group))
         try:
             await asyncio.wait({committing})
         finally:
             await _finish(committing)
-            self._conclude(committing, sealed, group)
+            self._conclude(committing, prepared, group)
 
     def _conclude(
         self,
         committing: asyncio.Task[int],
-        sealed: SealedTransaction,
-        group: list[tuple[_Waiting, Any]],
+        prepared: PreparedTransaction,
+        group: list[tuple[_QueuedCommand, Any]],
     ) -> None:
         """Apply a committed group to the state, and resolve its callers. Raises TermOver."""
         try:
@@ -258,12 +262,12 @@ class Applier:
             _refuse_all(group, error)
             return
         self.is_refused = False
-        self._take(sealed, revision)
+        self._apply(prepared, revision)
         _resolve(group)
-        if sealed.gives_up_term:
+        if prepared.gives_up_term:
             self.stepping_down.set()
 
-    async def _resolve_unwritten(self, group: list[tuple[_Waiting, Any]]) -> None:
+    async def _resolve_unwritten(self, group: list[tuple[_QueuedCommand, Any]]) -> None:
         """Answer a group without writes, once the lease proves that this replica still leads."""
         try:
             await self._until_writable()
@@ -277,7 +281,7 @@ class Applier:
             raise
         _resolve(group)
 
-    def _refuse_or_split(self, group: list[tuple[_Waiting, Any]], error: Exception) -> None:
+    def _refuse_or_split(self, group: list[tuple[_QueuedCommand, Any]], error: Exception) -> None:
         """Refuse a lone unwritable command; requeue a group to retry its commands singly."""
         if len(group) == 1:
             _refuse_all(group, error)
@@ -286,16 +290,19 @@ class Applier:
         self._one_by_one += len(group)
 
     async def _commit(
-        self, changes: list[Write], sealed: SealedTransaction, group: list[tuple[_Waiting, Any]]
+        self,
+        changes: list[Write],
+        prepared: PreparedTransaction,
+        group: list[tuple[_QueuedCommand, Any]],
     ) -> int:
         """Return the revision at which the group was committed, by this attempt or an earlier one.
 
         Raises TermOver, StoreFull, StoreUnavailable, ChangeTooLarge (certainly not committed).
         """
-        seq = sealed.history[-1].seq if sealed.history else self._applied.seq
-        applied = Applied(group=self._ids.new("group"), seq=seq, audit=sealed.audit)
-        writes = (*changes, Put(keys.MARK, pack(applied)))
-        fence = CommitGuard(self._term.revision, self._mark_revision)
+        seq = prepared.history[-1].seq if prepared.history else self._applied.seq
+        applied = Applied(group=self._ids.new("group"), seq=seq, audit=prepared.audit)
+        writes = (*changes, Put(keys.COMMIT_MARKER, pack(applied)))
+        fence = CommitGuard(self._term.revision, self._marker_revision)
         sent_before = False
         while True:
             await self._until_writable()
@@ -316,26 +323,26 @@ class Applier:
                 await asyncio.sleep(RETRY_DELAY_S)
                 continue
             if isinstance(outcome, Committed):
-                self._mark_revision, self._applied = outcome.revision, applied
+                self._marker_revision, self._applied = outcome.revision, applied
                 return outcome.revision
             return self._read_back(outcome, applied, ambiguous=sent_before)
 
     def _read_back(self, outcome: NotCommitted, applied: Applied, *, ambiguous: bool) -> int:
         """Return the revision of the group's commit by an earlier attempt, or raise TermOver."""
-        mark = outcome.mark
-        if mark is not None and _group_of(mark) == applied.group:
-            self._mark_revision, self._applied = mark.mod_revision, applied
-            return mark.mod_revision
+        marker = outcome.mark
+        if marker is not None and _group_of(marker) == applied.group:
+            self._marker_revision, self._applied = marker.mod_revision, applied
+            return marker.mod_revision
         raise TermOver(
             f"term {self._term} has ended: the leader key or the commit marker in etcd has changed",
             ambiguous=ambiguous,
         )
 
-    def _take(self, sealed: SealedTransaction, revision: int) -> None:
-        take_writes(self._state, sealed.changes, sealed.history, sealed.trimmed, revision)
+    def _apply(self, prepared: PreparedTransaction, revision: int) -> None:
+        apply_writes(self._state, prepared.changes, prepared.history, prepared.trimmed, revision)
 
 
-def take_writes(
+def apply_writes(
     state: ClusterState,
     changes: Sequence[tuple[type[Record], str, Record | None]],
     history: Sequence[HistoryEntry],
@@ -355,20 +362,20 @@ def take_writes(
     state.advanced(revision)
 
 
-def _writes(sealed: SealedTransaction) -> list[Write]:
+def _writes(prepared: PreparedTransaction) -> list[Write]:
     writes: list[Write] = []
-    for kind, record_id, record in sealed.changes:
+    for kind, record_id, record in prepared.changes:
         key = keys.key_of(kind, record_id)
         writes.append(Delete(key) if record is None else Put(key, pack(record)))
-    writes += [Put(keys.history_key(entry.seq), pack(entry)) for entry in sealed.history]
-    writes += [Delete(keys.history_key(seq)) for seq in sealed.trimmed]
+    writes += [Put(keys.history_key(entry.seq), pack(entry)) for entry in prepared.history]
+    writes += [Delete(keys.history_key(seq)) for seq in prepared.trimmed]
     return writes
 
 
-def _group_of(mark: KeyValue) -> str:
+def _group_of(marker: KeyValue) -> str:
     """Return the group ID in a commit marker; empty if the marker cannot be decoded."""
     try:
-        return unpack(mark.value, Applied).group
+        return unpack(marker.value, Applied).group
     except RecordUnreadable:
         return ""
 
@@ -381,7 +388,7 @@ async def _finish(committing: asyncio.Task[int]) -> None:
         await asyncio.wait({committing})
 
 
-def _refusal(error: Exception, waiting: _Waiting) -> Exception:
+def _refusal(error: Exception, waiting: _QueuedCommand) -> Exception:
     """Return the error, and log it if it is a bug. One faulty command must not stop the others."""
     if not isinstance(error, NovacronError):
         extra = dict(waiting.log_fields)
@@ -389,18 +396,18 @@ def _refusal(error: Exception, waiting: _Waiting) -> Exception:
     return error
 
 
-def _traces(group: list[tuple[_Waiting, Any]]) -> tuple[str, ...]:
+def _traces(group: list[tuple[_QueuedCommand, Any]]) -> tuple[str, ...]:
     """Return the distinct trace IDs of a group's commands."""
     traces = (waiting.log_fields.get("trace", "") for waiting, _ in group)
     return tuple(dict.fromkeys(trace for trace in traces if trace))
 
 
-def _refuse(waiting: _Waiting, error: Exception) -> None:
+def _refuse(waiting: _QueuedCommand, error: Exception) -> None:
     if not waiting.result.done():
         waiting.result.set_exception(error)
 
 
-def _refuse_all(group: list[tuple[_Waiting, Any]], error: Exception) -> None:
+def _refuse_all(group: list[tuple[_QueuedCommand, Any]], error: Exception) -> None:
     """Fail all commands of a group that was not written, or whose outcome is unknown.
 
     If the outcome is unknown, a command that was refused gets a retryable error instead. It has
@@ -415,7 +422,7 @@ def _refuse_all(group: list[tuple[_Waiting, Any]], error: Exception) -> None:
         _refuse(waiting, nothing_done if unknown else error)
 
 
-def _resolve(group: list[tuple[_Waiting, Any]]) -> None:
+def _resolve(group: list[tuple[_QueuedCommand, Any]]) -> None:
     for waiting, decided in group:
         if isinstance(decided, _Refused):
             _refuse(waiting, decided.error)

@@ -53,14 +53,14 @@ class Limits(Struct, frozen=True):
     """Time limits of calls.
 
     ``attempt_s`` detects a stopped member soon; ``total_s`` outlasts an election of etcd.
-    ``watch_silence_s``: a watch that is silent this long is asked for progress, and counts as dead
-    after the same time again. gRPC's own keep-alive does not notice a stopped member (60 s of
+    ``watch_idle_timeout_s``: a watch that is silent this long is asked for progress, and counts as
+    dead after the same time again. gRPC's own keep-alive does not notice a stopped member (60 s of
     silence were seen).
     """
 
     attempt_s: float = 0.5
     total_s: float = 3.0
-    watch_silence_s: float = 1.0
+    watch_idle_timeout_s: float = 1.0
 
 
 class Members:

@@ -142,10 +142,10 @@ class EtcdStore:
         txn = Txn(
             compares=(
                 Compare(keys.LEADER, Target.CREATE_REVISION, fence.leader_revision),
-                Compare(keys.MARK, Target.MOD_REVISION, fence.mark_revision),
+                Compare(keys.COMMIT_MARKER, Target.MOD_REVISION, fence.marker_revision),
             ),
             success=tuple(_op(write) for write in writes),
-            failure=(RangeOp(keys.LEADER), RangeOp(keys.MARK)),
+            failure=(RangeOp(keys.LEADER), RangeOp(keys.COMMIT_MARKER)),
         )
         try:
             done = await self._txn(txn, Effect.ONCE)
@@ -349,8 +349,8 @@ def _op(write: Write) -> Op:
 
 
 def _not_committed(done: TxnDone) -> NotCommitted:
-    leader, mark = (_first(found) for found in done.reads)
-    return NotCommitted(leader, mark, done.header.revision)
+    leader, marker = (_first(found) for found in done.reads)
+    return NotCommitted(leader, marker, done.header.revision)
 
 
 def _first(items: tuple[KeyValue, ...]) -> KeyValue | None:

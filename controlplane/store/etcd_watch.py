@@ -49,7 +49,7 @@ async def watch(
     delays = BACKOFF.delays(rng)
     while True:
         try:
-            member = await members.choose(loop.time() + members.limits.watch_silence_s)
+            member = await members.choose(loop.time() + members.limits.watch_idle_timeout_s)
             start = WatchStart(prefix, prefix_end(prefix), max(seen, FIRST_REVISION))
             async with contextlib.aclosing(_answers(members, member, start)) as answers:
                 async for answer in answers:
@@ -66,10 +66,10 @@ async def _answers(
 ) -> AsyncGenerator[WatchAnswer]:
     """Yield one stream's messages after its creation. Raises WatchLost and Compacted."""
     try:
-        stream = await member.watch(start, members.limits.watch_silence_s)
+        stream = await member.watch(start, members.limits.watch_idle_timeout_s)
         try:
             while True:
-                answer = await _receive(stream, members.limits.watch_silence_s)
+                answer = await _receive(stream, members.limits.watch_idle_timeout_s)
                 members.verify_cluster(member, answer.header)
                 if answer.compact_revision:
                     raise Compacted(answer.compact_revision)
@@ -84,15 +84,15 @@ async def _answers(
         raise
 
 
-async def _receive(stream: WatchStream, silence_s: float) -> WatchAnswer:
+async def _receive(stream: WatchStream, idle_timeout_s: float) -> WatchAnswer:
     """Return the next message; request one after a period of silence, give up after two."""
     reading = asyncio.create_task(_next(stream), name="etcd-watch-read")
     try:
-        if not await _done_within(reading, silence_s):
-            async with asyncio.timeout(silence_s):
+        if not await _done_within(reading, idle_timeout_s):
+            async with asyncio.timeout(idle_timeout_s):
                 await stream.send_progress_request()
-            if not await _done_within(reading, silence_s):
-                raise WatchLost(f"the watch was silent for {2 * silence_s:g} s")
+            if not await _done_within(reading, idle_timeout_s):
+                raise WatchLost(f"the watch was silent for {2 * idle_timeout_s:g} s")
         return reading.result()
     except TimeoutError as error:
         raise WatchLost("the watch does not accept progress requests") from error

@@ -49,7 +49,7 @@ class Freshness:
 
     async def _check(self) -> None:
         asked_s = self._clock.boottime_s()
-        mark = await self._store.get(keys.MARK)
-        while mark is not None and self._state.revision < mark.mod_revision:
+        marker = await self._store.get(keys.COMMIT_MARKER)
+        while marker is not None and self._state.revision < marker.mod_revision:
             await self._state.changes.wait()
         self._current_at_s = asked_s

@@ -55,7 +55,7 @@ BUSY_TIMEOUT_S = 1.0
 
 # SQLite's primary result codes for transient errors, which do not prevent a replica from starting.
 # A full disk shows as an I/O error when the file is opened.
-_PASSING = {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR}
+_TRANSIENT = {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR}
 _REMEDIES = {
     sqlite3.SQLITE_BUSY: "another process is using it: stop that process",
     sqlite3.SQLITE_FULL: "free some space on its disk",
@@ -80,7 +80,7 @@ class Reach(msgspec.Struct, frozen=True):
 class History:
     """The copy of history. Every method raises Unavailable while SQLite fails."""
 
-    _are_names_listed = False
+    _are_names_indexed = False
 
     def __init__(
         self, path: Path | None, offload: Offload, archive: AuditArchive | None = None
@@ -106,22 +106,22 @@ class History:
         try:
             self._prepare()
         except sqlite3.Error as error:
-            if _primary_code(error) not in _PASSING:
+            if _primary_code(error) not in _TRANSIENT:
                 self._database.close()
                 raise self._unavailable(error) from error
 
     async def copied_seq(self) -> int:
         """Return the last ``seq`` of this copy."""
-        return await self._in_file(self._copied_seq)
+        return await self._in_thread(self._copied_seq)
 
     async def reach(self) -> Reach:
         """Return the newest part of history that this copy holds without a gap."""
-        return await self._in_file(self._reach)
+        return await self._in_thread(self._reach)
 
     async def append(self, entries: Sequence[HistoryEntry]) -> None:
         """Add entries, oldest first; existing ones stay as they are."""
         rows = [encode_row(entry) for entry in entries]
-        await self._in_file(lambda: self._append(rows))
+        await self._in_thread(lambda: self._append(rows))
 
     async def forget(self, before: datetime, below: int) -> int:
         """Delete the oldest entries, up to the first that is not older than ``before``.
@@ -130,16 +130,16 @@ class History:
         newest entry always stays, because it shows how far history was copied. Audit records are
         archived first. The file does not shrink; new entries reuse the space.
         """
-        return await self._in_file(lambda: self._forget(before, below))
+        return await self._in_thread(lambda: self._forget(before, below))
 
     async def expire_archive(self, before: datetime) -> None:
         """Delete archived audit records that are older than ``before``, file by file."""
         if self._archive is not None:
-            await self._in_file(partial(self._archive.expire, before))
+            await self._in_thread(partial(self._archive.expire, before))
 
     async def segment(self, after: int, until: int, limit: int) -> tuple[HistoryEntry, ...]:
         """Return the oldest entries in (``after``, ``until``], up to the first gap among them."""
-        return await self._in_file(lambda: self._segment(after, until, limit))
+        return await self._in_thread(lambda: self._segment(after, until, limit))
 
     async def entries(self, wanted: EntryFilter) -> list[HistoryEntry]:
         """Return matching events or audit records, oldest first.
@@ -147,13 +147,15 @@ class History:
         Audit records come from the archive as well.
         """
         if wanted.names:
-            await self._list_names()
-        found = await self._in_file(lambda: self._search.entries(wanted))
+            await self._index_names()
+        found = await self._in_thread(lambda: self._search.entries(wanted))
         if self._archive is None or wanted.type is not EntryType.AUDIT:
             return found
         # SQLite was read first, so a record that was archived in between is found twice, not
         # missed.
-        archived = await find(self._archive, self._in_file, wanted, partial(matches, wanted=wanted))
+        archived = await find(
+            self._archive, self._in_thread, wanted, partial(matches, wanted=wanted)
+        )
         seqs = {entry.seq for entry in archived}
         both = [*archived, *(entry for entry in found if entry.seq not in seqs)]
         return both[-wanted.limit :] if wanted.newest else both[: wanted.limit]
@@ -161,14 +163,14 @@ class History:
     async def has_archived(self, seq: int) -> bool:
         """Return whether the archive has the audit records from ``seq`` on."""
         archive = self._archive
-        return archive is not None and await self._in_file(lambda: archive.begins_before(seq))
+        return archive is not None and await self._in_thread(lambda: archive.begins_before(seq))
 
     async def audit_page(self, after: int) -> AuditPage | None:
         """Return the next audit records of all owners after a ``seq``; None if there are none.
 
         The page comes from the archive, or else from SQLite, and lists any corruption found.
         """
-        return await self._in_file(lambda: self._audit_page(after))
+        return await self._in_thread(lambda: self._audit_page(after))
 
     @contextmanager
     def one_check(self) -> Iterator[None]:
@@ -183,17 +185,17 @@ class History:
 
     async def expired_audit(self) -> Expired | None:
         """Return where the archive begins; None if nothing was deleted from it."""
-        return None if self._archive is None else await self._in_file(self._archive.expired)
+        return None if self._archive is None else await self._in_thread(self._archive.expired)
 
     async def operation(self, operation_id: str) -> Operation | None:
-        entry = await self._in_file(lambda: self._search.by_id(operation_id))
+        entry = await self._in_thread(lambda: self._search.by_id(operation_id))
         return entry.operation if isinstance(entry, FinishedOperation) else None
 
     async def operations(self, wanted: OperationFilter) -> list[Operation]:
         """Return matching operations, newest first."""
         if wanted.name is not None:
-            await self._list_names()
-        entries = await self._in_file(lambda: self._search.operations(wanted))
+            await self._index_names()
+        entries = await self._in_thread(lambda: self._search.operations(wanted))
         return [entry.operation for entry in entries if isinstance(entry, FinishedOperation)]
 
     async def bodies(self, after: int, until: int) -> list[tuple[int, bytes]]:
@@ -202,7 +204,7 @@ class History:
         At most ``PAGE_MAX`` of them.
         """
         query = "SELECT seq, body FROM history WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?"
-        return await self._in_file(
+        return await self._in_thread(
             lambda: self._database.execute(query, (after, until, PAGE_MAX)).fetchall()
         )
 
@@ -214,17 +216,17 @@ class History:
     def _search(self) -> HistorySearch:
         return HistorySearch(self._database, self._names)
 
-    async def _list_names(self) -> None:
+    async def _index_names(self) -> None:
         """Add missing entries to the index of names, in batches so that other queries can run."""
-        while not self._are_names_listed:
-            self._are_names_listed = await self._in_file(
-                partial(self._names.read_on, NAMED_AT_ONCE)
+        while not self._are_names_indexed:
+            self._are_names_indexed = await self._in_thread(
+                partial(self._names.index_next, NAMED_AT_ONCE)
             )
 
     async def close(self) -> None:
         await self._offload(self._database.close)
 
-    async def _in_file(self, work: Callable[[], T]) -> T:
+    async def _in_thread(self, work: Callable[[], T]) -> T:
         """Run ``work`` in the thread, and translate SQLite's errors."""
 
         def prepared() -> T:
@@ -278,7 +280,7 @@ class History:
             self._database.executemany(
                 "INSERT OR IGNORE INTO history VALUES (?, ?, ?, ?, ?, ?, ?)", rows
             )
-        self._are_names_listed = self._names.read_on(len(rows) + 1)
+        self._are_names_indexed = self._names.index_next(len(rows) + 1)
 
     def _segment(self, after: int, until: int, limit: int) -> tuple[HistoryEntry, ...]:
         if whole := self._whole_range(after, min(until, after + limit)):

@@ -35,7 +35,7 @@ class HistoryNames:
     def prepare(self) -> None:
         self._database.executescript(_TABLES)
 
-    def read_on(self, limit: int) -> bool:
+    def index_next(self, limit: int) -> bool:
         """List the names of the next entries. Returns whether all are listed."""
         (until,) = self._database.execute("SELECT until FROM history_named").fetchone()
         rows = self._database.execute(

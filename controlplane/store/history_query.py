@@ -38,8 +38,8 @@ class RowQuery:
     def where_in(self, column: str, values: Sequence[object] | None) -> None:
         """Keep only rows with these values of a column; None keeps all."""
         if values is not None:
-            marks = ", ".join("?" * len(values))
-            self._conditions.append(f"{column} IN ({marks})")
+            placeholders = ", ".join("?" * len(values))
+            self._conditions.append(f"{column} IN ({placeholders})")
             self._values += values
 
     def any_of(self, columns: Sequence[str], values: Sequence[tuple[object, ...]]) -> None:

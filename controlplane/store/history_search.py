@@ -102,7 +102,7 @@ class HistorySearch:
     def _kinds(
         self, entry_type: EntryType, terms: Sequence[str], owner: str | None = None
     ) -> tuple[str, ...]:
-        """Expand terms into kinds. A wildcard yields the stored kinds, of ``owner`` if given."""
+        """Expand terms into kinds; a wildcard into stored kinds, of ``owner`` if given."""
         found: dict[str, None] = {}
         for term in terms:
             if term.endswith(ALL_BELOW):
@@ -112,7 +112,7 @@ class HistorySearch:
         return tuple(found)
 
     def _kinds_below(self, entry_type: EntryType, term: str, owner: str | None) -> list[str]:
-        """Return the kinds that match a wildcard, by a skip scan: kinds are few and rows are many."""
+        """Return the kinds that match a wildcard, by a skip scan: there are few kinds."""
         prefix = term.removesuffix("*")
         # The character after the dot is the upper bound of all strings with the prefix.
         last, end = prefix, prefix[:-1] + chr(ord(prefix[-1]) + 1)

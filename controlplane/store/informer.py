@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 # The store's client has tried every member before it fails.
 RETRY_S = 1.0
 # Records decoded and indexed before other tasks run: about 15 ms.
-TAKEN_AT_ONCE = 500
+APPLIED_AT_ONCE = 500
 # At most this many differences are logged one by one; the rest only as a number.
 DIFFERENCES_LOGGED_MAX = 20
 
@@ -70,7 +70,7 @@ class Informer:
         self.mismatches = 0
         self.unreadable: set[str] = set()
         # The commit marker's version up to which the state has every commit; None if unknown.
-        self._marks_seen: int | None = None
+        self._marker_version: int | None = None
         self._reading = Reading(store, state, self.unreadable)
         self.replicas: dict[str, Replica] = {}
         # Counts watch events for registrations, so that ``read_replicas`` detects a stale listing.
@@ -85,7 +85,7 @@ class Informer:
         """Switch to the follower's role, with a new listing: the state may be ahead of etcd."""
         self._auditing = False
         self._must_list = True
-        self._marks_seen = None
+        self._marker_version = None
 
     def record_complete_at(self, revision: int) -> None:
         """Record that memory was complete at a revision."""
@@ -113,13 +113,13 @@ class Informer:
         state has readers by then.
         """
         is_first = self._state.revision == 0
-        changes = await self._reading.at_takeover(revision_min, self._marks_seen)
-        for start in range(0, len(changes.items), TAKEN_AT_ONCE):
+        changes = await self._reading.at_takeover(revision_min, self._marker_version)
+        for start in range(0, len(changes.items), APPLIED_AT_ONCE):
             if start and is_first:
                 await asyncio.sleep(0)
-            for item in changes.items[start : start + TAKEN_AT_ONCE]:
-                self._take_item(item)
-        self._take_rest(changes)
+            for item in changes.items[start : start + APPLIED_AT_ONCE]:
+                self._apply_item(item)
+        self._finish_listing(changes)
 
     async def run(self, on_ready: Callable[[], None]) -> None:
         """Follow the watch until cancelled."""
@@ -163,8 +163,8 @@ class Informer:
             return False
         self._must_list = False
         for item in changes.items:
-            self._take_item(item)
-        self._take_rest(changes)
+            self._apply_item(item)
+        self._finish_listing(changes)
         return True
 
     async def _follow(self, next_revision: int) -> int:
@@ -174,7 +174,7 @@ class Informer:
             async for batch in batches:
                 if self._must_list or self._lacks_commits(batch):
                     break
-                self._take_batch(batch)
+                self._apply_batch(batch)
                 next_revision = batch.revision + 1
         finally:
             await batches.aclose()
@@ -190,19 +190,19 @@ class Informer:
         if known == self._registrations:
             self._drop_replicas(frozenset(item.key for item in listing.items))
             for item in listing.items:
-                self._take_item(item)
+                self._apply_item(item)
 
     def _drop_replicas(self, registered: Collection[str]) -> None:
         for name in list(self.replicas):
             if keys.replica_key(name) not in registered:
                 del self.replicas[name]
 
-    def _take_rest(self, missing: Missing) -> None:
+    def _finish_listing(self, missing: Missing) -> None:
         """Remove records that etcd no longer has, and record the new revision."""
         if missing.listed is not None:
             self._drop_unlisted(missing.listed)
         self._drop_replicas({item.key for item in missing.items})
-        self._reading.complete_at, self._marks_seen = missing.revision, missing.marks
+        self._reading.complete_at, self._marker_version = missing.revision, missing.marker_version
         self._state.advanced(missing.committed or missing.revision, is_listed=True)
 
     def _drop_unlisted(self, listed: frozenset[str]) -> None:
@@ -223,37 +223,37 @@ class Informer:
 
         Each commit writes the marker once, so the marker's version must increase by exactly one.
         """
-        mark = next((item for item in batch.puts if item.key == keys.MARK), None)
-        if mark is None or self._auditing or self._marks_seen is None:
+        marker = next((item for item in batch.puts if item.key == keys.COMMIT_MARKER), None)
+        if marker is None or self._auditing or self._marker_version is None:
             return False
-        if mark.version == self._marks_seen + 1:
-            self._marks_seen = mark.version
+        if marker.version == self._marker_version + 1:
+            self._marker_version = marker.version
             return False
         log.error(
             "the watch of etcd skipped commits before revision %d: reading everything again",
             batch.revision,
         )
         self._count(1)
-        self._must_list, self._marks_seen = True, None
+        self._must_list, self._marker_version = True, None
         return True
 
-    def _take_batch(self, batch: WatchBatch) -> None:
+    def _apply_batch(self, batch: WatchBatch) -> None:
         if keys.LEADER in batch.deletes or any(item.key == keys.LEADER for item in batch.puts):
             self.leader_key.notify()
         for item in batch.puts:
             if item.key.startswith(keys.REPLICAS):
                 self._registrations += 1
-                self._take_item(item)
+                self._apply_item(item)
             elif self._auditing:
                 self._audit(item)
             else:
-                self._take_item(item)
+                self._apply_item(item)
         for key in batch.deletes:
             if key.startswith(keys.REPLICAS):
                 self._registrations += 1
                 self.replicas.pop(key.removeprefix(keys.REPLICAS), None)
             elif not self._auditing:
-                self._take_deletion(key)
+                self._apply_deletion(key)
         # Only the applier's commits advance the revision. The leader's state does not reach the
         # revision of an election or a registration, so a client that saw such a revision on a
         # follower would block when it next reads from the leader.
@@ -261,7 +261,7 @@ class Informer:
         if not self._auditing and any(map(keys.is_committed, written)):
             self._state.advanced(batch.revision)
 
-    def _take_item(self, item: KeyValue) -> bool:
+    def _apply_item(self, item: KeyValue) -> bool:
         """Apply one key. If it cannot be decoded, add it to ``unreadable`` and return False."""
         try:
             if item.key.startswith(keys.HISTORY):
@@ -279,7 +279,7 @@ class Informer:
         self.unreadable.discard(item.key)
         return True
 
-    def _take_deletion(self, key: str) -> None:
+    def _apply_deletion(self, key: str) -> None:
         self.unreadable.discard(key)
         try:
             if key.startswith(keys.HISTORY):

@@ -22,7 +22,7 @@ STATE = f"{ROOT}state/"
 HISTORY = f"{ROOT}history/"
 REPLICAS = f"{ROOT}replicas/"
 LEADER = f"{ROOT}leader"
-MARK = f"{ROOT}applied"
+COMMIT_MARKER = f"{ROOT}applied"
 CLUSTER = f"{STATE}cluster"
 # Not below STATE, where a release complains of kinds that it does not know; elsewhere it looks past
 # them.
@@ -79,7 +79,7 @@ def holds_record(key: str) -> bool:
 
 def is_committed(key: str) -> bool:
     """Tell whether a key is one that only a leader's commits write."""
-    return key == MARK or key.startswith(COMMITTED)
+    return key == COMMIT_MARKER or key.startswith(COMMITTED)
 
 
 def record_kind(key: str) -> type[Record]:

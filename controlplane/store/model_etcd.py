@@ -340,14 +340,14 @@ class ModelEtcd:
     def _forget_versions(self, key: str, revision: int) -> None:
         """Keep the newest version at ``revision``, unless it is a deletion, and all later ones."""
         versions = self._versions[key]
-        kept = [version for version in versions if version.revision > revision]
+        retained = [version for version in versions if version.revision > revision]
         at = self._version_at(key, revision)
         if at is not None and at.kv is not None:
-            kept.insert(0, at)
+            retained.insert(0, at)
         self._bytes -= sum(_version_bytes(key, each) for each in versions)
-        self._bytes += sum(_version_bytes(key, each) for each in kept)
-        if kept:
-            self._versions[key] = kept
+        self._bytes += sum(_version_bytes(key, each) for each in retained)
+        if retained:
+            self._versions[key] = retained
         else:
             del self._versions[key]
             del self._keys[bisect_left(self._keys, key)]

@@ -64,7 +64,7 @@ class CommitGuard(Struct, frozen=True):
     """The revisions that a commit compares: the leader key's creation, the marker's last write."""
 
     leader_revision: int
-    mark_revision: int
+    marker_revision: int
 
 
 class Committed(Struct, frozen=True):

@@ -39,14 +39,14 @@ COMPARED_AT_ONCE = 5000
 class Missing(Struct, frozen=True):
     """The changes that bring memory to etcd's content at a revision.
 
-    ``marks`` is the number of writes of the commit marker by then, and ``committed`` the revision
-    of the last commit, or of a later write outside the leader's commits; 0 if there was none.
-    ``listed`` are all existing keys; None when memory is known to have no others.
+    ``marker_version`` is the number of writes of the commit marker by then, and ``committed`` the
+    revision of the last commit, or of a later write outside the leader's commits; 0 if there was
+    none. ``listed`` are all existing keys; None when memory is known to have no others.
     """
 
     revision: int
     committed: int
-    marks: int
+    marker_version: int
     items: tuple[KeyValue, ...]
     listed: frozenset[str] | None = None
 
@@ -63,15 +63,15 @@ class Reading:
         self._unreadable = unreadable
         self.complete_at = 0
 
-    async def at_takeover(self, revision_min: int, marks_seen: int | None) -> Missing:
+    async def at_takeover(self, revision_min: int, seen_version: int | None) -> Missing:
         """Return the changes that a new leader's memory lacks; ``revision_min`` is its term's.
 
-        ``marks_seen``: the last write of the commit marker up to which memory has every commit;
+        ``seen_version``: the last write of the commit marker up to which memory has every commit;
         None when unknown.
         """
         found: Missing | None = None
-        if marks_seen is not None:
-            found = await self._from_marker(revision_min, marks_seen)
+        if seen_version is not None:
+            found = await self._from_marker(revision_min, seen_version)
         if found is None and self.complete_at:
             found = await self._changed(revision_min)
         return found or await self.everything(revision_min)
@@ -107,16 +107,16 @@ class Reading:
         log.warning("etcd was restored from a backup: reading everything again")
         return True
 
-    async def _from_marker(self, revision_min: int, marks_seen: int) -> Missing | None:
+    async def _from_marker(self, revision_min: int, seen_version: int) -> Missing | None:
         """Return the replicas alone if the watch has delivered every commit; None otherwise."""
         replicas = await self._store.list(keys.REPLICAS, revision_min=revision_min)
         revision = replicas.revision
-        (committed, marks), is_new = await asyncio.gather(
-            self._mark(revision), self._was_restored(revision)
+        (committed, marker_version), is_new = await asyncio.gather(
+            self._read_marker(revision), self._was_restored(revision)
         )
-        if is_new or marks != marks_seen:
+        if is_new or marker_version != seen_version:
             return None
-        return Missing(revision, committed, marks, replicas.items)
+        return Missing(revision, committed, marker_version, replicas.items)
 
     async def _changed(self, revision_min: int) -> Missing | None:
         """Return the changes since memory was complete; None when the counts do not match."""
@@ -141,12 +141,12 @@ class Reading:
                 for prefix in keys.COMMITTED
             ]
             items = tuple(item for each in lists for item in each.items if self._differs(item))
-        return Missing(revision, *await self._mark(revision), (*replicas.items, *items))
+        return Missing(revision, *await self._read_marker(revision), (*replicas.items, *items))
 
-    async def _mark(self, revision: int) -> tuple[int, int]:
+    async def _read_marker(self, revision: int) -> tuple[int, int]:
         """Return the commit marker's last revision, and its number of writes, at a revision."""
-        mark = await self._store.get(keys.MARK, revision=revision)
-        return (0, 0) if mark is None else (mark.mod_revision, mark.version)
+        marker = await self._store.get(keys.COMMIT_MARKER, revision=revision)
+        return (0, 0) if marker is None else (marker.mod_revision, marker.version)
 
     async def _list_changed(self, prefix: str, revision_min: int, *, keys_only: bool) -> Listing:
         return await self._store.list(
@@ -162,10 +162,10 @@ class Reading:
 
     def _held(self, prefix: str) -> int:
         """Return the number of keys below a prefix that memory has, or has set aside."""
-        aside = sum(key.startswith(prefix) for key in self._unreadable)
+        unreadable = sum(key.startswith(prefix) for key in self._unreadable)
         if prefix == keys.HISTORY:
-            return len(self._state.history) + aside
-        return sum(map(self._state.count, keys.kinds_below(prefix))) + aside
+            return len(self._state.history) + unreadable
+        return sum(map(self._state.count, keys.kinds_below(prefix))) + unreadable
 
     def _has(self, item: KeyValue) -> bool:
         if item.key in self._unreadable:
@@ -208,7 +208,9 @@ def _all_of(listing: Listing, items: tuple[KeyValue, ...]) -> Missing:
     return Missing(
         revision=listing.revision,
         committed=max(committed, default=0),
-        marks=next((each.version for each in listing.items if each.key == keys.MARK), 0),
+        marker_version=next(
+            (each.version for each in listing.items if each.key == keys.COMMIT_MARKER), 0
+        ),
         items=items,
         listed=frozenset(each.key for each in listing.items),
     )

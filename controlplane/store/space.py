@@ -90,7 +90,7 @@ class StoreSpace:
             return  # The last known state is the best available.
         alarms = {alarm for member in members for alarm in member.alarms}
         in_use = max(member.db_in_use_bytes for member in reachable)
-        before, self.room = self.room, self._room(alarms, in_use)
+        before, self.room = self.room, self._space_level(alarms, in_use)
         self.detail = self._detail(in_use)
         if self.room is not before:
             log.warning("the free space in etcd is now %s: %s", self.room, self.detail)
@@ -100,7 +100,7 @@ class StoreSpace:
         used_percent = 100 * in_use / self._quota_bytes
         self.health = StoreHealth(is_full, used_percent, _spare_members(members))
 
-    def _room(self, alarms: Set[str], in_use_bytes: int) -> Room:
+    def _space_level(self, alarms: Set[str], in_use_bytes: int) -> Room:
         if CORRUPT in alarms:
             return Room.CORRUPT
         if NO_SPACE in alarms:

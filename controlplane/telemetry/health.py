@@ -21,7 +21,7 @@ from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.overdue_backups import BackupWatch
 from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.standby_coverage import StandbyWatch
-from controlplane.telemetry.stuck_vms import VmHealth, VmWatch, is_silent
+from controlplane.telemetry.stuck_vms import VmHealth, VmWatch, is_unreachable
 from controlplane.telemetry.windows import Windows
 from shared.model import Cluster, Node, NodeState
 from shared.parts.node_power import NodeLossSettings
@@ -234,7 +234,7 @@ class HealthFigures:
         cluster, clocks = self._state.cluster(), self._sources.windows.clocks(now.timestamp())
         settings = NodeLossSettings() if cluster is None else cluster.node_loss
         left_alone = timedelta(seconds=settings.left_alone_s)
-        silent: Rows = {}
+        unreachable: Rows = {}
         off: Rows = {}
         unable: Rows = {}
         power: Rows = {}
@@ -246,7 +246,7 @@ class HealthFigures:
         for position, versioned in enumerate(list(self._state.nodes.values()), start=1):
             node = versioned.record
             key = (node.name, node.id)
-            silent[key] = int(is_missing(node, now, left_alone))
+            unreachable[key] = int(is_missing(node, now, left_alone))
             off[key] = int(node.is_off and not (node.lost or node.hands_off))
             unable[key] = int(cannot_run_guests(node))
             emulated[key] = vms.emulated.get(node.id, 0)
@@ -262,8 +262,8 @@ class HealthFigures:
             if position % NODES_AT_ONCE == 0:
                 await asyncio.sleep(0)
         return {
-            "novacron_silent_nodes": {(): sum(silent.values())},
-            "novacron_node_silent": silent,
+            "novacron_silent_nodes": {(): sum(unreachable.values())},
+            "novacron_node_silent": unreachable,
             "novacron_node_off": off,
             "novacron_node_cannot_run_guests": unable,
             "novacron_node_power_unreachable": power,
@@ -334,7 +334,7 @@ def is_missing(node: Node, now: datetime, left_alone: timedelta) -> bool:
 
     One whose agent was stopped in order is expected back from its reboot after ``left_alone``.
     """
-    if not is_silent(node) or node.lost or node.hands_off:
+    if not is_unreachable(node) or node.lost or node.hands_off:
         return False
     return node.left_at is None or now - node.left_at >= left_alone
 

@@ -133,7 +133,7 @@ class MetricsHistory:
             copies = [(each, self._windows.copied(each)) for each in part]
             faults += await self._try(self._write, copies)
             await asyncio.sleep(pass_s * len(part) / len(objects))
-        self._tell(faults)
+        self._log_faults(faults)
 
     async def combine(
         self, exists: Callable[[str], bool], vcpus_of: VcpusOf = lambda _: 0, pass_s: float = 0.0
@@ -144,21 +144,21 @@ class MetricsHistory:
         """
         objects: list[str] = []
         faults = await self._try(
-            lambda files: objects.extend(files.objects()), [self._files], needs_room=False
+            lambda files: objects.extend(files.objects()), [self._files], needs_space=False
         )
         for start in range(0, len(objects), AT_ONCE):
             part = objects[start : start + AT_ONCE]
-            kept = [each for each in part if exists(each)]
-            gone = [each for each in part if each not in kept]
-            faults += await self._try(self._files.remove, gone, needs_room=False)
-            faults += await self._try(self._combine, kept)
-            vms = [(each, vcpus) for each in kept if (vcpus := vcpus_of(each))]
-            faults += await self._try(self._condense, vms, needs_room=False)
+            existing = [each for each in part if exists(each)]
+            gone = [each for each in part if each not in existing]
+            faults += await self._try(self._files.remove, gone, needs_space=False)
+            faults += await self._try(self._combine, existing)
+            vms = [(each, vcpus) for each in existing if (vcpus := vcpus_of(each))]
+            faults += await self._try(self._condense, vms, needs_space=False)
             for each in gone:
                 self._day_rows.pop(each, None)
             await asyncio.sleep(max(PAUSE_S, pass_s * len(part) / len(objects)))
         self._has_read_all = True
-        self._tell(faults)
+        self._log_faults(faults)
 
     def day_rows(self, vm_ids: Sequence[str]) -> dict[str, bytes]:
         """Return the rows of those VMs that have figures here, as of the last ``combine``.
@@ -187,31 +187,31 @@ class MetricsHistory:
         return int(self._clock.now().timestamp() // MINUTE_S)
 
     async def _try(
-        self, work: Callable[[Item], None], items: Sequence[Item], *, needs_room: bool = True
+        self, action: Callable[[Item], None], items: Sequence[Item], *, needs_space: bool = True
     ) -> list[str]:
         """Work on the files of some objects; return what went wrong with any of them."""
 
-        def work_on_each() -> list[str]:
+        def apply_to_all() -> list[str]:
             faults: list[str] = []
             for item in items:
                 try:
-                    work(item)
+                    action(item)
                 except OSError as error:
                     faults.append(str(error))
             return faults
 
-        def in_room() -> list[str]:
+        def with_space() -> list[str]:
             try:
                 free = self._files.free_bytes()
             except OSError as error:
                 return [str(error)]
             if free < FREE_BYTES_MIN:
                 return ["less than 1 GiB is free on the disk of data_dir"]
-            return work_on_each()
+            return apply_to_all()
 
-        return await self._offload(in_room if needs_room else work_on_each)
+        return await self._offload(with_space if needs_space else apply_to_all)
 
-    def _tell(self, faults: Sequence[str]) -> None:
+    def _log_faults(self, faults: Sequence[str]) -> None:
         """Log the first fault of a pass, and when there are none any more."""
         if faults and not self._is_failing:
             log.warning("not all usage of nodes and VMs is recorded: %s", faults[0])

@@ -112,10 +112,10 @@ class BoardReader:
 
     def take(self) -> tuple[ProgressFrame, ...]:
         """Return the latest figure of each operation that changed since the last call."""
-        taken = tuple(self._waiting.values())
+        pending = tuple(self._waiting.values())
         self._waiting.clear()
         self._there.clear()
-        return taken
+        return pending
 
     def close(self) -> None:
         self._board.unsubscribe(self)

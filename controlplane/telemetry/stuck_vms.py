@@ -84,7 +84,7 @@ class VmWatch:
     def _is_excused(self, vm: Vm) -> bool:
         """Return whether somebody knows why a VM does not run: by another alert, or from before."""
         node = self._node(vm.status.node)
-        if node is not None and (is_silent(node) or node.hands_off):
+        if node is not None and (is_unreachable(node) or node.hands_off):
             return True
         if node is not None and node.is_off and vm.spec.ha.on_node_loss is not NodeLoss.RESTART:
             return True
@@ -101,7 +101,7 @@ class VmWatch:
             if claim is None or claim.stage is MigrationStage.REQUESTED:
                 continue
             ends = (self._node(claim.source), self._node(claim.destination))
-            if any(node is not None and is_silent(node) for node in ends):
+            if any(node is not None and is_unreachable(node) for node in ends):
                 continue
             latest = self._progress.latest(claim.operation)
             done = None if latest is None else (latest.percent, latest.bytes_done)
@@ -118,7 +118,7 @@ class VmWatch:
         return None if versioned is None else versioned.record
 
 
-def is_silent(node: Node) -> bool:
+def is_unreachable(node: Node) -> bool:
     """Return whether nobody knows what a node does."""
     return node.state is NodeState.SILENT and not node.is_off
 

@@ -141,7 +141,7 @@ class Windows:
         points = tuple(ring.point(age) for age in range(len(ring) - 1, -1, -1))
         return Series(object=object_id, as_of=points[-1].at, period_s=self.period_s, points=points)
 
-    def batch_came(self, node_id: str, taken_at: float, now: float) -> None:
+    def record_batch(self, node_id: str, taken_at: float, now: float) -> None:
         """Note a node's batch, which is sent as soon as its last sample was taken."""
         self._batches[node_id] = (now, taken_at - now)
 

@@ -7,8 +7,8 @@ import re
 _NUMBER = re.compile(r"\d+")
 # The fault came with the first; each of the others, and all that follow it, are without.
 _SINCE = (8, 2)
-_MENDED = ((10, 0, 9), (10, 1, 5), (10, 2, 2))
-MENDED_RELEASES = "10.0.9, 10.1.5, 10.2.2 or newer"
+_FIXED = ((10, 0, 9), (10, 1, 5), (10, 2, 2))
+FIXED_RELEASES = "10.0.9, 10.1.5, 10.2.2 or newer"
 
 
 def loses_writes(version: str) -> bool:
@@ -19,5 +19,5 @@ def loses_writes(version: str) -> bool:
     numbers = tuple(int(each) for each in _NUMBER.findall(version)[:3])
     if len(numbers) < 2 or numbers < _SINCE:
         return False
-    series = next((each for each in _MENDED if each[:2] == numbers[:2]), None)
-    return numbers < _MENDED[0] if series is None else numbers < series
+    series = next((each for each in _FIXED if each[:2] == numbers[:2]), None)
+    return numbers < _FIXED[0] if series is None else numbers < series

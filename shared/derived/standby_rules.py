@@ -80,7 +80,7 @@ def usable_copies(series: Iterable[StandbySeries]) -> list[StandbyCopyRef]:
     found = [
         StandbyCopyRef(each, copy) for each in series if not each.deleting for copy in each.copies
     ]
-    return sorted(found, key=lambda kept: (kept.copy.at, kept.copy.id))
+    return sorted(found, key=lambda ref: (ref.copy.at, ref.copy.id))
 
 
 def copies_elsewhere(series: Iterable[StandbySeries], vm: Vm) -> list[StandbyCopyRef]:
@@ -95,7 +95,7 @@ def copy_nodes(series: Iterable[StandbySeries]) -> tuple[str, ...]:
 
 def same_node_notes(series: Iterable[StandbySeries], node: Node) -> tuple[str, ...]:
     """Return a warning if a VM moves to the node that has all its copies."""
-    if {kept.series.node for kept in usable_copies(series)} != {node.id}:
+    if {ref.series.node for ref in usable_copies(series)} != {node.id}:
         return ()
     return (
         f"its only standby copies are on {node.name}, too: it would not survive the loss of that "

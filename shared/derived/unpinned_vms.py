@@ -30,7 +30,7 @@ NODES_TRIED_MAX = 3
 TRIED_AGAIN_AFTER = timedelta(hours=1)
 
 
-def is_at_rest(vm: Vm) -> bool:
+def is_stopped(vm: Vm) -> bool:
     """Return whether a VM's record says that it runs nowhere, and that nothing is decided yet."""
     attempt, status = vm.status.attempt, vm.status
     return (
@@ -49,7 +49,7 @@ def is_proven_stopped(vm: Vm) -> bool:
     Its last report said that the guest had run and ended. A start that failed, or was not answered,
     proves nothing: libvirt may still carry it out.
     """
-    return is_at_rest(vm) and vm.status.node is not None and vm.status.rests_on == vm.status.node
+    return is_stopped(vm) and vm.status.node is not None and vm.status.rests_on == vm.status.node
 
 
 def tie_to_node(vm: Vm, node: Node, now: datetime) -> str:
@@ -153,7 +153,7 @@ def tie_by_uefi(vm: Vm, node: Node, now: datetime) -> str:
         return "its UEFI variables are only there"
     attempt = vm.status.attempt
     ended_at = None if attempt is None else attempt.ended_at
-    heard_at = node.unheard_since or now
-    if ended_at is not None and heard_at - ended_at < UEFI_READ_WITHIN:
+    last_seen_at = node.unreachable_since or now
+    if ended_at is not None and last_seen_at - ended_at < UEFI_READ_WITHIN:
         return "its UEFI variables are only there until its agent has read them, within two minutes"
     return ""

@@ -97,7 +97,7 @@ class EndFetching(Struct, frozen=True, kw_only=True, tag="end_fetching"):
 BackupOrder = SendDisks | EndSending | FetchDisks | FollowDisks | EndFetching
 
 
-class BackupWork(Struct, frozen=True, kw_only=True):
+class BackupJobState(Struct, frozen=True, kw_only=True):
     """The state of the work. ``full`` has, by disk, the reason why no changes are marked although a
     base was given. ``quiesced``: the guest's file systems were frozen at that moment.
     ``missing_disks``: the domain's disks that the VM's record lacks; None if not compared.

@@ -1,8 +1,8 @@
 """Defines the orders by which files of disks travel from one node to another, or within one.
 
-An order is the payload of a query of the kind ``FILES``, and is answered with ``FileWork``. It can
-be repeated at any time: the agent begins the work once, and answers with its state. ``work`` is an
-id that names one transfer on both nodes: at most 60 lower-case letters, digits, dots and dashes,
+An order is the payload of a query of the kind ``FILES``, and is answered with ``FileJobState``. It
+can be repeated at any time: the agent begins the work once, and answers with its state. ``work`` is
+an id that names one transfer on both nodes: at most 60 lower-case letters, digits, dots and dashes,
 and new for each attempt. The files must not change while they are read; whoever gives the orders
 sees to that.
 """
@@ -114,7 +114,7 @@ class InspectFiles(Struct, frozen=True, kw_only=True, tag="inspect"):
 FileOrder = OfferFiles | WithdrawFiles | FetchFiles | EndFileFetch | InspectFiles
 
 
-class RestingFiles(Struct, frozen=True, kw_only=True):
+class StoppedFiles(Struct, frozen=True, kw_only=True):
     """The files of a stopped VM, lowest first, which take ``size_bytes``.
 
     ``stamp`` changes whenever one is written to. ``uefi_variables`` are its guest's, compressed;
@@ -127,12 +127,12 @@ class RestingFiles(Struct, frozen=True, kw_only=True):
     uefi_variables: bytes = b""
 
 
-class FileWork(Struct, frozen=True, kw_only=True):
+class FileJobState(Struct, frozen=True, kw_only=True):
     """The state of the work of an order."""
 
     stage: Stage
     offer: FilesOffer | None = None
-    resting: RestingFiles | None = None
+    resting: StoppedFiles | None = None
     bytes_done: int = 0
     bytes_total: int = 0
     problem: Problem | None = None

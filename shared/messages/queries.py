@@ -111,7 +111,7 @@ class FilesToDelete(Struct, frozen=True, kw_only=True):
     files: tuple[PoolFile, ...]
 
 
-class FilesKept(Struct, frozen=True, kw_only=True):
+class RetainedFiles(Struct, frozen=True, kw_only=True):
     """The answer: why some files stay, since others on the node need them. Agents of 0.4 give no
     reasons.
     """

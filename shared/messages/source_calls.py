@@ -32,7 +32,7 @@ class ListVms(Struct, frozen=True, kw_only=True, tag="list_source_vms"):
     wanted: tuple[str, ...] = ()
 
 
-class LookAtGuests(Struct, frozen=True, kw_only=True, tag="look_at_guests"):
+class InspectGuests(Struct, frozen=True, kw_only=True, tag="look_at_guests"):
     """Answered with ``GuestsSeen``, as they were after the request came.
 
     With ``decided``, no earlier request for these VMs is still being carried out then.
@@ -76,7 +76,7 @@ class ReleaseGuest(Struct, frozen=True, kw_only=True, tag="release_guest"):
 
 
 class CopyDisks(Struct, frozen=True, kw_only=True, tag="copy_disks"):
-    """Begin a backup of a VM at a source, or look at one. Answered with ``WorkState``.
+    """Begin a backup of a VM at a source, or look at one. Answered with ``VaultJobState``.
 
     ``vm`` is the import's id; ``record`` is as for ``SaveDisks``. Only what differs from the newest
     copy is sent, also from one that broke off. A copy is of ``many_moments`` unless the guest was
@@ -94,7 +94,7 @@ class CopyDisks(Struct, frozen=True, kw_only=True, tag="copy_disks"):
 
 
 SourceRequest = (
-    ReadHostKey | ListVms | LookAtGuests | ShutDownGuest | LockGuest | ReleaseGuest | CopyDisks
+    ReadHostKey | ListVms | InspectGuests | ShutDownGuest | LockGuest | ReleaseGuest | CopyDisks
 )
 
 

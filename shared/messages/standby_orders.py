@@ -1,9 +1,9 @@
 """Defines what the leader asks of the two nodes of a standby.
 
-An order is the payload of a query of the kind ``STANDBY``, and is answered with ``StandbyWork``. It
-can be repeated at any time: the agent begins the work once, and answers with its state. A transfer
-is ``CaptureDisks``, ``ReceiveCopy``, the leader's one write, then ``EndCapture`` and
-``KeepCopies``. ``copy`` is a new id for each attempt.
+An order is the payload of a query of the kind ``STANDBY``, and is answered with
+``StandbyJobState``. It can be repeated at any time: the agent begins the work once, and answers
+with its state. A transfer is ``CaptureDisks``, ``ReceiveCopy``, the leader's one write, then
+``EndCapture`` and ``KeepCopies``. ``copy`` is a new id for each attempt.
 """
 
 from __future__ import annotations
@@ -127,7 +127,7 @@ class SalvageDisk(Struct, frozen=True, kw_only=True, tag="salvage"):
 StandbyOrder = CaptureDisks | EndCapture | ReceiveCopy | KeepCopies | ConfirmCopy | SalvageDisk
 
 
-class StandbyWork(Struct, frozen=True, kw_only=True):
+class StandbyJobState(Struct, frozen=True, kw_only=True):
     """The state of the work of an order."""
 
     stage: Stage

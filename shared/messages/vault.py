@@ -69,7 +69,7 @@ class ForgetTarget(Struct, frozen=True, kw_only=True, tag="forget_target"):
 
 
 class SaveDisks(Struct, frozen=True, kw_only=True, tag="save"):
-    """Begin a backup, or look at one: answered with ``WorkState`` at any time.
+    """Begin a backup, or look at one: answered with ``VaultJobState`` at any time.
 
     ``base`` is the backup that unchanged parts are taken from; empty to read everything.
     ``sizes_bytes`` are the disks, by name; ``record`` is the VM's, as ``ArchivedVm`` in JSON;
@@ -88,7 +88,7 @@ class SaveDisks(Struct, frozen=True, kw_only=True, tag="save"):
 
 
 class OfferDisks(Struct, frozen=True, kw_only=True, tag="offer"):
-    """Offer disks of a backup for reading, until ``EndWork``. Answered with ``WorkState``.
+    """Offer disks of a backup for reading, until ``EndJob``. Answered with ``VaultJobState``.
 
     ``work`` is the id of the restore's operation. QEMU opens a disk again at each start of its
     guest and after each cut, so a token admits any number of connections, also at the same time.
@@ -104,7 +104,7 @@ class OfferDisks(Struct, frozen=True, kw_only=True, tag="offer"):
 
 
 class VerifyBackup(Struct, frozen=True, kw_only=True, tag="verify"):
-    """Read a whole backup and compare it with its checksums. Answered with ``WorkState``."""
+    """Read a whole backup and compare it with its checksums. Answered with ``VaultJobState``."""
 
     target: str
     vm: str
@@ -112,7 +112,7 @@ class VerifyBackup(Struct, frozen=True, kw_only=True, tag="verify"):
     work: str
 
 
-class EndWork(Struct, frozen=True, kw_only=True, tag="end_work"):
+class EndJob(Struct, frozen=True, kw_only=True, tag="end_work"):
     """End a piece of work by its id (a backup's own id, or ``work``). An unfinished backup is
     discarded. Answered with ``Accepted``, also if there is none.
     """
@@ -167,7 +167,7 @@ VaultRequest = (
     | SaveDisks
     | OfferDisks
     | VerifyBackup
-    | EndWork
+    | EndJob
     | ReadRecord
     | DeleteBackups
     | KeepFile
@@ -227,7 +227,7 @@ class Stage(OpenEnum):
     UNKNOWN = "unknown"
 
 
-class WorkState(Struct, frozen=True, kw_only=True, tag="work"):
+class VaultJobState(Struct, frozen=True, kw_only=True, tag="work"):
     """``tokens`` are by disk; for ``SaveDisks`` each admits one connection. There are none
     until the target was opened, so ask again. ``backup`` is the finished one.
 
@@ -244,7 +244,7 @@ class WorkState(Struct, frozen=True, kw_only=True, tag="work"):
     problem: Problem | None = None
 
     def __repr__(self) -> str:
-        return f"WorkState(stage={self.stage!r}, …)"  # the tokens stay out of logs
+        return f"VaultJobState(stage={self.stage!r}, …)"  # the tokens stay out of logs
 
 
 class RecordRead(Struct, frozen=True, kw_only=True, tag="record"):
@@ -274,7 +274,7 @@ VaultAnswer = (
     VaultStatus
     | TargetMade
     | TargetAdopted
-    | WorkState
+    | VaultJobState
     | RecordRead
     | FileRead
     | BackupsDeleted

@@ -53,7 +53,7 @@ MigrationsInto = Annotated[
 ]
 
 
-AuditKeptDays = Annotated[
+AuditRetentionDays = Annotated[
     int,
     Meta(
         ge=30,
@@ -66,7 +66,7 @@ AuditKeptDays = Annotated[
 class AuditSettings(Struct, frozen=True, kw_only=True, gc=False):
     """How long audit records are kept."""
 
-    keep_days: AuditKeptDays = 3653
+    keep_days: AuditRetentionDays = 3653
 
 
 BackupsFrom = Annotated[
@@ -204,7 +204,7 @@ class PlacementLimits(Struct, frozen=True, kw_only=True, gc=False):
     spare_nodes: SpareNodesRule | None = None
 
 
-LedgerKeptDays = Annotated[
+LedgerRetentionDays = Annotated[
     int,
     Meta(
         ge=62,
@@ -217,7 +217,7 @@ LedgerKeptDays = Annotated[
 class LedgerSettings(Struct, frozen=True, kw_only=True, gc=False):
     """``keep_days``: for how long replicas keep the files of the ledger."""
 
-    keep_days: LedgerKeptDays = 3653
+    keep_days: LedgerRetentionDays = 3653
 
 
 LeadDays = Annotated[
@@ -259,11 +259,11 @@ class NodeLossPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class AuditPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    keep_days: AuditKeptDays | UnsetType | None = UNSET
+    keep_days: AuditRetentionDays | UnsetType | None = UNSET
 
 
 class LedgerPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    keep_days: LedgerKeptDays | UnsetType | None = UNSET
+    keep_days: LedgerRetentionDays | UnsetType | None = UNSET
 
 
 class ForecastPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -40,5 +40,5 @@ def without_nic(places: NicPlaces, slots: Sequence[int | None], index: int) -> N
         added = list(places.added)
         del added[rank - first_count]
         return NicPlaces(gaps=places.gaps, added=tuple(added))
-    taken = [each for each in range(first_count + len(places.gaps)) if each not in places.gaps]
-    return NicPlaces(gaps=tuple(sorted((*places.gaps, taken[rank]))), added=places.added)
+    occupied = [each for each in range(first_count + len(places.gaps)) if each not in places.gaps]
+    return NicPlaces(gaps=tuple(sorted((*places.gaps, occupied[rank]))), added=places.added)

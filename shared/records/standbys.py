@@ -21,7 +21,7 @@ STANDBYS_MAX = 1000
 # A transfer takes seconds, however little has changed.
 EverySeconds = Annotated[int, Meta(ge=5, le=86_400)]
 # Each copy is a file that a guest reads through after it has started from a later one.
-KeptCopies = Annotated[int, Meta(ge=1, le=24)]
+RetainedCopies = Annotated[int, Meta(ge=1, le=24)]
 MibPerSecond = Annotated[int, Meta(ge=0, le=1_000_000)]
 EVERY_S = 300
 KEEP = 3

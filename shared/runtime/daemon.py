@@ -82,12 +82,12 @@ def run_daemon(
             carry_out(arguments)
         else:
             load(arguments.file)
-            _say(program, f"{arguments.file}: valid")
+            _print_line(program, f"{arguments.file}: valid")
     except NovacronError as error:
         sys.exit(f"{program}: {error}")
 
 
-def _say(program: str, line: str) -> None:
+def _print_line(program: str, line: str) -> None:
     """Print a line, or report why that fails; a reader that has gone is no fault."""
     try:
         sys.stdout.write(f"{line}\n")

@@ -7,15 +7,15 @@ import signal
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
-Work = Coroutine[Any, Any, Any]
+AnyCoroutine = Coroutine[Any, Any, Any]
 
 
-async def until_one_ends(*work: Work) -> None:
+async def until_one_ends(*coroutines: AnyCoroutine) -> None:
     """Run all of it until the first one ends, then cancel the others and wait for them.
 
     Re-raises the first failure; a cancellation from outside ends all.
     """
-    tasks = [asyncio.ensure_future(each) for each in work]
+    tasks = [asyncio.ensure_future(each) for each in coroutines]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -28,7 +28,7 @@ async def until_one_ends(*work: Work) -> None:
 
 
 async def run_until_asked_to_stop(
-    *work: Work,
+    *coroutines: AnyCoroutine,
     on_hangup: Callable[[], None] | None = None,
     before_stop: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
@@ -50,6 +50,6 @@ async def run_until_asked_to_stop(
         if before_stop is not None:
             await before_stop()
 
-    await until_one_ends(stop(), *work)
+    await until_one_ends(stop(), *coroutines)
     if not asked.is_set():
         raise RuntimeError("a task that should run for ever has ended")

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from shared.errors import TextUnreadable
 from shared.text.documents import INVISIBLE, LOOKALIKES
-from shared.text.text_files import with_line_feeds, without_marks
+from shared.text.text_files import with_line_feeds, without_boms
 
 # sshd's smallest size by default (RequiredRSASize); it ignores smaller keys.
 RSA_BITS_MIN = 1024
@@ -75,7 +75,7 @@ class PrivateKeyGiven(TextUnreadable):
 
 def parse_public_key(text: str) -> PublicKey:
     """Return the one key in a text. Raises TextUnreadable, whose reason never repeats the key."""
-    text = with_line_feeds(without_marks(text)).translate(_CLEAN).strip()
+    text = with_line_feeds(without_boms(text)).translate(_CLEAN).strip()
     if _PRIVATE.search(text):
         raise PrivateKeyGiven(
             "is a private key: give the public key instead (ssh-keygen -y -f FILE)"

@@ -38,7 +38,7 @@ _BY_ZEROS: dict[tuple[bool, ...], str] = {
     (False, True, False, True): "utf-16-le",
     (True, False, True, False): "utf-16-be",
 }
-_MARK = "\ufeff"
+_BOM = "\ufeff"
 _REASONS = {
     errno.ENOENT: "there is no such file",
     errno.ENOTDIR: "there is no such file",
@@ -121,7 +121,7 @@ def decode_as_is(data: bytes, name: str) -> str:
     if "\0" in text:
         place = _place(text[: text.index("\0")])
         raise TextUnreadable(f"{name}: has a NUL byte at {place}: it is damaged, or not text")
-    return without_marks(text)
+    return without_boms(text)
 
 
 def with_line_feeds(text: str) -> str:
@@ -130,9 +130,9 @@ def with_line_feeds(text: str) -> str:
     return text.replace("\r\r\n", "\n").replace("\r\n", "\n").replace("\r", "\n")
 
 
-def without_marks(text: str) -> str:
+def without_boms(text: str) -> str:
     """Return text without byte-order marks; joined files have some in the middle, too."""
-    return re.sub(f"^{_MARK}+", "", text, flags=re.MULTILINE) if _MARK in text else text
+    return re.sub(f"^{_BOM}+", "", text, flags=re.MULTILINE) if _BOM in text else text
 
 
 def unpacked(data: bytes, name: str, bytes_max: int = TEXT_BYTES_MAX) -> bytes:

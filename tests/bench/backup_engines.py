@@ -15,7 +15,7 @@ import threading
 import time
 from pathlib import Path
 
-from shared.messages.vault import EndWork, MakeTarget, SaveDisks, Stage, WorkState
+from shared.messages.vault import EndJob, MakeTarget, SaveDisks, Stage, VaultJobState
 from shared.runtime.clock import SystemClock
 from tests.bench.changed_disk import EXPORT, SIZE_BYTES, ChangedDisk
 from vault.engines import Engines
@@ -54,7 +54,7 @@ class OwnEngine:
                 outer.connect(str(place))
                 _join(inner, outer)
             state = self._until(asked, Stage.DONE)
-            self._vault.answer(EndWork(work=backup))  # returns once the process has ended
+            self._vault.answer(EndJob(work=backup))  # returns once the process has ended
             took_s = _children_s() - before_s
         assert state.backup is not None, "a finished backup has its entry"
         self._last = backup
@@ -63,10 +63,10 @@ class OwnEngine:
     def close(self) -> None:
         self._engines.stop()
 
-    def _until(self, asked: SaveDisks, stage: Stage) -> WorkState:
+    def _until(self, asked: SaveDisks, stage: Stage) -> VaultJobState:
         while True:
             state = self._vault.answer(asked)
-            assert isinstance(state, WorkState), "the answer to this request"
+            assert isinstance(state, VaultJobState), "the answer to this request"
             assert state.stage is not Stage.FAILED, state.problem
             if state.stage is stage and (state.tokens or stage is Stage.DONE):
                 return state

@@ -102,7 +102,7 @@ class Writer:
 
     @asynccontextmanager
     async def applying(self, group_writes_max: int) -> AsyncIterator[Applier]:
-        mark = await self._store.get(keys.MARK)
+        mark = await self._store.get(keys.COMMIT_MARKER)
         applier = Applier(
             self._store,
             self.state,

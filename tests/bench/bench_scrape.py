@@ -108,7 +108,7 @@ def _fill(world: World) -> None:
     for node_id in world.state.nodes:
         for at in (0.0, 5.0):
             world.windows.add(Sample(object=node_id, at=at, cpu_s_total=at))
-        world.windows.batch_came(node_id, now, now)
+        world.windows.record_batch(node_id, now, now)
     for number in range(ROUTES):
         for status in (200, 404, 422):
             world.metrics.http_request(f"/api/v1/routes/{number}", "GET", status, 0.01)

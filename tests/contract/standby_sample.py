@@ -19,7 +19,7 @@ from agent.fence import Fence
 from agent.files.fetcher import FileFetcher
 from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
 from agent.standby.series import SeriesStore
-from shared.messages.standby_orders import KeepCopies, ReceiveCopy, StandbyWork
+from shared.messages.standby_orders import KeepCopies, ReceiveCopy, StandbyJobState
 from shared.messages.vault import Stage
 from shared.records.standbys import StandbyDisk
 from shared.runtime.executor import inline
@@ -62,7 +62,7 @@ async def standby_node(process: LibvirtProcess) -> AsyncIterator[tuple[Node, Ser
             await remove_all(driver)
 
 
-async def finished(carry_out: Any, order: object) -> StandbyWork:
+async def finished(carry_out: Any, order: object) -> StandbyJobState:
     """Repeat an order as the leader does, until its work has succeeded."""
     async with asyncio.timeout(WORK_LIMIT_S):
         work = await carry_out(order)

@@ -166,7 +166,7 @@ class World:
 
     async def commit(self, fence: CommitGuard, *writes: Write) -> CommitGuard:
         """Commit with the mark; return the next fence."""
-        done = await self.store.commit(fence, [Put(keys.MARK, b"mark"), *writes])
+        done = await self.store.commit(fence, [Put(keys.COMMIT_MARKER, b"mark"), *writes])
         assert isinstance(done, Committed)
         return CommitGuard(fence.leader_revision, done.revision)
 

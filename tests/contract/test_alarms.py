@@ -25,16 +25,16 @@ async def test_etcd_alarms_are_reported_and_refuse_writes(programs: Release) -> 
             fence = await world.lead()
             await raise_alarm(cluster, pb.NOSPACE)
             with pytest.raises(StoreFull):
-                await store.commit(fence, [Put(keys.MARK, b"")])
+                await store.commit(fence, [Put(keys.COMMIT_MARKER, b"")])
             assert await _alarms(world) == {"abc": ("NOSPACE",)}
             await free_space(store)
             assert await _alarms(world) == {}
-            assert isinstance(await store.commit(fence, [Put(keys.MARK, b"")]), Committed)
+            assert isinstance(await store.commit(fence, [Put(keys.COMMIT_MARKER, b"")]), Committed)
 
             await raise_alarm(cluster, pb.NOSPACE)
             await raise_alarm(cluster, pb.CORRUPT)
             for refused in (
-                store.commit(fence, [Put(keys.MARK, b"")]),
+                store.commit(fence, [Put(keys.COMMIT_MARKER, b"")]),
                 store.grant_lease(60),
                 store.disarm(),
                 free_space(store),
@@ -42,7 +42,7 @@ async def test_etcd_alarms_are_reported_and_refuse_writes(programs: Release) -> 
                 with pytest.raises(StoreCorrupt):
                     await refused
             assert sorted((await _alarms(world))["abc"]) == ["CORRUPT", "NOSPACE"]
-            assert await store.get(keys.MARK) is not None
+            assert await store.get(keys.COMMIT_MARKER) is not None
 
 
 async def _alarms(world: World) -> dict[str, tuple[str, ...]]:

@@ -51,8 +51,8 @@ async def test_a_listing_is_sorted_and_of_one_prefix(world: World) -> None:
     assert [(item.key, item.value) for item in listing.items] == [
         (put.key, put.value) for put in puts(3)
     ]
-    assert listing.revision == fence.mark_revision
-    assert {item.mod_revision for item in listing.items} == {fence.mark_revision}
+    assert listing.revision == fence.marker_revision
+    assert {item.mod_revision for item in listing.items} == {fence.marker_revision}
 
 
 async def test_a_listing_of_keys_has_revisions_and_no_values(world: World) -> None:
@@ -60,8 +60,8 @@ async def test_a_listing_of_keys_has_revisions_and_no_values(world: World) -> No
     fence = await world.commit(fence, puts(1)[0])
     whole, bare = await world.store.list(VMS), await world.store.list(VMS, keys_only=True)
     assert [replace(item, value=b"") for item in whole.items] == list(bare.items)
-    assert bare.items[0].mod_revision == fence.mark_revision
-    assert bare.items[1].mod_revision < fence.mark_revision
+    assert bare.items[0].mod_revision == fence.marker_revision
+    assert bare.items[1].mod_revision < fence.marker_revision
     assert all(item.value for item in whole.items)
 
 
@@ -69,21 +69,21 @@ async def test_a_listing_of_what_has_changed_counts_the_rest(world: World) -> No
     first = await world.commit(await world.lead(), *puts(5))
     second = await world.commit(first, puts(2)[1], Delete(puts(3)[2].key))
     for changed_from, listed in (
-        (first.mark_revision, 4),
-        (first.mark_revision + 1, 1),
-        (second.mark_revision, 1),
-        (second.mark_revision + 1, 0),
+        (first.marker_revision, 4),
+        (first.marker_revision + 1, 1),
+        (second.marker_revision, 1),
+        (second.marker_revision + 1, 0),
     ):
         found = await world.store.list(VMS, changed_from=changed_from)
         assert (len(found.items), found.count) == (listed, 4), changed_from
-    found = await world.store.list(VMS, keys_only=True, changed_from=second.mark_revision)
+    found = await world.store.list(VMS, keys_only=True, changed_from=second.marker_revision)
     assert [item.key for item in found.items] == [puts(2)[1].key]
     assert (await world.store.list(VMS)).count == 4
 
 
 async def test_pages_of_what_has_changed_are_counted_once(world: World) -> None:
     fence = await world.commit(await world.lead(), *puts(60))
-    since = fence.mark_revision + 1
+    since = fence.marker_revision + 1
     await world.commit(fence, *puts(60)[::2])
     found = await world.new_store(page_keys=7).list(VMS, changed_from=since)
     assert (len(found.items), found.count) == (30, 60)
@@ -92,16 +92,16 @@ async def test_pages_of_what_has_changed_are_counted_once(world: World) -> None:
 async def test_the_writes_of_a_key_are_counted_from_its_creation_on(world: World) -> None:
     put = puts(1)[0]
     fence = await world.commit(await world.lead(), put)
-    first = fence.mark_revision
+    first = fence.marker_revision
     for write, version in ((put, 2), (put, 3), (Delete(put.key), 0), (put, 1)):
         fence = await world.commit(fence, write)
         found = await world.store.get(put.key)
         assert (0 if found is None else found.version) == version
-    mark = await world.store.get(keys.MARK)
+    mark = await world.store.get(keys.COMMIT_MARKER)
     assert mark is not None
     assert mark.version == 5
     seen: list[int] = []
-    async with aclosing(world.store.watch(keys.MARK, first)) as batches:
+    async with aclosing(world.store.watch(keys.COMMIT_MARKER, first)) as batches:
         async for batch in batches:
             seen += [item.version for item in batch.puts]
             if len(seen) == 5:
@@ -114,12 +114,12 @@ async def test_a_key_is_read_as_it_was_at_a_revision(world: World) -> None:
     first = await world.commit(await world.lead(), put)
     second = await world.commit(first, Put(put.key, b"newer"))
     for fence, value in ((first, put.value), (second, b"newer")):
-        found = await world.store.get(put.key, revision=fence.mark_revision)
+        found = await world.store.get(put.key, revision=fence.marker_revision)
         assert found is not None
-        assert (found.value, found.mod_revision) == (value, fence.mark_revision)
-    await world.store.compact(second.mark_revision)
+        assert (found.value, found.mod_revision) == (value, fence.marker_revision)
+    await world.store.compact(second.marker_revision)
     with pytest.raises(Compacted):
-        await world.store.get(put.key, revision=first.mark_revision)
+        await world.store.get(put.key, revision=first.marker_revision)
 
 
 async def test_pages_of_a_listing_are_of_one_revision(world: World) -> None:
@@ -143,7 +143,7 @@ async def test_pages_of_a_listing_are_of_one_revision(world: World) -> None:
     assert [item.key for item in listing.items] == [put.key for put in puts(20)]
     assert pages == 4
     assert {item.mod_revision for item in listing.items} == {listing.revision}
-    assert fence.mark_revision > listing.revision
+    assert fence.marker_revision > listing.revision
 
 
 async def test_a_scan_yields_the_pages_of_one_revision(world: World) -> None:
@@ -162,7 +162,7 @@ async def test_a_scan_yields_the_pages_of_one_revision(world: World) -> None:
 
 
 async def test_a_scan_of_nothing_tells_the_revision(world: World) -> None:
-    revision = (await world.commit(await world.lead())).mark_revision
+    revision = (await world.commit(await world.lead())).marker_revision
     async with aclosing(world.store.scan(VMS)) as scan:
         pages = [page async for page in scan]
 
@@ -176,7 +176,7 @@ async def test_a_scan_that_is_compacted_under_its_reader_says_so(world: World) -
     async with aclosing(store.scan(VMS)) as scan:
         await anext(scan)
         fence = await world.commit(fence, Put(f"{VMS}new", b""))
-        await world.store.compact(fence.mark_revision)
+        await world.store.compact(fence.marker_revision)
         with pytest.raises(Compacted):
             await anext(scan)
 
@@ -185,8 +185,8 @@ async def test_a_listing_older_than_asked_for_is_refused(world: World) -> None:
     fence = await world.commit(await world.lead())
     store = world.new_store(limits=BRIEF)
 
-    newest = await world.store.list(keys.ROOT, revision_min=fence.mark_revision)
-    assert newest.revision >= fence.mark_revision
+    newest = await world.store.list(keys.ROOT, revision_min=fence.marker_revision)
+    assert newest.revision >= fence.marker_revision
     with pytest.raises(StoreUnavailable):
         await store.list(keys.ROOT, revision_min=newest.revision + 1_000)
 
@@ -287,11 +287,12 @@ async def test_a_replica_registers_under_its_lease(world: World) -> None:
 async def test_a_commit_is_one_revision(world: World) -> None:
     fence = await world.lead()
 
-    first = await world.store.commit(fence, [Put(keys.MARK, b"1"), *puts(3)])
+    first = await world.store.commit(fence, [Put(keys.COMMIT_MARKER, b"1"), *puts(3)])
     assert isinstance(first, Committed)
     fence = CommitGuard(fence.leader_revision, first.revision)
     second = await world.store.commit(
-        fence, [Put(keys.MARK, b"2"), Delete(puts(3)[0].key), Put(puts(3)[1].key, b"changed")]
+        fence,
+        [Put(keys.COMMIT_MARKER, b"2"), Delete(puts(3)[0].key), Put(puts(3)[1].key, b"changed")],
     )
 
     assert second == Committed(first.revision + 1)
@@ -307,13 +308,15 @@ async def test_the_fence_of_another_leader_refuses(world: World) -> None:
     new = await world.lead()
     before = await world.store.list(keys.ROOT)
 
-    refused = await world.store.commit(old, [Put(keys.MARK, b"late"), Put(f"{VMS}late", b"")])
+    refused = await world.store.commit(
+        old, [Put(keys.COMMIT_MARKER, b"late"), Put(f"{VMS}late", b"")]
+    )
 
     assert isinstance(refused, NotCommitted)
     assert refused.leader is not None
     assert refused.leader.create_revision == new.leader_revision
     assert refused.mark is not None
-    assert refused.mark.mod_revision == old.mark_revision
+    assert refused.mark.mod_revision == old.marker_revision
     assert refused.revision == before.revision
     assert await world.store.list(keys.ROOT) == before
 
@@ -322,17 +325,17 @@ async def test_without_a_leader_nothing_is_committed(world: World) -> None:
     fence = await world.lead()
     await world.store.resign(fence.leader_revision)
 
-    refused = await world.store.commit(fence, [Put(keys.MARK, b"late")])
+    refused = await world.store.commit(fence, [Put(keys.COMMIT_MARKER, b"late")])
 
     assert isinstance(refused, NotCommitted)
     assert refused.leader is None
     assert refused.mark is None
-    assert await world.store.get(keys.MARK) is None
+    assert await world.store.get(keys.COMMIT_MARKER) is None
 
 
 async def test_an_old_mark_refuses_the_same_commit_twice(world: World) -> None:
     fence = await world.lead()
-    writes = [Put(keys.MARK, b"1"), *puts(1)]
+    writes = [Put(keys.COMMIT_MARKER, b"1"), *puts(1)]
 
     done = await world.store.commit(fence, writes)
     again = await world.store.commit(fence, writes)
@@ -354,7 +357,7 @@ async def test_a_commit_has_a_limit(world: World) -> None:
 
     listing = await world.store.list(VMS)
     assert len(listing.items) == TXN_OPS_MAX - 1
-    assert listing.revision == fence.mark_revision
+    assert listing.revision == fence.marker_revision
 
 
 # Watching
@@ -363,18 +366,18 @@ async def test_a_commit_has_a_limit(world: World) -> None:
 async def test_a_watch_tells_past_and_present(world: World) -> None:
     fence = await world.lead()
     start = await world.commit(fence, *puts(2))
-    watching = world.store.watch(VMS, start.mark_revision)
+    watching = world.store.watch(VMS, start.marker_revision)
     async with aclosing(watching):
         past = await _next_change(watching)
         fence = await world.commit(start, Put(f"{keys.STATE}elsewhere", b""))
         fence = await world.commit(fence, Delete(puts(2)[0].key), Put(puts(2)[1].key, b"new"))
         live = await _next_change(watching)
 
-    assert past.revision == start.mark_revision
+    assert past.revision == start.marker_revision
     assert [(put.key, put.value) for put in past.puts] == [(put.key, put.value) for put in puts(2)]
-    assert live.revision == fence.mark_revision
+    assert live.revision == fence.marker_revision
     assert live.deletes == (puts(2)[0].key,)
-    assert [(put.value, put.mod_revision) for put in live.puts] == [(b"new", fence.mark_revision)]
+    assert [(put.value, put.mod_revision) for put in live.puts] == [(b"new", fence.marker_revision)]
 
 
 async def test_every_revision_is_a_batch_of_its_own(world: World) -> None:
@@ -409,13 +412,13 @@ async def test_a_long_history_arrives_whole(world: World) -> None:
 
 async def test_a_quiet_watch_shows_that_it_lives(world: World) -> None:
     fence = await world.commit(await world.lead(), *puts(1))
-    watching = world.store.watch(VMS, fence.mark_revision)
+    watching = world.store.watch(VMS, fence.marker_revision)
     async with aclosing(watching), asyncio.timeout(CALL_S):
         await anext(watching)
         # A change elsewhere: progress must not claim that the prefix is complete up to it.
         await world.commit(fence)
-        assert await anext(watching) == WatchBatch(fence.mark_revision, (), ())
-        assert await anext(watching) == WatchBatch(fence.mark_revision, (), ())
+        assert await anext(watching) == WatchBatch(fence.marker_revision, (), ())
+        assert await anext(watching) == WatchBatch(fence.marker_revision, (), ())
 
 
 async def test_a_compacted_start_is_told(world: World) -> None:
@@ -423,16 +426,16 @@ async def test_a_compacted_start_is_told(world: World) -> None:
     for _ in range(5):
         fence = await world.commit(fence, *puts(1))
 
-    await world.store.compact(fence.mark_revision)
-    await world.store.compact(fence.mark_revision)
+    await world.store.compact(fence.marker_revision)
+    await world.store.compact(fence.marker_revision)
 
     with pytest.raises(Compacted) as caught:
-        await _changes(world.store.watch(VMS, start.mark_revision), 1)
-    assert caught.value.compact_revision == fence.mark_revision
+        await _changes(world.store.watch(VMS, start.marker_revision), 1)
+    assert caught.value.compact_revision == fence.marker_revision
     assert len((await world.store.list(VMS)).items) == 1
     fence = await world.commit(fence, *puts(1))
-    (batch,) = await _changes(world.store.watch(VMS, fence.mark_revision), 1)
-    assert batch.revision == fence.mark_revision
+    (batch,) = await _changes(world.store.watch(VMS, fence.marker_revision), 1)
+    assert batch.revision == fence.marker_revision
 
 
 async def test_a_watch_leaves_out_nothing_that_the_compacted_revision_deleted(
@@ -441,13 +444,13 @@ async def test_a_watch_leaves_out_nothing_that_the_compacted_revision_deleted(
     """Debian 12's etcd, and 3.5 before 3.5.18, would bring its puts alone."""
     fence = await world.commit(await world.lead(), *puts(1))
     fence = await world.commit(fence, Delete(puts(1)[0].key))
-    await world.store.compact(fence.mark_revision, physical=True)
+    await world.store.compact(fence.marker_revision, physical=True)
     with pytest.raises(Compacted) as caught:
-        await _changes(world.store.watch(keys.ROOT, fence.mark_revision), 1)
+        await _changes(world.store.watch(keys.ROOT, fence.marker_revision), 1)
     fence = await world.commit(fence, *puts(1))
     after = caught.value.compact_revision + 1
     (batch,) = await _changes(world.store.watch(keys.ROOT, after), 1)
-    assert batch.revision == fence.mark_revision
+    assert batch.revision == fence.marker_revision
 
 
 @pytest.mark.parametrize("how", ["stop", "kill"])
@@ -472,7 +475,7 @@ async def test_a_watch_outlives_its_member(three: World, how: str) -> None:
     try:
         for _ in range(20):
             fence = await commit_surely(three.store, fence)
-        await until(lambda: batches[-1].revision == fence.mark_revision)
+        await until(lambda: batches[-1].revision == fence.marker_revision)
     finally:
         if how == "stop":
             three.broken.resume(watched)
@@ -498,7 +501,7 @@ async def test_members_tell_their_state(world: World) -> None:
     assert sum(member.is_leader for member in members) == 1
     assert len({member.cluster_id for member in members}) == 1
     assert len({member.member_id for member in members}) == len(members)
-    assert max(member.revision for member in members) == fence.mark_revision
+    assert max(member.revision for member in members) == fence.marker_revision
     assert all(member.db_size_bytes > 0 and member.version for member in members)
     assert all(member.alarms == () for member in members)
 
@@ -511,13 +514,13 @@ async def test_a_stopped_member_is_told_and_worked_around(three: World) -> None:
     try:
         members = await store.members()
         fence = await commit_surely(store, fence)
-        listing = await store.list(keys.ROOT, revision_min=fence.mark_revision)
+        listing = await store.list(keys.ROOT, revision_min=fence.marker_revision)
     finally:
         three.broken.resume(0)
 
     assert [member.reachable for member in members] == [False, True, True]
     assert members[0].problem
-    assert listing.revision >= fence.mark_revision
+    assert listing.revision >= fence.marker_revision
 
 
 async def test_without_a_quorum_nothing_happened_or_nobody_knows(world: World) -> None:
@@ -529,7 +532,7 @@ async def test_without_a_quorum_nothing_happened_or_nobody_knows(world: World) -
         with pytest.raises(StoreUnavailable):
             await store.list(keys.ROOT)
         with pytest.raises((StoreUnavailable, OutcomeUnknown)):
-            await store.commit(fence, [Put(keys.MARK, b"")])
+            await store.commit(fence, [Put(keys.COMMIT_MARKER, b"")])
         assert not any(member.reachable for member in await store.members())
     finally:
         for index in range(len(world.spies)):

@@ -54,7 +54,7 @@ async def _full_and_repaired(world: World) -> None:
     assert space.room is Room.FULL
     for refused in (
         store.grant_lease(60),
-        store.commit(fence, [Put(keys.MARK, b"mark")]),
+        store.commit(fence, [Put(keys.COMMIT_MARKER, b"mark")]),
         store.register_replica("r1", b"", lease),
     ):
         with pytest.raises(StoreFull):
@@ -62,7 +62,7 @@ async def _full_and_repaired(world: World) -> None:
     # What adds nothing goes on: reads, renewals, watches, and transactions of deletions alone.
     assert await store.renew_lease(lease) > 0
     assert await store.get(key) is not None
-    watching = store.watch(VMS, fence.mark_revision + 1)
+    watching = store.watch(VMS, fence.marker_revision + 1)
     async with aclosing(watching):
         deleted = await store.commit(fence, [Delete(key)])
         assert (await next_change(watching)).deletes == (key,)
@@ -103,7 +103,7 @@ async def _put_until_full(world: World, key: str) -> CommitGuard:
     fence = await world.lead()
     async with asyncio.timeout(CALL_S):
         while True:
-            writes = [Put(keys.MARK, b"mark"), Put(key, bytes(2**18))]
+            writes = [Put(keys.COMMIT_MARKER, b"mark"), Put(key, bytes(2**18))]
             try:
                 done = await world.store.commit(fence, writes)
             except StoreFull:

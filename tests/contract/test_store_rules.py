@@ -94,7 +94,7 @@ async def test_after_a_death_the_next_member_is_probed_first(world: World) -> No
             spy.calls.clear()
         if alone:
             with pytest.raises((StoreUnavailable, OutcomeUnknown)):
-                await world.store.commit(fence, [Put(keys.MARK, b"")])
+                await world.store.commit(fence, [Put(keys.COMMIT_MARKER, b"")])
         else:
             fence = await commit_surely(world.store, fence)
     finally:
@@ -107,7 +107,7 @@ async def test_after_a_death_the_next_member_is_probed_first(world: World) -> No
     assert written
     for spy in written:
         assert spy.calls[0] == "range", "a linearizable read comes before the first write"
-    assert (await world.store.list(VMS)).items[-1].mod_revision == fence.mark_revision
+    assert (await world.store.list(VMS)).items[-1].mod_revision == fence.marker_revision
 
 
 # Watches
@@ -126,12 +126,12 @@ async def test_a_slow_watcher_misses_nothing_without_a_word(world: World) -> Non
         for _ in range(50):
             fence = await world.commit(fence, *puts(1))
         # Everything up to here is compacted while the watcher does not read.
-        await world.store.compact(fence.mark_revision)
+        await world.store.compact(fence.marker_revision)
         try:
             while len(got) < 50:
                 got.append((await next_change(watching)).revision)
         except Compacted as compacted:
-            was_compacted = compacted.compact_revision == fence.mark_revision
+            was_compacted = compacted.compact_revision == fence.marker_revision
     assert got == list(range(first + 1, first + 1 + len(got)))
     assert was_compacted or len(got) == 50
 
@@ -171,12 +171,12 @@ async def test_informer_finds_deletions_that_were_compacted_away(
         await watches_again.wait()
         for writes in ([Delete(_key("goes").key)], [_key("comes")], [_key("comes")]):
             fence = await _commit_in_doubt(world.store, fence, *writes)
-        await _with_retries(lambda: world.store.compact(fence.mark_revision))
+        await _with_retries(lambda: world.store.compact(fence.marker_revision))
         may_watch.set()
         await until(lambda: sorted(state.api_keys) == ["comes", "seen", "stays"])
         assert "the watch fell behind a compaction" in caplog.text
         assert gone == ["goes"]
-        assert state.revision >= fence.mark_revision
+        assert state.revision >= fence.marker_revision
         # And it follows again.
         fence = await _commit_in_doubt(world.store, fence, _key("later"))
         await until(lambda: "later" in state.api_keys)
@@ -226,7 +226,7 @@ async def test_a_member_that_goes_backwards_is_refused(
     fence = await world.commit(await world.lead(), *puts(1))
     members = [Rewound(spy) for spy in world.spies]
     store = _store(members, BRIEF)
-    assert (await _with_retries(lambda: store.list(VMS))).revision == fence.mark_revision
+    assert (await _with_retries(lambda: store.list(VMS))).revision == fence.marker_revision
     # All but one; a cluster of one has no other.
     rewound = members[:-1] or members
     for member in rewound:
@@ -236,10 +236,10 @@ async def test_a_member_that_goes_backwards_is_refused(
         with pytest.raises(StoreUnavailable):
             await store.list(VMS)
         with pytest.raises((StoreUnavailable, OutcomeUnknown)):
-            await store.commit(fence, [Put(keys.MARK, b"late")])
+            await store.commit(fence, [Put(keys.COMMIT_MARKER, b"late")])
         assert "is behind" in caplog.text
     else:
-        assert (await _with_retries(lambda: store.list(VMS))).revision == fence.mark_revision
+        assert (await _with_retries(lambda: store.list(VMS))).revision == fence.marker_revision
         fence = await commit_surely(store, fence)
     for member in rewound:
         member.back_by = 0
@@ -253,17 +253,17 @@ async def test_a_member_that_lost_its_data_is_refused() -> None:
         async with etcd_world(cluster) as world:
             fence = await world.commit(await world.lead(), *puts(1))
             store = world.new_store(BRIEF)
-            assert (await _with_retries(lambda: store.list(VMS))).revision == fence.mark_revision
+            assert (await _with_retries(lambda: store.list(VMS))).revision == fence.marker_revision
             cluster.kill(0)
             cluster.restart_empty(0)
             await world.rpcs[0].status(CALL_S)  # so that it is connected
             with pytest.raises(StoreUnavailable):
                 await store.list(VMS)
             with pytest.raises((StoreUnavailable, OutcomeUnknown)):
-                await store.commit(fence, [Put(keys.MARK, b"late")])
+                await store.commit(fence, [Put(keys.COMMIT_MARKER, b"late")])
             # A client without earlier revisions notices it by the minimum revision of its request.
             with pytest.raises(StoreUnavailable):
-                await world.new_store(BRIEF).list(VMS, revision_min=fence.mark_revision)
+                await world.new_store(BRIEF).list(VMS, revision_min=fence.marker_revision)
 
 
 async def test_a_member_of_another_cluster_is_refused(world: World) -> None:
@@ -282,7 +282,7 @@ async def test_a_member_of_another_cluster_is_refused(world: World) -> None:
         with pytest.raises(StoreUnavailable):
             await store.list(keys.ROOT)
         with pytest.raises((StoreUnavailable, OutcomeUnknown)):
-            await store.commit(fence, [Put(keys.MARK, b"strayed")])
+            await store.commit(fence, [Put(keys.COMMIT_MARKER, b"strayed")])
     finally:
         for spy in world.spies:
             world.broken.resume(spy.index)
@@ -305,13 +305,13 @@ async def test_a_listing_that_is_compacted_under_it_begins_anew(world: World) ->
         pages += call == "range"
         if call == "range" and pages == 1:
             fence = await world.commit(fence, Put(f"{VMS}new", b""))
-            await world.store.compact(fence.mark_revision)
+            await world.store.compact(fence.marker_revision)
 
     for spy in world.spies:
         spy.hook = compact_after_the_first_page
     listing = await store.list(VMS)
 
-    assert listing.revision == fence.mark_revision
+    assert listing.revision == fence.marker_revision
     assert len(listing.items) == 21
 
 
@@ -419,7 +419,7 @@ def _event(seq: int) -> Put:
 
 
 async def _mark(world: World) -> Any:
-    found = await world.store.get(keys.MARK)
+    found = await world.store.get(keys.COMMIT_MARKER)
     assert found is not None
     return found
 
@@ -429,7 +429,7 @@ async def _commit_in_doubt(store: EtcdStore, fence: CommitGuard, *writes: Write)
     async with asyncio.timeout(CALL_S):
         while True:
             with suppress(OutcomeUnknown, StoreUnavailable):
-                done = await store.commit(fence, [Put(keys.MARK, b"mark"), *writes])
+                done = await store.commit(fence, [Put(keys.COMMIT_MARKER, b"mark"), *writes])
                 if isinstance(done, Committed):
                     return CommitGuard(fence.leader_revision, done.revision)
                 assert done.mark is not None

@@ -15,7 +15,7 @@ async def history_written(store: EtcdStore) -> list[tuple[int, HistoryEntry]]:
 
     An entry that was written twice is there twice.
     """
-    last_revision = (await store.list(keys.MARK)).revision
+    last_revision = (await store.list(keys.COMMIT_MARKER)).revision
     written: list[tuple[int, HistoryEntry]] = []
     batches = store.watch(keys.ROOT, 1)
     try:

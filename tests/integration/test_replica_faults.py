@@ -53,12 +53,12 @@ async def test_replica_suspended_past_its_lease_writes_nothing_until_it_leads_ag
             lease = await store.grant_lease(120)
             me = LeaderKey(replica="another", incarnation="1")
             campaign = await store.campaign(pack(me), lease)
-            mark = await store.get(keys.MARK)
+            mark = await store.get(keys.COMMIT_MARKER)
             world.replica.resume()
             for answer in await asyncio.gather(*late, return_exceptions=True):
                 assert isinstance(answer, Refused), answer
                 assert (answer.status, answer.problem.retryable) == (503, True), answer
-            assert await store.get(keys.MARK) == mark
+            assert await store.get(keys.COMMIT_MARKER) == mark
             found = await store.get(keys.LEADER)
             assert found is not None
             assert unpack(found.value, LeaderKey) == me

@@ -180,7 +180,7 @@ async def fill(endpoints, records) -> None:
         lease = await store.grant_lease(60)
         held = msgspec.msgpack.encode({"replica": "loader", "incarnation": "1"})
         term = (await store.campaign(held, lease)).leader.create_revision
-        (mark,) = (Put(key, value) for key, value in records if key == keys.MARK)
+        (mark,) = (Put(key, value) for key, value in records if key == keys.COMMIT_MARKER)
         others = [Put(key, value) for key, value in records if key.startswith(keys.COMMITTED)]
         marked_at = 0
         for start in range(0, len(others), WRITES_AT_ONCE):

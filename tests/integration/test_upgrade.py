@@ -42,13 +42,13 @@ async def set_level(store: EtcdStore, level: int) -> None:
             return leader.create_revision if leader.lease == lease else 0
 
         term = await until(wins, "the earlier term to be over")
-        mark, found = await store.get(keys.MARK), await store.get(keys.CLUSTER)
+        mark, found = await store.get(keys.COMMIT_MARKER), await store.get(keys.CLUSTER)
         assert mark is not None
         assert found is not None
         raised = replace(unpack(found.value, Cluster), schema_level=level)
         done = await store.commit(
             CommitGuard(term, mark.mod_revision),
-            [Put(keys.MARK, mark.value), Put(keys.CLUSTER, pack(raised))],
+            [Put(keys.COMMIT_MARKER, mark.value), Put(keys.CLUSTER, pack(raised))],
         )
         assert isinstance(done, Committed)
         await store.revoke_lease(lease)

@@ -206,13 +206,13 @@ class FailoverCell:
             me = LeaderKey(replica="loader", incarnation="loader", url="")
             won = await store.campaign(pack(me), lease)
             assert won.leader.lease == lease, "no replica runs"
-            mark = await store.get(keys.MARK)
+            mark = await store.get(keys.COMMIT_MARKER)
             assert mark is not None, "the cell has been made"
             seq = unpack(mark.value, Applied).seq
             fence = CommitGuard(won.leader.create_revision, mark.mod_revision)
             for group in _groups(self._vms(node_ids)):
                 puts = [Put(keys.record_key(vm), pack(vm)) for vm in group]
-                puts.append(Put(keys.MARK, pack(Applied(group="loader", seq=seq))))
+                puts.append(Put(keys.COMMIT_MARKER, pack(Applied(group="loader", seq=seq))))
                 done = await store.commit(fence, puts)
                 assert isinstance(done, Committed), "nobody else writes"
                 fence = CommitGuard(won.leader.create_revision, done.revision)

@@ -23,7 +23,7 @@ def committed(
     for key, value in changes:
         if key == keys.LEADER:
             leader = None if value is None else unpack(value, LeaderKey)
-        elif key == keys.MARK and value is not None:
+        elif key == keys.COMMIT_MARKER and value is not None:
             group = unpack(value, Applied).group
             date_s = int(created_at_of(group).timestamp()) if looks_like_id(group) else 0
         elif key.startswith(keys.HISTORY):

@@ -7,7 +7,7 @@ from contextlib import aclosing
 
 from controlplane.app import ControlPlane
 from controlplane.cluster_backup.format import LEDGER_KEY, BackupReader, Key, Summary
-from controlplane.cluster_backup.into_etcd import look, refusals, write
+from controlplane.cluster_backup.into_etcd import inspect_store, refusals, write
 from controlplane.cluster_backup.restoration import Restoration, make_restoration, new_epoch
 from controlplane.cluster_backup.take import take
 from controlplane.ports.ledger import LedgerReader
@@ -60,7 +60,11 @@ class Disaster:
         now = cluster.clock.now()
         summary, items = _read(backup)
         faults = refusals(
-            summary.header, await look(store), cluster.bootstrap.cluster, now, replace=False
+            summary.header,
+            await inspect_store(store),
+            cluster.bootstrap.cluster,
+            now,
+            replace=False,
         )
         assert not list(faults)
         restoration = make_restoration(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from controlplane.encryption import Sealed
+from controlplane.encryption import Ciphertext
 from shared.errors import RecordUnreadable
 
 
@@ -11,11 +11,11 @@ class PlainEncryptor:
 
     key_id = "plain"
 
-    def seal(self, text: bytes, owner: str) -> Sealed:
-        return Sealed(self.key_id, owner.encode() + b"\0" + text)
+    def encrypt(self, text: bytes, owner: str) -> Ciphertext:
+        return Ciphertext(self.key_id, owner.encode() + b"\0" + text)
 
-    def open(self, sealed: Sealed, owner: str) -> bytes:
-        whose, _, text = sealed.data.partition(b"\0")
+    def decrypt(self, encrypted: Ciphertext, owner: str) -> bytes:
+        whose, _, text = encrypted.data.partition(b"\0")
         if whose.decode() != owner:
             raise RecordUnreadable(f"what is sealed for {whose.decode()} is opened for {owner}")
         return text

@@ -18,7 +18,7 @@ from controlplane.features.backups.simulated_sources import (
     SimulatedSources,
 )
 from shared.errors import NovacronError, SourceUnreachable, Unavailable
-from shared.messages.source_calls import ListVms, LookAtGuests, ReadHostKey, SourceAnswer
+from shared.messages.source_calls import InspectGuests, ListVms, ReadHostKey, SourceAnswer
 from shared.messages.source_vms import FoundDisk, FoundVm
 from shared.text.units import GIB
 
@@ -135,9 +135,9 @@ class OldHosts(SimulatedSources):
     def answer(self, request: Question) -> SourceAnswer:
         if isinstance(request, ReadHostKey | ListVms):
             return super().answer(request)
-        (key,) = request.keys if isinstance(request, LookAtGuests) else (request.key,)
+        (key,) = request.keys if isinstance(request, InspectGuests) else (request.key,)
         machine = self.machines[key]
-        host, is_look = machine.source, isinstance(request, LookAtGuests)
+        host, is_look = machine.source, isinstance(request, InspectGuests)
         if is_look and request.decided is not None:
             machine.told_off = None
         if not is_look:

@@ -62,7 +62,8 @@ class Translated:
         self._port = port
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self._port, METHODS.get(name, name))
+        # A method that one port has renamed may still have its name in another port.
+        found = getattr(self._port, name if hasattr(self._port, name) else METHODS.get(name, name))
         if not callable(found):
             return found
 

@@ -234,7 +234,7 @@ class Rebalances:
 
     def _all_have_joined(self) -> bool:
         nodes = self._replay.nodes.values()
-        return sum(node.unheard_since is None for node in nodes) == len(self._cluster.nodes)
+        return sum(node.unreachable_since is None for node in nodes) == len(self._cluster.nodes)
 
     def _set_dates(self, off_s: float) -> None:
         for host in (*self._cluster.replicas, *self._cluster.nodes):

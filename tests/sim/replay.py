@@ -310,8 +310,8 @@ class Replay:
                 if (vm_id, node) == (vm.id, left.node) and generation < left.generation:
                     self.stoppable[vm.id, generation] = None
             self.removable[vm.id, left.node] = None
-            is_at_rest = vm.status.attempt is None and vm.status.node in self.names
-            if left.disks and not left.arrival and is_at_rest and vm.status.node is not None:
+            is_stopped = vm.status.attempt is None and vm.status.node in self.names
+            if left.disks and not left.arrival and is_stopped and vm.status.node is not None:
                 # It has left that node at rest, with copies of its files.
                 self.seats.setdefault(vm.id, {})[self.names[vm.status.node]] = None
         claim = vm.status.migration

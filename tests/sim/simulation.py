@@ -61,7 +61,7 @@ ELECTION = ElectionSettings(
     lease_ttl_s=10, renew_period_s=2.5, suspend_after_s=6.0, follower_look_s=2.5
 )
 SESSIONS = AgentSessionSettings(heartbeat_period_s=6.0, silence_limit_s=30.0)
-STORE = Limits(watch_silence_s=4.0)
+STORE = Limits(watch_idle_timeout_s=4.0)
 # Often enough for a follower whose watch has left something out to find that before the end.
 COMPARISON_PERIOD_S = 120.0
 

@@ -221,7 +221,7 @@ class Standbys:
                 if vm is None or node is None or not series.copies:
                     continue
                 is_stopped = vm.spec.power is Power.STOPPED and self._rng.random() < 0.3
-                if is_stopped or node.unheard_since is not None:
+                if is_stopped or node.unreachable_since is not None:
                     order = StandbyStartOrder(copy=self._rng.choice(series.copies).id)
                     start = use(start_from_standby, series.vm, order)
                     await self.client.request("start from standby", start)

@@ -37,7 +37,7 @@ class World:
 
     def new_store(self) -> EtcdStore:
         links = [EtcdLink(self.network, self.process, each) for each in self.hosts.members]
-        return EtcdStore(links, random.Random(3), Limits(watch_silence_s=2.0))
+        return EtcdStore(links, random.Random(3), Limits(watch_idle_timeout_s=2.0))
 
     async def lead(self) -> None:
         lease = await self.store.grant_lease(600)
@@ -45,7 +45,9 @@ class World:
         self.fence = CommitGuard(won.leader.create_revision, 0)
 
     async def put(self, value: bytes) -> None:
-        done = await self.store.commit(self.fence, (Put(KEY, value), Put(keys.MARK, value)))
+        done = await self.store.commit(
+            self.fence, (Put(KEY, value), Put(keys.COMMIT_MARKER, value))
+        )
         self.fence = CommitGuard(self.fence.leader_revision, done.revision)
 
 

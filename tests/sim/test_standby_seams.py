@@ -18,7 +18,7 @@ from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.volumes import AttachOrder, attach_volume
 from shared.derived.vm_properties import switches_pool
 from shared.errors import StateConflict
-from shared.messages.standby_orders import KeepCopies, StandbyWork
+from shared.messages.standby_orders import KeepCopies, StandbyJobState
 from shared.model import DiskSpec, Power
 from tests.sim.bench import ADMIN
 from tests.sim.disaster import Disaster
@@ -188,7 +188,7 @@ def test_new_leader_has_a_node_tidy_a_few_series_at_a_time(monkeypatch: pytest.M
     first_asked_s: dict[str, int] = {}
     keep, count = SeriesStore.keep, TIDIED_OF_NODE_MAX + 2
 
-    async def noted(keeper: SeriesStore, order: KeepCopies) -> StandbyWork:
+    async def noted(keeper: SeriesStore, order: KeepCopies) -> StandbyJobState:
         first_asked_s.setdefault(order.series, int(2 * true_time_s()))
         return await keep(keeper, order)
 

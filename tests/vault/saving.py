@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from shared.messages.vault import Accepted, EndWork, OfferDisks, SaveDisks, Stage
+from shared.messages.vault import Accepted, EndJob, OfferDisks, SaveDisks, Stage
 from shared.records.backups import Backup
 from tests.vault.disks import MIB, fetched, opened
 from tests.vault.vault_process import VaultProcess
@@ -37,7 +37,7 @@ def save(vault: VaultProcess, request: SaveDisks, *paths: Path, marked: bool = T
             vault.relay(connection, state.tokens[name]).join()
     state = vault.until(request, Stage.DONE, Stage.FAILED)
     assert state.backup is not None, state.problem
-    vault.call(EndWork(work=request.backup), Accepted)
+    vault.call(EndJob(work=request.backup), Accepted)
     return state.backup
 
 
@@ -49,5 +49,5 @@ def restored(
     offer = OfferDisks(target=target, vm=VM, backup=backup, work=work, disks=(disk,))
     token = vault.until(offer, Stage.WAITING).tokens[disk]
     path = fetched(vault, directory, disk, token)
-    vault.call(EndWork(work=work), Accepted)
+    vault.call(EndJob(work=work), Accepted)
     return path

@@ -13,7 +13,7 @@ from shared.messages.vault import (
     Accepted,
     BackupsDeleted,
     DeleteBackups,
-    EndWork,
+    EndJob,
     OfferDisks,
     ReadRecord,
     RecordRead,
@@ -98,7 +98,7 @@ def test_a_cut_connection_costs_this_backup_only(
         state = vault.until(request, Stage.DONE, Stage.FAILED)
     assert state.problem is not None
     assert (state.problem.code, state.problem.retryable) == ("disconnected", True)
-    vault.call(EndWork(work="backup-6"), Accepted)
+    vault.call(EndJob(work="backup-6"), Accepted)
 
     save(vault, order("backup-6", "vda"), disk)
     assert are_equal(restored(vault, directory, "backup-6"), disk)
@@ -126,8 +126,8 @@ def test_a_killed_vault_loses_the_backup_but_no_restore(
     assert "restarted" in state.problem.detail
     # Nobody has asked for the restore again, and its token still opens it.
     assert fetched(vault, directory, "vda", token).exists()
-    vault.call(EndWork(work="restore-1"), Accepted)
-    vault.call(EndWork(work="backup-7"), Accepted)
+    vault.call(EndJob(work="restore-1"), Accepted)
+    vault.call(EndJob(work="backup-7"), Accepted)
     save(vault, order("backup-7", "vda"), disk)
     assert are_equal(restored(vault, directory, "backup-7"), disk)
 
@@ -173,7 +173,7 @@ def test_damage_that_is_found_during_a_backup_is_repaired_by_the_next_one(
         check = VerifyBackup(target=TARGET, vm=vm, backup="backup-1", work="verify-4")
         assert vault.until(check, Stage.DONE, Stage.FAILED).problem is not None
     relay.join()
-    vault.call(EndWork(work="backup-2"), Accepted)
+    vault.call(EndJob(work="backup-2"), Accepted)
 
     save(vault, order("backup-3", "vda", vm=vm), disk)
     check = VerifyBackup(target=TARGET, vm=vm, backup="backup-1", work="verify-5")
@@ -199,7 +199,7 @@ def test_a_repository_without_its_list_of_backups_keeps_its_data(
     assert problem is not None
     assert "has no list of its backups" in problem.detail
     assert segments[0].read_bytes() == content
-    vault.call(EndWork(work="backup-2"), Accepted)
+    vault.call(EndJob(work="backup-2"), Accepted)
 
 
 def test_a_backup_that_a_restore_reads_is_not_deleted(
@@ -212,7 +212,7 @@ def test_a_backup_that_a_restore_reads_is_not_deleted(
     deletion = DeleteBackups(target=TARGET, vm=vm, backups=("backup-1",))
     assert list(vault.call(deletion, BackupsDeleted).kept) == ["backup-1"]
 
-    vault.call(EndWork(work="restore-9"), Accepted)
+    vault.call(EndJob(work="restore-9"), Accepted)
     assert vault.call(deletion, BackupsDeleted).deleted == ("backup-1",)
     # What a killed process has left of a deleted repository is in nobody's way.
     (directory / "backups" / f".deleted-{vm}" / "data").mkdir(parents=True)
@@ -234,7 +234,7 @@ def test_deleting_frees_space_and_leaves_the_others(
     deletion = DeleteBackups(target=TARGET, vm=VM, backups=("backup-1", "backup-0"))
     with pytest.raises(Unavailable, match="is being made"):
         vault.call(deletion, BackupsDeleted)
-    vault.call(EndWork(work="backup-8"), Accepted)
+    vault.call(EndJob(work="backup-8"), Accepted)
 
     gone = vault.call(deletion, BackupsDeleted)
     assert set(gone.deleted) == {"backup-1", "backup-0"}

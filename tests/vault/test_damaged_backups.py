@@ -16,11 +16,11 @@ from shared.messages.vault import (
     Accepted,
     BackupsDeleted,
     DeleteBackups,
-    EndWork,
+    EndJob,
     OfferDisks,
     Stage,
+    VaultJobState,
     VerifyBackup,
-    WorkState,
 )
 from tests.source_tree import ROOT
 from tests.vault.disks import MIB, are_equal, fetched, make_disk, mark_changes, qemu, write
@@ -65,10 +65,10 @@ def damage(repository: Path) -> None:
         file.write(b"damage")
 
 
-def check(vault: VaultProcess, work: str, vm: str = VM) -> WorkState:
+def check(vault: VaultProcess, work: str, vm: str = VM) -> VaultJobState:
     request = VerifyBackup(target=TARGET, vm=vm, backup="backup-1", work=work)
     state = vault.until(request, Stage.DONE, Stage.FAILED)
-    vault.call(EndWork(work=work), Accepted)
+    vault.call(EndJob(work=work), Accepted)
     return state
 
 
@@ -87,12 +87,12 @@ def test_a_damaged_disk_is_restored_only_on_demand(
     assert problem is not None
     assert problem.code == "backup_damaged"
     assert "disk vda (1 parts)" in problem.detail
-    vault.call(EndWork(work="restore-1"), Accepted)
+    vault.call(EndJob(work="restore-1"), Accepted)
 
     anyway = msgspec.structs.replace(offer, work="restore-2", allow_damaged=True)
     token = vault.until(anyway, Stage.WAITING).tokens["vda"]
     copy = fetched(vault, directory, "vda", token)
-    vault.call(EndWork(work="restore-2"), Accepted)
+    vault.call(EndJob(work="restore-2"), Accepted)
     assert not are_equal(copy, disk)
     write(copy, (0, 0, 4096), source=directory / "noise")
     assert are_equal(copy, disk)
@@ -152,11 +152,11 @@ def test_damage_that_a_restore_meets_is_named(vault: VaultProcess, directory: Pa
     token = vault.until(offer, Stage.WAITING).tokens["vda"]
     with pytest.raises(subprocess.CalledProcessError):
         fetched(vault, directory, "vda", token)
-    problem = vault.call(offer, WorkState).problem
+    problem = vault.call(offer, VaultJobState).problem
     assert problem is not None
     assert problem.code == "backup_damaged"
     assert "disk vda is damaged at 1 MiB in backup backup-1" in problem.detail
-    vault.call(EndWork(work="restore-3"), Accepted)
+    vault.call(EndJob(work="restore-3"), Accepted)
 
 
 def test_only_a_target_that_is_there_can_have_lost_a_backup(

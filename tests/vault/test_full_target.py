@@ -16,7 +16,7 @@ from shared.messages.vault import (
     Accepted,
     BackupsDeleted,
     DeleteBackups,
-    EndWork,
+    EndJob,
     ForgetTarget,
     MakeTarget,
     Stage,
@@ -77,7 +77,7 @@ def test_backups_can_be_deleted_in_a_full_target(
         time.sleep(0.05)
     check = VerifyBackup(target=TARGET, vm=VM, backup="backup-3", work="verify-1")
     assert vault.until(check, Stage.DONE, Stage.FAILED).problem is None
-    vault.call(EndWork(work="verify-1"), Accepted)
+    vault.call(EndJob(work="verify-1"), Accepted)
     assert are_equal(restored(vault, directory, "backup-3", target=TARGET), disk)
 
 

@@ -15,7 +15,7 @@ from shared.messages.vault import (
     Accepted,
     BackupsDeleted,
     DeleteBackups,
-    EndWork,
+    EndJob,
     OfferDisks,
     Stage,
 )
@@ -97,7 +97,7 @@ def test_a_guest_finds_moved_data_after_it_connects_again(
         fetched(vault, directory, "vda", token)
     assert vault.until(offer, Stage.WAITING, Stage.WORKING).problem is None
     assert are_equal(fetched(vault, directory, "vda", token), disk)
-    vault.call(EndWork(work="restore-1"), Accepted)
+    vault.call(EndJob(work="restore-1"), Accepted)
 
 
 def await_end(repository: Path) -> None:

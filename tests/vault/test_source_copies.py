@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from shared.messages.source_calls import (
     CopyDisks,
     GuestsSeen,
+    InspectGuests,
     ListVms,
-    LookAtGuests,
     ReleaseGuest,
     VmsFound,
 )
@@ -28,7 +28,7 @@ from shared.messages.vault import (
     AdoptTarget,
     BackupsDeleted,
     DeleteBackups,
-    EndWork,
+    EndJob,
     MakeTarget,
     OfferDisks,
     ReadRecord,
@@ -36,8 +36,8 @@ from shared.messages.vault import (
     Stage,
     TargetAdopted,
     TargetMade,
+    VaultJobState,
     VerifyBackup,
-    WorkState,
 )
 from shared.parts.import_sources import DiskToCopy, SourcePlace
 from shared.records.backups import Backup, BackupMode
@@ -117,7 +117,7 @@ def is_copy_of(vault: VaultProcess, directory: Path, request: CopyDisks, disk: P
         target=TARGET, vm=request.vm, backup=request.backup, work=work, disks=("root",)
     )
     path = fetched(vault, directory, "root", vault.until(offer, Stage.WAITING).tokens["root"])
-    vault.call(EndWork(work=work), Accepted)
+    vault.call(EndJob(work=work), Accepted)
     return are_equal(path, disk)
 
 
@@ -125,7 +125,7 @@ def stall(vault: VaultProcess, host: SourceHost, request: CopyDisks, rest: str =
     """Begin a copy whose link stalls after three parts; it goes on when the result is made."""
     mark = host.home / request.backup
     host.add_program("python3", _STALLED.format(count=3 * MIB + 4096, mark=mark, rest=rest))
-    vault.call(request, WorkState)
+    vault.call(request, VaultJobState)
     await_true(mark.with_suffix(".stalls").exists)
     return mark.with_suffix(".goes")
 
@@ -215,7 +215,7 @@ def test_files_are_listed_and_copied(
     second.unlink()
 
     (root / vm.key).unlink()  # an empty directory may be a file system that is not mounted
-    look = LookAtGuests(place=place, keys=(vm.key,))
+    look = InspectGuests(place=place, keys=(vm.key,))
     assert ask(vault, look, GuestsSeen).guests[vm.key].power is OldPower.UNKNOWN
     (root / "other").touch()
     assert ask(vault, look, GuestsSeen).guests == {}
@@ -288,7 +288,7 @@ def test_ended_copy_leaves_no_process_at_the_source(
     goes = stall(vault, host, request)
     (reader,) = host.sessions("qemu-nbd")
     if ending == "work":
-        vault.call(EndWork(work=request.backup), Accepted)
+        vault.call(EndJob(work=request.backup), Accepted)
     elif ending == "vault":
         vault.stop(signal.SIGKILL)
         vault.start()

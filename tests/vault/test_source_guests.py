@@ -16,9 +16,9 @@ from shared.errors import SourceFailed, SourceUnreachable, StateConflict, Unavai
 from shared.messages.source_calls import (
     GuestsSeen,
     HostKeyRead,
+    InspectGuests,
     ListVms,
     LockGuest,
-    LookAtGuests,
     ReadHostKey,
     ReleaseGuest,
     ShutDownGuest,
@@ -101,7 +101,7 @@ def test_guest_is_shut_down_locked_and_started_again(
     vault: VaultProcess, place: SourcePlace, node: PlayedProxmox
 ) -> None:
     lock = LockGuest(place=place, key=KEY, decided=(1, 2))
-    look = LookAtGuests(place=place, keys=(KEY, "999"))
+    look = InspectGuests(place=place, keys=(KEY, "999"))
     stamp = guest(vault, ShutDownGuest(place=place, key=KEY, decided=(1, 1))).stamp
 
     (vm,) = ask(vault, lock, VmsFound).vms
@@ -122,7 +122,7 @@ def test_earlier_request_is_refused_also_after_the_vault_was_killed(
     vault: VaultProcess, place: SourcePlace, node: PlayedProxmox
 ) -> None:
     node.change(100, running=False, lock="migrate")
-    guest(vault, LookAtGuests(place=place, keys=(KEY,), decided=(2, 1)))
+    guest(vault, InspectGuests(place=place, keys=(KEY,), decided=(2, 1)))
     vault.stop(signal.SIGKILL)
     vault.start()
 
@@ -140,7 +140,9 @@ def test_look_waits_for_a_start_that_is_under_way(
         release = ReleaseGuest(place=place, key=KEY, decided=(1, 1), start=True)
         earlier = threads.submit(guest, vault, release)
         await_true(lambda: "qm start 100" in node.calls())
-        later = threads.submit(guest, vault, LookAtGuests(place=place, keys=(KEY,), decided=(1, 2)))
+        later = threads.submit(
+            guest, vault, InspectGuests(place=place, keys=(KEY,), decided=(1, 2))
+        )
         assert isinstance(earlier.exception(), StateConflict)
         with pytest.raises(TimeoutError):
             later.result(1.0)
@@ -161,7 +163,7 @@ def test_delayed_release_does_nothing_after_a_later_look(
         release = ReleaseGuest(place=place, key=KEY, decided=(1, 1), start=True)
         earlier = threads.submit(guest, vault, release)
         await_true(lambda: waits.exists() and waits.stat().st_size > 10000)
-        seen = guest(vault, LookAtGuests(place=place, keys=(KEY,), decided=(1, 2)))
+        seen = guest(vault, InspectGuests(place=place, keys=(KEY,), decided=(1, 2)))
         assert isinstance(earlier.exception(), StateConflict)
     assert b'"do": "release"' in waits.read_bytes()
     goes.touch()
@@ -178,7 +180,7 @@ def test_host_that_cannot_look_is_neither_off_nor_missing(
         state["broken"] = ["pvesh get /nodes/localhost/qemu"]
 
     with pytest.raises(SourceFailed, match=r"pvesh get .* failed: ipcc_send_rec"):
-        guest(vault, LookAtGuests(place=place, keys=(KEY,)))
+        guest(vault, InspectGuests(place=place, keys=(KEY,)))
 
 
 def test_failed_logins_name_their_remedy(

@@ -12,9 +12,9 @@ from shared.errors import SourceFailed
 from shared.messages.source_calls import (
     CopyDisks,
     GuestsSeen,
+    InspectGuests,
     ListVms,
     LockGuest,
-    LookAtGuests,
     ReleaseGuest,
     ShutDownGuest,
     VmsFound,
@@ -72,7 +72,7 @@ def find(vault: VaultProcess, place: SourcePlace, name: str) -> FoundVm:
 
 
 def look(vault: VaultProcess, place: SourcePlace, key: str) -> OldGuest:
-    return ask(vault, LookAtGuests(place=place, keys=(key,)), GuestsSeen).guests[key]
+    return ask(vault, InspectGuests(place=place, keys=(key,)), GuestsSeen).guests[key]
 
 
 def test_domain_is_copied_locked_and_started_again(

@@ -19,7 +19,7 @@ from shared.messages.vault import (
     AdoptTarget,
     BackupsDeleted,
     DeleteBackups,
-    EndWork,
+    EndJob,
     FileRead,
     ForgetTarget,
     KeepFile,
@@ -145,10 +145,10 @@ def test_the_restricted_key_is_enough_for_all_that_a_vault_does(
             save(vault, order(backup, "vda", target=target), disk)
         begun = order(third, "vda", target=target)
         vault.until(begun, Stage.WAITING)
-        vault.call(EndWork(work=third), Accepted)
+        vault.call(EndJob(work=third), Accepted)
         check = VerifyBackup(target=target, vm=VM, backup=second, work="verify-1")
         assert vault.until(check, Stage.DONE, Stage.FAILED).problem is None
-        vault.call(EndWork(work="verify-1"), Accepted)
+        vault.call(EndJob(work="verify-1"), Accepted)
 
         for backup in (first, second):
             deletion = DeleteBackups(target=target, vm=VM, backups=(backup,))

@@ -17,7 +17,7 @@ from shared.messages.vault import (
     AdoptTarget,
     BackupsDeleted,
     DeleteBackups,
-    EndWork,
+    EndJob,
     FileRead,
     ForgetTarget,
     KeepFile,
@@ -28,8 +28,8 @@ from shared.messages.vault import (
     Stage,
     TargetAdopted,
     TargetMade,
+    VaultJobState,
     VaultStatus,
-    WorkState,
 )
 from tests.vault.disks import MIB, make_disk, opened, write
 from tests.vault.saving import DISK_MIB, TARGET, VM, order, restored, save
@@ -97,7 +97,7 @@ def test_ids_never_leave_their_directory(vault: VaultProcess) -> None:
     for vm in ("../vm-1", "novacron", ""):
         request = SaveDisks(target=TARGET, vm=vm, backup="backup-1", sizes_bytes={"vda": 1})
         with pytest.raises(ValidationFailed, match="/vm"):
-            vault.call(request, WorkState)
+            vault.call(request, VaultJobState)
 
 
 def test_files_are_kept_beside_the_backups(vault: VaultProcess) -> None:
@@ -122,7 +122,7 @@ def test_only_the_lock_of_a_dead_vault_is_broken(vault: VaultProcess, directory:
     state = vault.until(order("backup-2", "vda", vm=vm), Stage.FAILED)
     assert state.problem is not None
     assert "another program has locked" in state.problem.detail
-    vault.call(EndWork(work="backup-2"), Accepted)
+    vault.call(EndJob(work="backup-2"), Accepted)
 
     # Its vault, on another machine, has given no sign of life for minutes.
     os.utime(lock, (time.time() - 300, time.time() - 300))
@@ -176,5 +176,5 @@ def test_an_unmounted_target_is_told_and_left_alone(vault: VaultProcess, directo
 
     vault.call(ForgetTarget(target="target-5"), Accepted)
     with pytest.raises((NotFound, Unavailable)):
-        vault.call(order("backup-2", "vda", target="target-5"), WorkState)
+        vault.call(order("backup-2", "vda", target="target-5"), VaultJobState)
     assert (vault.state_dir / "targets" / "target-5.forgotten").exists()

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from shared.messages.vault import Accepted, EndWork, OfferDisks, SaveDisks, Stage
+from shared.messages.vault import Accepted, EndJob, OfferDisks, SaveDisks, Stage
 from tests.vault.disks import (
     MIB,
     are_equal,
@@ -73,7 +73,7 @@ def test_a_cancelled_first_backup_leaves_nothing(
     repository = directory / "backups" / "vm-1"
 
     def cancel() -> None:
-        vault.call(EndWork(work="backup-1"), Accepted)
+        vault.call(EndJob(work="backup-1"), Accepted)
 
     stall(vault, disk, order("backup-1", "vda"), repository, cancel)
     await_(lambda: not repository.exists())
@@ -94,7 +94,7 @@ def test_only_the_data_of_the_unfinished_backup_goes(
 
     def end() -> None:
         if how == "cancelled":
-            vault.call(EndWork(work="backup-2"), Accepted)
+            vault.call(EndJob(work="backup-2"), Accepted)
             return
         vault.stop(signal.SIGKILL)
         if how == "upgraded":  # from a release that made no marks
@@ -106,6 +106,6 @@ def test_only_the_data_of_the_unfinished_backup_goes(
     await_(lambda: used_mib(repository) < 1)
     # A node has read from there all the time.
     assert are_equal(fetched(vault, directory, "vda", token), small)
-    vault.call(EndWork(work=f"op-{how}"), Accepted)
-    vault.call(EndWork(work="backup-2"), Accepted)
+    vault.call(EndJob(work=f"op-{how}"), Accepted)
+    vault.call(EndJob(work="backup-2"), Accepted)
     save(vault, order("backup-3", "vda", vm=vm, base="backup-1"), small)

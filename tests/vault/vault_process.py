@@ -24,9 +24,9 @@ from shared.messages.vault import (
     Refused,
     Stage,
     VaultAnswer,
+    VaultJobState,
     VaultPlace,
     VaultRequest,
-    WorkState,
 )
 from shared.relay import link as relay_link
 from shared.relay.pump import Pump
@@ -111,11 +111,11 @@ class VaultProcess:
                 (length,) = struct.unpack("!I", answers.read(4))
                 return unpack(answers.read(length), VaultAnswer)  # type: ignore[arg-type]
 
-    def until(self, request: VaultRequest, *stages: Stage) -> WorkState:
+    def until(self, request: VaultRequest, *stages: Stage) -> VaultJobState:
         """Repeat a request as a leader does, until the work is at one of some stages."""
         deadline_s = time.monotonic() + WORK_LIMIT_S
         while True:
-            state = self.call(request, WorkState)
+            state = self.call(request, VaultJobState)
             is_opening = state.stage is Stage.WAITING and not state.tokens
             if state.base_missing or (state.stage in stages and not is_opening):
                 return state

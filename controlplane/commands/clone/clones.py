@@ -31,7 +31,7 @@ from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.disks import changeable
 from controlplane.commands.vm.snapshots import snapshot_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
-from shared.derived.unpinned_vms import is_at_rest
+from shared.derived.unpinned_vms import is_stopped
 from shared.derived.vm_properties import (
     PLACED,
     data_elsewhere,
@@ -248,7 +248,7 @@ def hold_original(transaction: Transaction, operation: Operation) -> Operation:
         journal,
         source=vm.status.node,
         temporary=held.disks.snapshots[-1].id,
-        stopped_at=vm.status.generation if named is None and is_at_rest(vm) else None,
+        stopped_at=vm.status.generation if named is None and is_stopped(vm) else None,
     )
     return replace(operation, saga=journal)
 
@@ -321,10 +321,10 @@ def free_original(transaction: Transaction, operation: Operation) -> Operation:
     if vm is not None and is_held(vm, operation):
         snapshot = temporary_snapshot(vm)
         vm = replace(vm, status=replace(vm.status, backup=None))
-        has_rested = is_at_rest(vm) and vm.status.generation == journal.stopped_at
+        stayed_stopped = is_stopped(vm) and vm.status.generation == journal.stopped_at
         if (
             snapshot is not None
-            and has_rested
+            and stayed_stopped
             and is_online(transaction, vm)
             and not disks_change(vm)
         ):

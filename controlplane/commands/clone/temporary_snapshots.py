@@ -44,7 +44,7 @@ def temporary_snapshot(vm: Vm) -> VmSnapshot | None:
 def is_online(transaction: Transaction, vm: Vm) -> bool:
     """Return whether a VM's node answers. A change that one never makes would hold the VM up."""
     node = transaction.find(Node, vm.status.node or "")
-    return node is not None and node.unheard_since is None and not node.is_off
+    return node is not None and node.unreachable_since is None and not node.is_off
 
 
 def with_temporary_snapshot(transaction: Transaction, vm: Vm, of: VmSnapshot | None) -> Vm:
@@ -68,10 +68,10 @@ def without_blank_overlays(vm: Vm, snapshot: VmSnapshot) -> Vm:
     change is made like the revert of a refused one: the overlays stay if a guest writes to them.
     """
     left = tuple(each for each in vm.disks.snapshots if each is not snapshot)
-    kept = replace(vm.disks, snapshots=left)
-    state = discard_unused_files(vm, replace(kept, files=snapshot.files))
+    remaining = replace(vm.disks, snapshots=left)
+    state = discard_unused_files(vm, replace(remaining, files=snapshot.files))
     state = replace(state, change=vm.disks.change + 1)
-    before = DisksBefore(disks=vm.spec.disks, state=state, refused=kept, cdroms=vm.spec.cdroms)
+    before = DisksBefore(disks=vm.spec.disks, state=state, refused=remaining, cdroms=vm.spec.cdroms)
     return replace(vm, disks=state, disks_before=before)
 
 

@@ -21,7 +21,7 @@ from controlplane.commands.vm.locate_vm import (
     ReleasedDomain,
     ReportedDomain,
     Undecided,
-    is_at_rest,
+    is_stopped,
     locate,
 )
 from controlplane.commands.vm.migrations import with_log_on
@@ -90,7 +90,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         elif not isinstance(place, Located):
             self._not_found(transaction, vm)
         elif place.at_rest:
-            self._at_rest(transaction, vm, place)
+            self._recover_stopped(transaction, vm, place)
         else:
             self._follow(transaction, vm, place)
 
@@ -112,7 +112,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
     def _hold(self, transaction: Transaction, vm: Vm, why: str) -> None:
         """Leave the VM alone, and record why."""
         known = vm.status.unproven or Unproven()
-        active = [each.node_id for each in self.seen if not is_at_rest(each)]
+        active = [each.node_id for each in self.seen if not is_stopped(each)]
         own = () if vm.status.node is None else (vm.status.node,)
         nodes = tuple(dict.fromkeys((*own, *known.nodes, *active)))
         held = Unproven(nodes=nodes, why=why)
@@ -147,19 +147,19 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             transaction.event("vm.not_found", vm.id, self.by, tenant=vm.tenant, node=status.node)
         self._put(transaction, vm, status, Power.STOPPED)
 
-    def _at_rest(self, transaction: Transaction, vm: Vm, place: Located) -> None:
+    def _recover_stopped(self, transaction: Transaction, vm: Vm, place: Located) -> None:
         """Give a stopped VM the power that the backup wants, unless its guest shut itself down."""
-        power, doubt = vm.spec.power, ""
+        power, caveat = vm.spec.power, ""
         if power is not Power.STOPPED and place.seen.sighting.power is ObservedPower.SHUT_OFF:
             power = Power.STOPPED
         elif power is not Power.STOPPED and not place.sure:
             power = Power.STOPPED
-            doubt = (
+            caveat = (
                 f"{place.seen.node_name} had started to migrate the VM when its record was lost, "
                 "and no connected node runs it: start it if you are sure that it does not run "
                 "elsewhere"
             )
-        self._take(transaction, vm, place, AttemptState.ENDED, power, doubt)
+        self._take(transaction, vm, place, AttemptState.ENDED, power, caveat)
 
     def _follow(self, transaction: Transaction, vm: Vm, place: Located) -> None:
         """Make the record follow the running guest, and resume a paused one that should run.
@@ -182,7 +182,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         place: Located,
         state: AttemptState,
         power: Power,
-        doubt: str = "",
+        caveat: str = "",
     ) -> None:
         seen, before = place.seen, vm.status
         attempt = Attempt(
@@ -215,8 +215,8 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             status = with_condition(
                 status, Condition(type=PLACED, status=True, since=transaction.now)
             )
-        if doubt:
-            status = _with_recovered_condition(transaction, status, "moved_away", doubt)
+        if caveat:
+            status = _with_recovered_condition(transaction, status, "moved_away", caveat)
         others = [str(each) for each in place.others]
         known = before.node == seen.node_id and attempt_generation(vm) == seen.generation
         if not known or power is not vm.spec.power or others:
@@ -240,7 +240,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
     def _compare_late_report(self, transaction: Transaction, vm: Vm) -> None:
         """Compare a node's late report with a VM that was settled without it."""
         elsewhere = tuple(each for each in self.seen if each.node_id != vm.status.node)
-        active = [each for each in elsewhere if not is_at_rest(each)]
+        active = [each for each in elsewhere if not is_stopped(each)]
         if not active:
             self._compare_released(transaction, vm)
             return
@@ -348,7 +348,7 @@ def _with_recovered_condition(
     transaction: Transaction, status: VmStatus, reason: str, message: str
 ) -> VmStatus:
     """Return a status with the condition that says, until the next start, what became of the VM."""
-    doubt = Condition(
+    caveat = Condition(
         type=RECOVERED, status=False, reason=reason, message=message, since=transaction.now
     )
-    return with_condition(status, doubt)
+    return with_condition(status, caveat)

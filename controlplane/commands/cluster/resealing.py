@@ -8,7 +8,7 @@ from controlplane.commands.transaction import Transaction
 from shared.model import Record
 
 
-class Reseal(Struct, frozen=True, kw_only=True):
+class Reencrypt(Struct, frozen=True, kw_only=True):
     """Replaces a record unless it has changed meanwhile; the next pass takes it then."""
 
     before: Record

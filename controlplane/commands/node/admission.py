@@ -19,7 +19,7 @@ from shared.text.addresses import host_and_port
 # Valid tokens at a time; each is for one machine.
 TOKENS_MAX = 1_000
 # Expired tokens that each new one deletes: a transaction has room for 128 writes.
-SWEPT_AT_ONCE = 20
+PRUNED_AT_ONCE = 20
 # A node that waits for approval keeps asking with its token, also this long after the token
 # expired.
 RETAINED_AFTER_EXPIRY = timedelta(days=1)
@@ -43,7 +43,7 @@ class MakeJoinToken(Struct, frozen=True, kw_only=True, tag="make_join_token"):
         over = [
             each.id for each in tokens if each.expires_at + RETAINED_AFTER_EXPIRY < transaction.now
         ]
-        for token_id in sorted(over)[:SWEPT_AT_ONCE]:
+        for token_id in sorted(over)[:PRUNED_AT_ONCE]:
             transaction.delete(JoinToken, token_id)
         good = sum(not each.used_by and each.expires_at > transaction.now for each in tokens)
         if good >= TOKENS_MAX:
@@ -191,9 +191,9 @@ class Enrol(Struct, frozen=True, kw_only=True, tag="enrol"):
         ):
             check_replacement(transaction, node)
         revoked = {each.id for each in transaction.all_of(Admission) if each.revoked_at is not None}
-        taken = {each.id: each.address for each in transaction.all_of(Admission)}
-        taken |= {node.name: node.address for node in transaction.nodes()}
-        for name, address in sorted(taken.items()):
+        in_use = {each.id: each.address for each in transaction.all_of(Admission)}
+        in_use |= {node.name: node.address for node in transaction.nodes()}
+        for name, address in sorted(in_use.items()):
             if address.lower() != self.address.lower() or name in revoked | {self.name}:
                 continue
             raise Conflict(

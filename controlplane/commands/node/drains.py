@@ -81,15 +81,15 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
         )
         return operation.id
 
-    def _check_same(self, transaction: Transaction, under_way: Operation) -> None:
+    def _check_same(self, transaction: Transaction, in_progress: Operation) -> None:
         """Raise StateConflict unless the drain under way skips the same VMs."""
-        skips = journal_of(under_way).skip
+        skips = journal_of(in_progress).skip
         if set(skips) != set(self.skip):
             names = [vm.name for each in skips if (vm := transaction.find(Vm, each)) is not None]
             raise StateConflict(
-                f"{under_way.id} already drains the node, and skips "
+                f"{in_progress.id} already drains the node, and skips "
                 f"{', '.join(sorted(names)) or 'no VM'}: wait for it, or cancel it (novacron op "
-                f"cancel {under_way.id}) and try again"
+                f"cancel {in_progress.id}) and try again"
             )
 
 
@@ -165,11 +165,11 @@ def release_vm(vm_id: str, new_node: str | None) -> Effect:
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         vm = transaction.vm(vm_id)
         attempt = vm.status.attempt
-        at_rest = attempt is None or attempt.state is AttemptState.ENDED
+        stopped = attempt is None or attempt.state is AttemptState.ENDED
         here = vm.status.node == operation.target and vm.status.unproven is None
         claimed = vm.status.migration is not None or vm.status.backup is not None
         bound = claimed or vm.adoption is not None or bool(data_elsewhere(vm))
-        if not (here and at_rest) or vm.deleting or bound:
+        if not (here and stopped) or vm.deleting or bound:
             raise StateConflict(f"{vm.name!r} is no longer stopped on the node")
         assert new_node is not None or not vm.spec.disks, "disks need a node"
         status = left_node(transaction, vm, transaction.node(operation.target), new_node)
@@ -200,10 +200,10 @@ def note_answer(node_id: str, *, answered: bool) -> Effect:
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         journal = journal_of(operation)
-        silent = tuple(each for each in journal.unanswered if each.node != node_id)
+        unreachable = tuple(each for each in journal.unanswered if each.node != node_id)
         if not answered:
-            silent = (*silent, Unanswered(node_id, transaction.now))
-        return replace(operation, saga=replace(journal, unanswered=silent))
+            unreachable = (*unreachable, Unanswered(node_id, transaction.now))
+        return replace(operation, saga=replace(journal, unanswered=unreachable))
 
     return effect
 

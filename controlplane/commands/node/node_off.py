@@ -76,7 +76,7 @@ def record_off(transaction: Transaction, node: Node, proof: OffProof, by: Author
         transaction.put(replace(cluster, node_lost_at=transaction.now))
 
 
-class LetVmGo(Struct, frozen=True, kw_only=True):
+class RebindLostVm(Struct, frozen=True, kw_only=True):
     """Binds a VM of a node that is off to another one, which has confirmed the VM's disks.
 
     What is left on the old node counts as files only: the proof says that no guest runs there. It
@@ -94,7 +94,7 @@ class LetVmGo(Struct, frozen=True, kw_only=True):
         vm, node = transaction.vm(self.vm_id), transaction.node(self.node_id)
         if not node.is_off:
             raise StateConflict(f"{node.name!r} is back")
-        check_let_go(transaction, vm, node)
+        check_rebind(transaction, vm, node)
         self.check(transaction, vm, self.new_node_id)
         new_node = transaction.node(self.new_node_id)
         status = bound_elsewhere(
@@ -113,7 +113,7 @@ class LetVmGo(Struct, frozen=True, kw_only=True):
         put_vm(transaction, replace(vm, status=status))
 
 
-def check_let_go(transaction: Transaction, vm: Vm, node: Node) -> None:
+def check_rebind(transaction: Transaction, vm: Vm, node: Node) -> None:
     """Raise StateConflict unless a VM is bound to a node, and runs neither there nor elsewhere."""
     attempt = vm.status.attempt
     bound = vm.adoption is not None or vm.status.migration is not None

@@ -91,7 +91,7 @@ class JoinNode(Struct, frozen=True, kw_only=True):
             transaction.event("node.joined", node.id, self.by, name=self.name)
         elif known.boot_id != self.boot_id and not was_not_off:
             transaction.event("node.booted", node.id, self.by, name=self.name, boot_id=self.boot_id)
-        _tell_faults(transaction, node, joined, self.by)
+        _emit_fault_events(transaction, node, joined, self.by)
         if joined != known:
             transaction.put(replace(joined, updated_at=transaction.now))
         return node.id
@@ -114,7 +114,7 @@ class ReportInventory(Struct, frozen=True, kw_only=True):
             faults=_recorded(transaction, node, self.faults),
         )
         if changed != node:
-            _tell_faults(transaction, node, changed, Author(f"agent:{node.name}"))
+            _emit_fault_events(transaction, node, changed, Author(f"agent:{node.name}"))
             transaction.put(replace(changed, updated_at=transaction.now))
 
 
@@ -261,7 +261,7 @@ def _recorded(
     )
 
 
-def _tell_faults(transaction: Transaction, before: Node, after: Node, by: Author) -> None:
+def _emit_fault_events(transaction: Transaction, before: Node, after: Node, by: Author) -> None:
     """Write an event when a node becomes unable to run guests, and when it is able again."""
     if bool(before.faults) == bool(after.faults):
         return

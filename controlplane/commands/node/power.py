@@ -37,7 +37,7 @@ class SetPower(Struct, frozen=True, kw_only=True, tag="set_power"):
         for operation in transaction.operations_on(node.id):
             if isinstance(operation.saga, PowerTestJournal):
                 raise StateConflict(f"{operation.id} tests these devices: wait until it has ended")
-        if faults := tuple(taken_outlets(node.id, self.devices, transaction.nodes())):
+        if faults := tuple(outlet_conflicts(node.id, self.devices, transaction.nodes())):
             raise ValidationFailed(faults)
         power = self._power(node.power)
         if power == node.power:
@@ -124,12 +124,15 @@ class NotePowerCheck(Struct, frozen=True, kw_only=True, tag="note_power_check"):
 
 
 def note_answers(
-    transaction: Transaction, node_id: str, said: Mapping[str, bool], by: Author
+    transaction: Transaction, node_id: str, power_states: Mapping[str, bool], by: Author
 ) -> None:
     """Record what devices have said while their node was connected; an event names wrong ones."""
     node = transaction.node(node_id)
     power = node.power
-    if power is None or (noted := answers_after(power, said, transaction.now)) == power.answers:
+    if (
+        power is None
+        or (noted := answers_after(power, power_states, transaction.now)) == power.answers
+    ):
         return
     changed = replace(power, answers=noted)
     known = set(map(identity, wrong_devices(power)))
@@ -147,7 +150,7 @@ def note_answers(
     transaction.put(replace(node, power=changed, updated_at=transaction.now))
 
 
-def taken_outlets(
+def outlet_conflicts(
     node_id: str, devices: Iterable[PowerDevice], nodes: Iterable[Node]
 ) -> Iterator[FieldError]:
     """Yield a fault for each device that another node has too, or that is listed twice."""

@@ -37,10 +37,10 @@ class RequestPowerTest(Struct, frozen=True, kw_only=True, tag="request_power_tes
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, "the test of power devices")
         node = transaction.node(self.node_id)
-        for under_way in transaction.operations_on(node.id):
-            if under_way.kind == POWER_TEST:
-                return under_way.id
-            raise StateConflict(f"{under_way.id} still runs on node {node.name!r}: wait for it")
+        for in_progress in transaction.operations_on(node.id):
+            if in_progress.kind == POWER_TEST:
+                return in_progress.id
+            raise StateConflict(f"{in_progress.id} still runs on node {node.name!r}: wait for it")
         if why := reason_against(transaction, node):
             raise StateConflict(why)
         if node.state is not NodeState.READY:
@@ -93,12 +93,12 @@ def reason_against(transaction: Transaction, node: Node) -> str:
     return ""
 
 
-def answered(said: Mapping[str, bool]) -> Effect:
+def answered(power_states: Mapping[str, bool]) -> Effect:
     """Record what the node's devices have said before it is switched off, if it is connected."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         if transaction.node(operation.target).state is NodeState.READY:
-            note_answers(transaction, operation.target, said, Author(operation.by))
+            note_answers(transaction, operation.target, power_states, Author(operation.by))
         return operation
 
     return effect

@@ -58,11 +58,13 @@ class RegisterImage(Struct, frozen=True, kw_only=True, tag="register_image"):
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, IMAGES_LEVEL, "an image")
-        taken = transaction.by_name(Image, self.name, self.tenant)
-        if taken is not None and (taken.state is not ImageState.FAILED or has_content(taken)):
+        existing = transaction.by_name(Image, self.name, self.tenant)
+        if existing is not None and (
+            existing.state is not ImageState.FAILED or has_content(existing)
+        ):
             raise NameTaken(f"the name {self.name!r} is taken by another image")
-        if taken is not None:
-            _remove(transaction, taken, self.by)
+        if existing is not None:
+            _remove(transaction, existing, self.by)
         if transaction.count(Image) >= IMAGES_MAX:
             raise Conflict(f"the cluster has {IMAGES_MAX} images, the maximum: delete some first")
         image = Image(

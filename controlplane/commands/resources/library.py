@@ -22,8 +22,8 @@ def make_named(transaction: Transaction, record: Record, by: Author) -> str:
     A record without an id gets one. Raises NameTaken.
     """
     record_type, tenant, name = name_of(record)
-    taken = transaction.by_name(record_type, name, tenant)
-    if taken is not None:
+    existing = transaction.by_name(record_type, name, tenant)
+    if existing is not None:
         raise NameTaken(f"the name {name!r} is taken by another {word_of(record_type)}")
     moments = {each: transaction.now for each in _MOMENTS if each in record.__struct_fields__}
     made = replace(record, id=record.id or transaction.new_id(RESOURCES[record_type]), **moments)

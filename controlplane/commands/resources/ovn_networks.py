@@ -60,7 +60,7 @@ class CreateOvnNetwork(Struct, frozen=True, kw_only=True, tag="create_ovn_networ
             raise ValidationFailed(faults)
         subnet = IPv4Network(self.subnet or _free_subnet(transaction, self.tenant))
         network_id = transaction.new_id("network")
-        taken = {each.ovn.key for each in transaction.all_of(Network) if each.ovn is not None}
+        used_keys = {each.ovn.key for each in transaction.all_of(Network) if each.ovn is not None}
         network = Network(
             id=network_id,
             name=self.name,
@@ -73,7 +73,7 @@ class CreateOvnNetwork(Struct, frozen=True, kw_only=True, tag="create_ovn_networ
             first=str(subnet[3]),  # the second address is reserved for services of the network
             last=str(subnet[-2]),
             guarded=self.guarded,
-            ovn=OvnNetwork(key=tunnel_key(network_id, taken), mtu=self.mtu or largest),
+            ovn=OvnNetwork(key=tunnel_key(network_id, used_keys), mtu=self.mtu or largest),
         )
         return make_named(transaction, network, self.by)
 

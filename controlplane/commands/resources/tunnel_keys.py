@@ -9,8 +9,8 @@ from collections.abc import Container
 TUNNEL_KEY_MAX = 16_711_679
 
 
-def tunnel_key(network_id: str, taken: Container[int]) -> int:
-    """Return a key for a new network that is none of ``taken``.
+def tunnel_key(network_id: str, used_keys: Container[int]) -> int:
+    """Return a key for a new network that is none of ``used_keys``.
 
     A node that is cut off keeps the flows of a deleted network. If the next network got its key,
     as it would from a counter or as the lowest free one, packets could reach another tenant. A
@@ -18,6 +18,6 @@ def tunnel_key(network_id: str, taken: Container[int]) -> int:
     """
     digest = hashlib.sha256(network_id.encode()).digest()
     key = int.from_bytes(digest[:8], "big") % TUNNEL_KEY_MAX + 1
-    while key in taken:
+    while key in used_keys:
         key = key % TUNNEL_KEY_MAX + 1
     return key

@@ -109,9 +109,9 @@ class NoteVolumeGone(Struct, frozen=True, kw_only=True):
         if volume is None or not volume.deleting:
             return
         if self.kept:
-            kept = list(self.kept)
+            retained = list(self.kept)
             transaction.event(
-                "volume.files_kept", volume.id, self.by, tenant=volume.tenant, files=kept
+                "volume.files_kept", volume.id, self.by, tenant=volume.tenant, files=retained
             )
         forget_volume(transaction, volume, self.by)
 

@@ -38,7 +38,7 @@ def after_failed_move(status: VmStatus, error: Problem | None, now: datetime) ->
     return with_condition(status, busy)
 
 
-def has_rested(vm: Vm, now: datetime) -> bool:
+def is_cooldown_over(vm: Vm, now: datetime) -> bool:
     """Return whether a VM is still marked as too busy, although its rest is over."""
     busy = condition(vm, TOO_BUSY)
     return busy is not None and now - busy.since >= TOO_BUSY_COOLDOWN
@@ -51,5 +51,5 @@ class EndCooldown(Struct, frozen=True, kw_only=True):
 
     def decide(self, transaction: Transaction) -> None:
         vm = transaction.find(Vm, self.vm_id)
-        if vm is not None and has_rested(vm, transaction.now):
+        if vm is not None and is_cooldown_over(vm, transaction.now):
             put_vm(transaction, replace(vm, status=without_condition(vm.status, TOO_BUSY)))

@@ -120,8 +120,8 @@ class AttachVolume(Struct, frozen=True, kw_only=True, tag="attach_volume"):
             attached_files = DiskFiles(disk=disk.name, files=volume.files)
             # The VM may have had another disk of this name, or this one with other data.
             state = replace(with_invalid_bitmaps(state), files=(*state.files, attached_files))
-        taken = replace(volume, vm=vm.id, disk=disk.name, updated_at=transaction.now)
-        transaction.put(taken)
+        attached = replace(volume, vm=vm.id, disk=disk.name, updated_at=transaction.now)
+        transaction.put(attached)
         return change_disks(transaction, vm, ATTACH, self.by, (*vm.spec.disks, disk), state)
 
 
@@ -272,7 +272,7 @@ def change_disks(
     if vm.status.node is None:
         # No file exists yet that would have to change.
         operation_id = record_done(transaction, kind, vm, by)
-        free_volumes(transaction, vm, kept=disks)
+        free_volumes(transaction, vm, retained=disks)
         put_vm(transaction, changed)
         return operation_id
     operation_id = open_operation(transaction, kind, vm, by, number)
@@ -289,7 +289,7 @@ def with_disk_report(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
             return with_refused_move(vm)
         vm = with_made_move(transaction, vm, move)
     if report.disk_fault is None:
-        free_volumes(transaction, vm, kept=vm.spec.disks)
+        free_volumes(transaction, vm, retained=vm.spec.disks)
         # Disks that read from a vault do so until the change by which they are copied.
         before = None if vm.disks_before is None else vm.disks_before.state
         lazy = vm.disks.lazy if before is None or before.lazy != vm.disks.lazy else ()
@@ -307,7 +307,7 @@ def with_disk_report(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
         if refused is None or not report.disks_went_on:
             return vm
         resize_volumes(transaction, vm.disks_before.disks)
-        return _kept_after_all(vm, refused)
+        return _with_refused_change(vm, refused)
     return _rolled_back(transaction, vm, vm.disks_before)
 
 
@@ -317,13 +317,13 @@ def _rolled_back(transaction: Transaction, vm: Vm, before: DisksBefore) -> Vm:
     A volume whose attaching was refused is free once the node has deleted the files created for it.
     """
     wanted = {each.name: each for each in before.disks}
-    begun = _all_files(vm) - _files_in(vm, before.disks, before.state)
+    new_files = _all_files(vm) - _files_in(vm, before.disks, before.state)
     for disk in vm.spec.disks:
         volume = None if disk.volume is None else transaction.find(Volume, disk.volume)
         if volume is not None and disk.name not in wanted:
-            begun -= {PoolFile(pool=volume.pool, name=name) for name in volume.files}
+            new_files -= {PoolFile(pool=volume.pool, name=name) for name in volume.files}
     resize_volumes(transaction, before.disks)
-    discarded = (*before.state.discarded, *sorted(begun, key=_pool_and_name))
+    discarded = (*before.state.discarded, *sorted(new_files, key=_pool_and_name))
     state = replace(before.state, change=vm.disks.change + 1, discarded=discarded)
     if before.uefi_variables is not None:
         vm = replace(vm, uefi_variables=before.uefi_variables)
@@ -337,7 +337,7 @@ def _rolled_back(transaction: Transaction, vm: Vm, before: DisksBefore) -> Vm:
     )
 
 
-def _kept_after_all(vm: Vm, refused: DiskState) -> Vm:
+def _with_refused_change(vm: Vm, refused: DiskState) -> Vm:
     """Return a VM that keeps a refused change, because its guest writes to those files."""
     assert vm.disks_before is not None, "only what is taken back can go on"
     changed = replace(

@@ -115,7 +115,7 @@ class LocateVm(Struct, frozen=True, kw_only=True, tag="locate_vm"):
                 f"{claim.operation})"
             )
         others = _other_nodes(transaction, vm)
-        if node.id != vm.status.node and node.unheard_since is not None and not node.is_off:
+        if node.id != vm.status.node and node.unreachable_since is not None and not node.is_off:
             raise StateConflict(
                 f"node {node.name!r} does not answer, so it is unknown whether {vm.name!r} runs "
                 "there: wait until it answers"

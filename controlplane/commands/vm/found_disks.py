@@ -75,7 +75,7 @@ def _with_files(transaction: Transaction, vm: Vm, found: Found) -> Vm:
     if tuple(made_of) == known:
         return vm
     # A change that was under way at the time of the backup is over.
-    free_volumes(transaction, vm, kept=vm.spec.disks)
+    free_volumes(transaction, vm, retained=vm.spec.disks)
     lazy = () if old else vm.disks.lazy
     state = replace(vm.disks, files=tuple(made_of), discarded=(), lazy=lazy)
     if switches_pool(vm):
@@ -97,8 +97,8 @@ def _with_volume(transaction: Transaction, vm: Vm, volume: Volume, files: tuple[
     holder = None if volume.vm in (None, vm.id) else transaction.find(Vm, volume.vm or "")
     if holder is not None:
         put_vm(transaction, without_disk(holder, volume.disk))
-    taken = {disk.name for disk in vm.spec.disks}
-    name = next(n for n in (volume.disk, volume.name, volume.id) if n and n not in taken)
+    used_names = {disk.name for disk in vm.spec.disks}
+    name = next(n for n in (volume.disk, volume.name, volume.id) if n and n not in used_names)
     disk = DiskSpec(name=name, size_gib=volume.size_gib, pool=volume.pool, volume=volume.id)
     own = _own_files(files)
     recorded = (*vm.disks.files, DiskFiles(disk=name, files=own))

@@ -65,18 +65,18 @@ class NotFoundAnywhere(Struct, frozen=True):
 VmLocation = Located | Undecided | NotFoundAnywhere
 
 _PAUSED = frozenset({EndState.HELD, EndState.AWAY, EndState.READY})
-_AT_REST = frozenset({EndState.DOWN, EndState.NEVER_RAN})
+_STOPPED_STATES = frozenset({EndState.DOWN, EndState.NEVER_RAN})
 
 
-def is_at_rest(seen: ReportedDomain) -> bool:
-    return seen.sighting.end in _AT_REST
+def is_stopped(seen: ReportedDomain) -> bool:
+    return seen.sighting.end in _STOPPED_STATES
 
 
 def locate(seen: Sequence[ReportedDomain], recorded_generation: int) -> VmLocation:
     """Return a VM's location; ``recorded_generation`` is that of its recorded attempt."""
     running = [each for each in seen if each.sighting.end is EndState.RUNNING]
     paused = [each for each in seen if each.sighting.end in _PAUSED]
-    at_rest = [each for each in seen if is_at_rest(each)]
+    at_rest = [each for each in seen if is_stopped(each)]
     moving = [each for each in seen if each not in (*running, *paused, *at_rest)]
     if moving:
         return Undecided(f"it is being migrated, as reported by {_listed(moving)}")

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from controlplane.commands.operations import (
     end_last_operations,
     free_volumes,
-    note_kept_files,
+    note_retained_files,
     vm_gone_from_node,
 )
 from controlplane.commands.transaction import Author, Transaction
@@ -58,8 +58,8 @@ def delete_without_nodes(
         return
     free_volumes(transaction, vm)
     leftovers = _leftovers(transaction, vm, keeps_shared=keeps_shared)
-    if keeps_shared and (kept := _shared_files(transaction, vm)):
-        note_kept_files(transaction, vm, kept, by)
+    if keeps_shared and (retained := _shared_files(transaction, vm)):
+        note_retained_files(transaction, vm, retained, by)
     transaction.event("vm.deleted", vm.id, by, tenant=vm.tenant, name=vm.name)
     end_last_operations(transaction, vm, tuple(_notes(transaction, vm, leftovers)))
     transaction.put(

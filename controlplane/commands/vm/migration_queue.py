@@ -167,7 +167,7 @@ class MigrationQueue:
 
     def _answers(self, node_id: str) -> bool:
         node = self._records.find(Node, node_id)
-        return node is not None and node.unheard_since is None
+        return node is not None and node.unreachable_since is None
 
 
 class CurrentQueue:
@@ -222,7 +222,7 @@ def admit(destination: str, limits: MigrationLimits) -> Effect:
             claim.source,
             destination,
             limits,
-            lambda node_id: transaction.node(node_id).unheard_since is None,
+            lambda node_id: transaction.node(node_id).unreachable_since is None,
         )
         if full:
             raise StateConflict(full)

@@ -16,8 +16,8 @@ from controlplane.commands.vm.balanced_guests import check_balancer_may_move
 from controlplane.commands.vm.migrations import MIGRATE, put_claim, record_event
 from shared.derived.states import vm_phase
 from shared.derived.unpinned_vms import (
-    is_at_rest,
     is_proven_stopped,
+    is_stopped,
     local_disks,
     tie_beside_disks,
     tie_to_node,
@@ -165,7 +165,7 @@ def _moves_offline(transaction: Transaction, vm: Vm, *, in_drain: bool) -> bool:
 
     A drain has a way of its own for those without local disks, also if they have just ended.
     """
-    if vm.status.node is None or not is_at_rest(vm):
+    if vm.status.node is None or not is_stopped(vm):
         return False
     is_local = bool(unshared_disks(vm, transaction.node(vm.status.node)))
     return not in_drain or (is_local and has_level(transaction, STORAGE_LEVEL))

@@ -48,7 +48,7 @@ from shared.model import (
 MIGRATE = "vm.migrate"
 
 # Stages in which no data is transferred.
-MOTIONLESS = frozenset({MigrationStage.LOOK, MigrationStage.CLEAN, MigrationStage.RESUME})
+IDLE_STAGES = frozenset({MigrationStage.LOOK, MigrationStage.CLEAN, MigrationStage.RESUME})
 # A VM that has been on more nodes than this loses the console logs on the first ones.
 LOGS_MAX = 16
 
@@ -69,7 +69,7 @@ def holds_slot(claim: MigrationClaim, answers: Callable[[str], bool]) -> bool:
     One whose node does not answer, or that is being undone, may stay open for days without moving
     anything, so it holds no slot.
     """
-    if claim.destination is None or claim.stage in MOTIONLESS:
+    if claim.destination is None or claim.stage in IDLE_STAGES:
         return False
     return answers(claim.source) and answers(claim.destination)
 
@@ -250,13 +250,15 @@ def _with_disks_there(vm: Vm, claim: MigrationClaim) -> Vm:
     )
 
 
-def close_claim(figures: MigrationFigures | None, *, swept: bool, empty: bool = False) -> Effect:
+def close_claim(
+    figures: MigrationFigures | None, *, cleaned_up: bool, empty: bool = False
+) -> Effect:
     """End the claim, and record a source with a pending cleanup; ``empty``: only files are left."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         vm, claim = claimed(transaction, operation)
         leftovers = vm.status.leftovers
-        if not swept:
+        if not cleaned_up:
             left = Leftover(
                 node=claim.source,
                 generation=claim.source_generation,

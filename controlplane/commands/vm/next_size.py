@@ -97,7 +97,7 @@ def with_size_of_guest(transaction: Transaction, vm: Vm, by: Author) -> Vm:
     if size != present_size(vm):  # libvirt has carried out a start late
         vm = with_size(replace(vm, next_size=vm.next_size or present_size(vm)), size)
     if size != earlier[0].size:
-        _tell(transaction, "vm.resized", vm, size, by)
+        _emit_event(transaction, "vm.resized", vm, size, by)
     return replace(vm, status=replace(vm.status, earlier_sizes=()))
 
 
@@ -170,11 +170,11 @@ def _changed_to(vm: Vm, size: NextSize, *, has_room: bool = False) -> Vm:
 def _postponed(transaction: Transaction, vm: Vm, why: Postponed, by: Author) -> Vm:
     if vm.next_size is None or vm.next_size.postponed is why:
         return vm
-    _tell(transaction, "vm.resize_postponed", vm, vm.next_size, by, reason=why.value)
+    _emit_event(transaction, "vm.resize_postponed", vm, vm.next_size, by, reason=why.value)
     return replace(vm, next_size=replace(vm.next_size, postponed=why))
 
 
-def _tell(
+def _emit_event(
     transaction: Transaction, kind: str, vm: Vm, size: NextSize, by: Author, **more: str
 ) -> None:
     transaction.event(

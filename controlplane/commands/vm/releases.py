@@ -85,8 +85,8 @@ def released(transaction: Transaction, vm: Vm, by: Author) -> None:
     for port in vm.ports:
         network = transaction.named(Network, port.network_key)
         if network is not None and port.address is not None:
-            kept = dict.fromkeys((*network.kept, bare_address(port.address)))
-            transaction.put(replace(network, kept=tuple(kept)))
+            reserved = dict.fromkeys((*network.kept, bare_address(port.address)))
+            transaction.put(replace(network, kept=tuple(reserved)))
     transaction.event(
         "vm.released", vm.id, by, tenant=vm.tenant, name=vm.name, domain=vm.domain_name
     )

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import (
     ignored_shutdown,
-    note_kept_files,
+    note_retained_files,
     put_vm,
     request_failed,
     vm_gone_from_node,
@@ -100,7 +100,7 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
             return
         if vm.deleting and self.report.removed and _is_current(self.report, vm):
             if self.report.kept_files:
-                note_kept_files(transaction, vm, self.report.kept_files, self.by)
+                note_retained_files(transaction, vm, self.report.kept_files, self.by)
             vm_gone_from_node(transaction, with_disk_report(transaction, vm, self.report), self.by)
             return
         if is_lost(transaction, vm):
@@ -125,7 +125,7 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
             finish_detaching(transaction, vm.id, self.report, self.by)
 
 
-class TakenReports(Struct, frozen=True):
+class AppliedReports(Struct, frozen=True):
     """The number of reports processed, and (VM id, reason) of each refused one among them."""
 
     count: int
@@ -144,18 +144,18 @@ class ObserveVms(Struct, frozen=True, kw_only=True):
     reports: tuple[VmReport, ...]
     by: Author
 
-    def decide(self, transaction: Transaction) -> TakenReports:
+    def decide(self, transaction: Transaction) -> AppliedReports:
         began_with, refused = transaction.size(), list[tuple[str, str]]()
         for count, report in enumerate(self.reports):
             if transaction.size() - began_with >= TOGETHER_WRITES_MAX:
-                return TakenReports(count, tuple(refused))
+                return AppliedReports(count, tuple(refused))
             savepoint = transaction.savepoint()
             try:
                 ObserveVm(node_id=self.node_id, report=report, by=self.by).decide(transaction)
             except Conflict as problem:
                 transaction.rollback(savepoint)
                 refused.append((report.vm_id, str(problem)))
-        return TakenReports(len(self.reports), tuple(refused))
+        return AppliedReports(len(self.reports), tuple(refused))
 
 
 def _is_current(report: VmReport, vm: Vm) -> bool:
@@ -165,7 +165,7 @@ def _is_current(report: VmReport, vm: Vm) -> bool:
 
 def _observe(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> Vm:
     if report.kept_files and disks_change(vm) and report.disk_change == vm.disks.change:
-        note_kept_files(transaction, vm, report.kept_files, by)
+        note_retained_files(transaction, vm, report.kept_files, by)
     vm = files_merged(with_disk_report(transaction, vm, report), report.merged_files)
     if vm.uefi_restored:
         # A node may still report the old variables; the guest has the restored ones once it runs.

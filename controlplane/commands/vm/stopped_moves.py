@@ -18,7 +18,7 @@ from controlplane.commands.vm.migration_queue import check_queue_position
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.commands.vm.unpinned_vms import NodeCheck, left_node, note_rebound
 from shared.derived.standby_rules import same_node_notes
-from shared.derived.unpinned_vms import is_at_rest, unshared_disks
+from shared.derived.unpinned_vms import is_stopped, unshared_disks
 from shared.derived.vm_properties import PLACED, may_have_run, stopped_move_of
 from shared.errors import StateConflict
 from shared.journals.migration import (
@@ -27,7 +27,7 @@ from shared.journals.migration import (
     MigrationJournal,
     StoppedMove,
 )
-from shared.messages.file_orders import RestingFiles
+from shared.messages.file_orders import StoppedFiles
 from shared.model import Operation, Power, Vm
 from shared.parts.attachments import PoolFile
 
@@ -47,13 +47,13 @@ def why_superseded(vm: Vm, operation: Operation) -> str:
     if stopped_move_of(vm) != operation.id or vm.status.node != journal.source:
         return "the VM has left its node meanwhile"
     starts = move.was_stopped and vm.spec.power is not Power.STOPPED
-    if starts or vm.status.generation != move.generation or not is_at_rest(vm):
+    if starts or vm.status.generation != move.generation or not is_stopped(vm):
         return "the VM was started meanwhile, and stays where it was: migrate it again"
     return ""
 
 
 def begin_copy(
-    destination: str, found: RestingFiles, check: NodeCheck, limits: MigrationLimits
+    destination: str, found: StoppedFiles, check: NodeCheck, limits: MigrationLimits
 ) -> Effect:
     """Book slots and room for copies of the files ``found``. Raises StateConflict without them."""
 

@@ -17,7 +17,7 @@ from controlplane.commands.restored import check_recovered
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import with_condition
 from controlplane.commands.vm.migrations import RecordCleanup, with_log_on
-from shared.derived.unpinned_vms import abandoned_disks, is_at_rest, is_proven_stopped, tie_to_node
+from shared.derived.unpinned_vms import abandoned_disks, is_proven_stopped, is_stopped, tie_to_node
 from shared.derived.vm_properties import PLACED, attempt_generation, may_run_elsewhere
 from shared.errors import StateConflict
 from shared.journals.migration import Leftover
@@ -57,7 +57,7 @@ def rebind(
     check: NodeCheck,
 ) -> None:
     """Bind a VM at rest to another node. Raises StateConflict as ``RebindVm``."""
-    if vm.status.node != node.id or not is_at_rest(vm):
+    if vm.status.node != node.id or not is_stopped(vm):
         raise StateConflict(f"{vm.name!r} is no longer at rest on {node.name!r}")
     if why_not := reason_to_stay(vm, node, transaction.now):
         raise StateConflict(f"{vm.name!r} cannot leave {node.name!r}: {why_not}")
@@ -100,14 +100,14 @@ def reason_to_stay(vm: Vm, node: Node, now: datetime) -> str:
         return "an earlier node may still run it"
     if tie := tie_to_node(vm, node, now):
         return tie
-    if node.unheard_since is None or node.is_off or is_proven_stopped(vm):
+    if node.unreachable_since is None or node.is_off or is_proven_stopped(vm):
         return ""
     return may_start_late(node)
 
 
 def may_start_late(node: Node) -> str:
     """Return why a VM waits for a node that cannot be asked, and may not have let it go."""
-    if node.deaf_since is not None and node.state is NodeState.READY:
+    if node.libvirt_down_since is not None and node.state is NodeState.READY:
         return f"libvirt may still start it there: look at {node.name} (systemctl status libvirtd)"
     return (
         f"{node.name} does not answer, and may still start it: if the machine is off, confirm that "
@@ -121,14 +121,14 @@ def left_node(transaction: Transaction, vm: Vm, node: Node, new_node: str | None
     Its old node counts as one that may run it until it has removed its domain, unless it cannot be
     asked: then the VM is proven stopped.
     """
-    at_rest = is_proven_stopped(vm)
+    stopped = is_proven_stopped(vm)
     there = None if new_node is None else transaction.node(new_node)
     left = Leftover(
         node=node.id,
         generation=attempt_generation(vm),
         disks=abandoned_disks(vm, node, there),
-        empty=node.is_off or (at_rest and node.unheard_since is not None),
-        at_rest=at_rest,
+        empty=node.is_off or (stopped and node.unreachable_since is not None),
+        at_rest=stopped,
     )
     return replace(
         with_log_on(vm.status, node.id, new_node),
@@ -139,7 +139,7 @@ def left_node(transaction: Transaction, vm: Vm, node: Node, new_node: str | None
     )
 
 
-class ForgetSilentNode(Struct, frozen=True, kw_only=True):
+class ForgetUnreachableNode(Struct, frozen=True, kw_only=True):
     """Lets a VM start that was proven stopped when it left a node which cannot be asked since.
 
     What is left there counts as files only.
@@ -150,7 +150,7 @@ class ForgetSilentNode(Struct, frozen=True, kw_only=True):
 
     def decide(self, transaction: Transaction) -> None:
         vm, node = transaction.find(Vm, self.vm_id), transaction.node(self.node_id)
-        if vm is None or node.unheard_since is None:
+        if vm is None or node.unreachable_since is None:
             return
         for left in vm.status.leftovers:
             if left.node == node.id and left.at_rest and not left.empty:

@@ -130,9 +130,9 @@ def port_of(
         return Port(network=nic.network, mac=mac)
     address = None
     if network.subnet is not None:
-        taken = {(p.network_key, bare_address(p.address)) for p in others if p.address is not None}
+        in_use = {(p.network_key, bare_address(p.address)) for p in others if p.address is not None}
         faults += _overlaps(network, others, pointer)
-        address = _address(library, tenant, network, nic, pointer, taken, faults)
+        address = _address(library, tenant, network, nic, pointer, in_use, faults)
     elif nic.address is not None:
         message = f"network {network.name!r} does not assign addresses: its guests get them by DHCP"
         faults.append(FieldError(f"{pointer}/address", "not_allowed", message))
@@ -228,20 +228,20 @@ def _address(
     network: Network,
     nic: NicSpec,
     pointer: str,
-    taken: set[tuple[str, str]],
+    in_use: set[tuple[str, str]],
     faults: list[FieldError],
 ) -> str | None:
     """Return the requested address, or the lowest free one, with its prefix length."""
     assert network.subnet is not None, "only a network with a subnet gives addresses out"
     subnet = ipaddress.ip_network(network.subnet)
     if nic.address is not None:
-        fault = _why_not(library, tenant, network, nic.address, taken)
+        fault = _why_not(library, tenant, network, nic.address, in_use)
         if fault is not None:
             faults.append(FieldError(f"{pointer}/address", *fault))
             return None
         return f"{ipaddress.ip_address(nic.address)}/{subnet.prefixlen}"
     for candidate in given_out(network):
-        mine = candidate in network.kept or (network.key, candidate) in taken
+        mine = candidate in network.kept or (network.key, candidate) in in_use
         if not mine and library.vm_id_by_address(network.key, candidate) is None:
             return f"{candidate}/{subnet.prefixlen}"
     message = f"network {network.name!r} has no free address between {network.first} and "
@@ -250,7 +250,7 @@ def _address(
 
 
 def _why_not(
-    library: Library, tenant: str, network: Network, text: str, taken: set[tuple[str, str]]
+    library: Library, tenant: str, network: Network, text: str, in_use: set[tuple[str, str]]
 ) -> tuple[str, str] | None:
     """Return code and message for an address that cannot be assigned."""
     assert network.subnet is not None, "only a network with a subnet gives addresses out"
@@ -271,7 +271,7 @@ def _why_not(
     holder = library.vm_id_by_address(network.key, str(address))
     if holder is not None:
         return "duplicate", f"{holder_name(library, tenant, holder)} already has it"
-    if (network.key, str(address)) in taken:
+    if (network.key, str(address)) in in_use:
         return "duplicate", "another NIC of this VM already has it"
     return None
 

@@ -130,10 +130,10 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
 
 def check_name_free(transaction: Transaction, tenant: str, name: str) -> None:
     """Raise NameTaken if a VM of the tenant has the name."""
-    taken = transaction.vm_by_name(tenant, name)
-    if taken is not None:
+    existing = transaction.vm_by_name(tenant, name)
+    if existing is not None:
         gone = "a VM that is being deleted: try again when that has ended"
-        holder = gone if taken.deleting else "another VM"
+        holder = gone if existing.deleting else "another VM"
         raise NameTaken(f"the name {name!r} is taken by {holder}")
 
 

@@ -32,7 +32,7 @@ from shared.messages.vault import (
     AdoptTarget,
     BackupsDeleted,
     DeleteBackups,
-    EndWork,
+    EndJob,
     FileRead,
     ForgetTarget,
     FoundSeries,
@@ -49,11 +49,11 @@ from shared.messages.vault import (
     TargetMade,
     TargetState,
     VaultAnswer,
+    VaultJobState,
     VaultPlace,
     VaultRequest,
     VaultStatus,
     VerifyBackup,
-    WorkState,
 )
 from shared.records.backups import ArchivedVm, Backup, BackupMode, Vault
 from shared.runtime.clock import Clock
@@ -98,7 +98,7 @@ class _Work:
         self.links: dict[str, SimulatedLink] = {}
         self.at: datetime | None = None
         self.due_s = self.ready_s = 0.0
-        self.state = WorkState(stage=Stage.WAITING, tokens=tokens)
+        self.state = VaultJobState(stage=Stage.WAITING, tokens=tokens)
 
 
 class _Copy(Struct):
@@ -109,7 +109,7 @@ class _Copy(Struct):
     starts: int
     ran: bool
     disks: dict[str, dict[int, int]]
-    state: WorkState
+    state: VaultJobState
 
 
 class SimulatedVault:
@@ -141,7 +141,7 @@ class SimulatedVault:
                 link.close()
         for copy in self._copies.values():
             fault = problem("disconnected", "the vault was restarted during this copy")
-            copy.state = WorkState(stage=Stage.FAILED, problem=fault)
+            copy.state = VaultJobState(stage=Stage.FAILED, problem=fault)
         self._jobs = {
             name: work for name, work in self._jobs.items() if isinstance(work.request, OfferDisks)
         }
@@ -185,7 +185,7 @@ class SimulatedVault:
                 return self._copy(request)
             case OfferDisks() | VerifyBackup():
                 return self._read(request)
-            case EndWork():
+            case EndJob():
                 self._copies.pop(request.work, None)
                 ended = self._jobs.pop(request.work, None)
                 for link in () if ended is None else ended.links.values():
@@ -235,26 +235,26 @@ class SimulatedVault:
         ]
         return TargetAdopted(series=tuple(series))
 
-    def _save(self, request: SaveDisks) -> WorkState:
+    def _save(self, request: SaveDisks) -> VaultJobState:
         self._check_target(request.target)
         archives = self.archives.setdefault((request.target, request.vm), {})
         if request.backup in archives:
-            return WorkState(stage=Stage.DONE, backup=archives[request.backup].backup)
+            return VaultJobState(stage=Stage.DONE, backup=archives[request.backup].backup)
         if request.base and request.base not in archives:
-            return WorkState(stage=Stage.FAILED, base_missing=True)
+            return VaultJobState(stage=Stage.FAILED, base_missing=True)
         work = self._jobs.get(request.backup)
         if work is None:
             work = self._begin(request.backup, request, tuple(request.sizes_bytes))
             work.ready_s = asyncio.get_running_loop().time() + self.turn_s
         if asyncio.get_running_loop().time() < work.ready_s:
-            return WorkState(stage=Stage.WAITING)
+            return VaultJobState(stage=Stage.WAITING)
         is_read = len(work.links) == len(work.tokens)
         ends_s = [link.ended_s for link in work.links.values() if link.ended_s is not None]
         if work.state.stage is Stage.FAILED:
             return work.state
         if ends_s and not (is_read and min(ends_s) >= work.due_s):
             fault = problem("connection_lost", "the node's connection broke", retryable=True)
-            work.state = WorkState(stage=Stage.FAILED, problem=fault)
+            work.state = VaultJobState(stage=Stage.FAILED, problem=fault)
         elif is_read and asyncio.get_running_loop().time() >= work.due_s:
             self._finish(work, request, archives)
         return work.state
@@ -293,32 +293,32 @@ class SimulatedVault:
         )
         archives[request.backup] = _Archive(backup, request.record, disks)
         del self._jobs[request.backup]
-        work.state = WorkState(stage=Stage.DONE, backup=backup)
+        work.state = VaultJobState(stage=Stage.DONE, backup=backup)
 
-    def _copy(self, request: CopyDisks) -> WorkState:
+    def _copy(self, request: CopyDisks) -> VaultJobState:
         self._check_target(request.target)
         archives = self.archives.setdefault((request.target, request.vm), {})
         if request.backup in archives:
-            return WorkState(stage=Stage.DONE, backup=archives[request.backup].backup)
+            return VaultJobState(stage=Stage.DONE, backup=archives[request.backup].backup)
         copy = self._copies.get(request.backup)
         if copy is not None and copy.state.stage is Stage.FAILED:
             return copy.state
         try:
             return self._copied(request, archives)
         except NovacronError as error:
-            failed = WorkState(stage=Stage.FAILED, problem=problem_of(error))
+            failed = VaultJobState(stage=Stage.FAILED, problem=problem_of(error))
             if copy is not None:
                 copy.state = failed
             return failed
 
-    def _copied(self, request: CopyDisks, archives: dict[str, _Archive]) -> WorkState:
+    def _copied(self, request: CopyDisks, archives: dict[str, _Archive]) -> VaultJobState:
         """Go on with a copy, which has the disks of its beginning. Raises NovacronError."""
         vm = self.sources.entered(request.place).vms.get(request.key)
         if vm is None or vm.disks.keys() != {disk.ref for disk in request.disks}:
             raise SourceFailed(f"{request.key} is gone, or has other disks")
         now_s, size = asyncio.get_running_loop().time(), sum(d.size_bytes for d in request.disks)
         disks = {disk.name: dict(vm.disks[disk.ref]) for disk in request.disks}
-        state = WorkState(stage=Stage.WORKING, bytes_done=size // 2, bytes_total=size)
+        state = VaultJobState(stage=Stage.WORKING, bytes_done=size // 2, bytes_total=size)
         begun = _Copy(now_s + self.transfer_s, self.clock.now(), vm.starts, vm.runs, disks, state)
         copy = self._copies.setdefault(request.backup, begun)
         many_moments = copy.ran or vm.starts != copy.starts
@@ -338,9 +338,9 @@ class SimulatedVault:
         )
         archives[request.backup] = _Archive(backup, request.record, copy.disks)
         del self._copies[request.backup]
-        return WorkState(stage=Stage.DONE, backup=backup)
+        return VaultJobState(stage=Stage.DONE, backup=backup)
 
-    def _read(self, request: OfferDisks | VerifyBackup) -> WorkState:
+    def _read(self, request: OfferDisks | VerifyBackup) -> VaultJobState:
         self._archive(request)
         work = self._jobs.get(request.work)
         if work is None:
@@ -349,7 +349,7 @@ class SimulatedVault:
             work.due_s = asyncio.get_running_loop().time() + self.transfer_s
         if isinstance(request, VerifyBackup):
             done = asyncio.get_running_loop().time() >= work.due_s
-            work.state = WorkState(stage=Stage.DONE if done else Stage.WORKING)
+            work.state = VaultJobState(stage=Stage.DONE if done else Stage.WORKING)
         return work.state
 
     def _begin(

@@ -15,9 +15,9 @@ from shared.messages.source_calls import (
     Decided,
     GuestsSeen,
     HostKeyRead,
+    InspectGuests,
     ListVms,
     LockGuest,
-    LookAtGuests,
     ReadHostKey,
     ReleaseGuest,
     ShutDownGuest,
@@ -29,7 +29,7 @@ from shared.parts.import_sources import SourcePlace
 
 AUTHORIZED_LINE = "restrict ssh-ed25519 c2ltdWxhdGVk novacron-vault"
 
-Question = ReadHostKey | ListVms | LookAtGuests | ShutDownGuest | LockGuest | ReleaseGuest
+Question = ReadHostKey | ListVms | InspectGuests | ShutDownGuest | LockGuest | ReleaseGuest
 
 
 class OldVm:
@@ -118,7 +118,7 @@ class SimulatedSources:
             return VmsFound(
                 vms=tuple(vm for vm in found if not wanted or {vm.key, vm.name} & {*wanted})
             )
-        keys = request.keys if isinstance(request, LookAtGuests) else (request.key,)
+        keys = request.keys if isinstance(request, InspectGuests) else (request.key,)
         for key in keys if request.decided is not None else ():
             self.admit(request.place.source, key, request.decided or (0, 0))
         source = self.entered(request.place)

@@ -27,7 +27,7 @@ from shared.errors import (
     SourceUnreachable,
     Unavailable,
 )
-from shared.messages.source_calls import Decided, GuestsSeen, LookAtGuests
+from shared.messages.source_calls import Decided, GuestsSeen, InspectGuests
 from shared.messages.source_vms import OldGuest, OldPower
 from shared.messages.vault import VaultAnswer, VaultRequest
 from shared.model import Operation
@@ -68,7 +68,7 @@ class WatchOldGuests:
         source = self._term.state.find(ImportSource, records[0].source)
         if source is None:
             return
-        request = LookAtGuests(place=source.place, keys=tuple(each.key for each in records))
+        request = InspectGuests(place=source.place, keys=tuple(each.key for each in records))
         try:
             await asyncio.gather(*(self._overtake_orders(source, each) for each in records))
             seen = await self._ask(source, request)
@@ -114,7 +114,7 @@ class WatchOldGuests:
         vm, decided = vm_of(self._term.state, record), self._decided(record)
         if vm is None or not may_be_freed(vm) or decided is None or record.id in self._overtaken:
             return
-        request = LookAtGuests(place=source.place, keys=(record.key,), decided=decided)
+        request = InspectGuests(place=source.place, keys=(record.key,), decided=decided)
         with contextlib.suppress(SourceUnreachable, SourceFailed):
             await self._ask(source, request)
         self._overtaken.add(record.id)
@@ -130,7 +130,7 @@ class WatchOldGuests:
         """Look once more, after any order from before the restore that is to start it."""
         if (decided := self._decided(record)) is None:
             return False
-        request = LookAtGuests(place=source.place, keys=(record.key,), decided=decided)
+        request = InspectGuests(place=source.place, keys=(record.key,), decided=decided)
         seen = await self._ask(source, request)
         assert isinstance(seen, GuestsSeen), "each request has one kind of answer"
         return all(guest.power is OldPower.OFF and guest.locked for guest in seen.guests.values())

@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from controlplane.encryption import Encryptor, Sealed, available
+from controlplane.encryption import Ciphertext, Encryptor, available
 from shared.records.sign_on import IdentityProvider
 
 WHAT = "identity providers"
 
 
-def sealed_secret(encryptor: Encryptor | None, issuer: str, secret: str) -> Sealed:
+def sealed_secret(encryptor: Encryptor | None, issuer: str, secret: str) -> Ciphertext:
     """Return a secret encrypted. Raises Unavailable without a key file."""
-    return available(encryptor, WHAT).seal(secret.encode(), _owner(issuer))
+    return available(encryptor, WHAT).encrypt(secret.encode(), _owner(issuer))
 
 
 def client_secret(encryptor: Encryptor | None, provider: IdentityProvider) -> str:
     """Return a client's secret; empty without one. Raises Unavailable, RecordUnreadable."""
     if not provider.secret:
         return ""
-    sealed = Sealed(provider.key_id, provider.secret)
-    return available(encryptor, WHAT).open(sealed, _owner(provider.issuer)).decode()
+    sealed = Ciphertext(provider.key_id, provider.secret)
+    return available(encryptor, WHAT).decrypt(sealed, _owner(provider.issuer)).decode()
 
 
 def _owner(issuer: str) -> str:

@@ -104,7 +104,7 @@ def _of_vm(
     if found not in _PROBLEMS or covered.node is None:
         return
     # A VM whose node is away has a finding for that, and gets no copies.
-    if covered.node.unheard_since is not None and found is not StandbyState.CANNOT_START:
+    if covered.node.unreachable_since is not None and found is not StandbyState.CANNOT_START:
         return
     code, verdict, detail, remedy = _PROBLEMS[found]
     copies, check = covered.copies, checks.get(covered.vm.id)

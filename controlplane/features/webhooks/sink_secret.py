@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.encryption import Encryptor, Sealed, available
+from controlplane.encryption import Ciphertext, Encryptor, available
 from shared.records.event_sinks import EventSink
 
 _WHAT = "the passwords of sinks"
@@ -12,7 +12,7 @@ _WHAT = "the passwords of sinks"
 
 def with_sink_password(encryptor: Encryptor | None, sink: EventSink, password: str) -> EventSink:
     """Return a sink with its password encrypted. Raises Unavailable without a key file."""
-    sealed = available(encryptor, _WHAT).seal(password.encode(), _owner(sink))
+    sealed = available(encryptor, _WHAT).encrypt(password.encode(), _owner(sink))
     return replace(sink, secret=sealed.data, key_id=sealed.key_id)
 
 
@@ -20,7 +20,11 @@ def sink_password(encryptor: Encryptor | None, sink: EventSink) -> str:
     """Return a sink's password, if any. Raises Unavailable without its key, RecordUnreadable."""
     if not sink.secret:
         return ""
-    return available(encryptor, _WHAT).open(Sealed(sink.key_id, sink.secret), _owner(sink)).decode()
+    return (
+        available(encryptor, _WHAT)
+        .decrypt(Ciphertext(sink.key_id, sink.secret), _owner(sink))
+        .decode()
+    )
 
 
 def _owner(sink: EventSink) -> str:

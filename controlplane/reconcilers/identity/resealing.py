@@ -9,8 +9,8 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.cluster.resealing import Reseal
-from controlplane.encryption import Encryptor, Sealed
+from controlplane.commands.cluster.resealing import Reencrypt
+from controlplane.encryption import Ciphertext, Encryptor
 from controlplane.power.passwords import password_of, with_password
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.identity.second_factor import secret_of, with_secret
@@ -30,16 +30,16 @@ RECORDS_AT_ONCE_MAX = 200
 class Secrets(Struct, frozen=True):
     """The secrets in one kind of record.
 
-    ``keys`` returns the ids of the keys that encrypted them, ``reseal`` the record with its secrets
-    under the current key.
+    ``keys`` returns the ids of the keys that encrypted them, ``reencrypt`` the record with its
+    secrets under the current key.
     """
 
     kind: type[Record]
     keys: Callable[[Any], Iterable[str]]
-    reseal: Callable[[Encryptor, Any], Record]
+    reencrypt: Callable[[Encryptor, Any], Record]
 
 
-class ResealSecrets:
+class ReencryptSecrets:
     name = "secrets under an older key"
     # A rotation needs a restart of each replica anyway; another minute does not matter.
     period_s = 60.0
@@ -55,11 +55,11 @@ class ResealSecrets:
         older = list(_under_older_keys(self._term.state, self._secrets, encryptor.key_id))
         for secrets, record in older[:RECORDS_AT_ONCE_MAX]:
             try:
-                resealed = secrets.reseal(encryptor, record)
+                reencrypted = secrets.reencrypt(encryptor, record)
             except NovacronError as error:
                 log.error("cannot encrypt a secret of %s with the new key: %s", record.id, error)
                 continue
-            await self._term.applier.submit(Reseal(before=record, after=resealed))
+            await self._term.applier.submit(Reencrypt(before=record, after=reencrypted))
 
 
 def _under_older_keys(
@@ -71,10 +71,12 @@ def _under_older_keys(
                 yield secrets, stored.record
 
 
-def _reseal_seed(encryptor: Encryptor, seed: SealedSeed) -> SealedSeed:
+def _reencrypt_seed(encryptor: Encryptor, seed: SealedSeed) -> SealedSeed:
     owner = owner_of(seed.id, seed.tenant)
-    sealed = encryptor.seal(encryptor.open(Sealed(seed.key_id, seed.sealed), owner), owner)
-    return replace(seed, key_id=sealed.key_id, sealed=sealed.data)
+    encrypted = encryptor.encrypt(
+        encryptor.decrypt(Ciphertext(seed.key_id, seed.sealed), owner), owner
+    )
+    return replace(seed, key_id=encrypted.key_id, sealed=encrypted.data)
 
 
 def _keys_of_node(node: Node) -> list[str]:
@@ -82,7 +84,7 @@ def _keys_of_node(node: Node) -> list[str]:
     return [device.key_id for device in devices if device.password]
 
 
-def _reseal_node(encryptor: Encryptor, node: Node) -> Node:
+def _reencrypt_node(encryptor: Encryptor, node: Node) -> Node:
     assert node.power is not None, "only a node with devices has passwords"
     devices = tuple(
         with_password(encryptor, node.id, each, password_of(encryptor, node.id, each))
@@ -91,21 +93,23 @@ def _reseal_node(encryptor: Encryptor, node: Node) -> Node:
     return replace(node, power=replace(node.power, devices=devices))
 
 
-def _reseal_signing_key(encryptor: Encryptor, key: SigningKey) -> SigningKey:
+def _reencrypt_signing_key(encryptor: Encryptor, key: SigningKey) -> SigningKey:
     owner = owner_of_signing_key(key.id)
-    sealed = encryptor.seal(encryptor.open(Sealed(key.key_id, key.private), owner), owner)
-    return replace(key, key_id=sealed.key_id, private=sealed.data)
+    encrypted = encryptor.encrypt(
+        encryptor.decrypt(Ciphertext(key.key_id, key.private), owner), owner
+    )
+    return replace(key, key_id=encrypted.key_id, private=encrypted.data)
 
 
-def _reseal_user(encryptor: Encryptor, user: User) -> User:
+def _reencrypt_user(encryptor: Encryptor, user: User) -> User:
     assert user.totp is not None, "only a user with a second factor has its secret"
     secret = secret_of(encryptor, user.id, user.totp)
     return replace(user, totp=with_secret(encryptor, user.id, user.totp, secret))
 
 
 CORE_SECRETS = (
-    Secrets(SealedSeed, lambda seed: (seed.key_id,), _reseal_seed),
-    Secrets(Node, _keys_of_node, _reseal_node),
-    Secrets(SigningKey, lambda key: (key.key_id,), _reseal_signing_key),
-    Secrets(User, lambda user: () if user.totp is None else (user.totp.key_id,), _reseal_user),
+    Secrets(SealedSeed, lambda seed: (seed.key_id,), _reencrypt_seed),
+    Secrets(Node, _keys_of_node, _reencrypt_node),
+    Secrets(SigningKey, lambda key: (key.key_id,), _reencrypt_signing_key),
+    Secrets(User, lambda user: () if user.totp is None else (user.totp.key_id,), _reencrypt_user),
 )

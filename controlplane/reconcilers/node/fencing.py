@@ -8,11 +8,11 @@ from controlplane.commands.transaction import Author
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.sagas.fence import FENCING
-from controlplane.sagas.fence_facts import lets_a_vm_run
+from controlplane.sagas.fence_facts import would_unblock_a_vm
 from shared.model import Node, NodeState
 
 
-class FenceSilentNodes:
+class FenceUnreachableNodes:
     name = "fencing"
     period_s = 1.0
 
@@ -48,4 +48,4 @@ class FenceSilentNodes:
         )
         if any(stored.record.kind == FENCE for stored in open_ones):
             return False
-        return lets_a_vm_run(self._term.state, node)
+        return would_unblock_a_vm(self._term.state, node)

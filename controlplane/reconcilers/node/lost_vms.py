@@ -20,7 +20,7 @@ from itertools import islice
 
 from msgspec import Struct
 
-from controlplane.commands.node.node_off import LetVmGo
+from controlplane.commands.node.node_off import RebindLostVm
 from controlplane.commands.restored import is_recovering
 from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.attempts import NotePlacement
@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 # Bounds a pass when thousands of VMs fit nowhere.
 PLANNED_MAX = 100
 # A node that has refused a VM may accept it later, for example once its pool is mounted.
-REFUSAL_HOLDS = timedelta(seconds=30)
+REFUSAL_TTL = timedelta(seconds=30)
 # After this many refusals a VM moves to the back of the queue: asking every node can take minutes.
 REFUSALS_IN_A_ROW = 3
 # A released VM that is not running after this time stops counting towards ``restarts_at_once``.
@@ -85,21 +85,21 @@ class RestartLostVms:
 
     async def reconcile(self) -> None:
         now = self._term.clock.now()
-        self._forget(now)
+        self._expire(now)
         lost = [stored.record for stored in self._term.state.nodes.values() if stored.record.is_off]
         if not lost or is_recovering(self._term.state.cluster()):
             return
         for node in lost:
             await self._empty_leftovers(node)
         waiting = [(vm, node) for node in lost for vm in self._to_restart(node)]
-        free = [(vm, node) for vm, node in waiting if self._may_leave(vm, node)]
-        free.sort(key=self._priority)
-        room = self._settings().restarts_at_once - len(self._released)
-        if free and room > 0:
-            await self._release(free, room)
+        restartable = [(vm, node) for vm, node in waiting if self._may_leave(vm, node)]
+        restartable.sort(key=self._priority)
+        slots = self._settings().restarts_at_once - len(self._released)
+        if restartable and slots > 0:
+            await self._release(restartable, slots)
         for vm, node in waiting:
             if why := loss_blocker(vm, node):
-                await self._note(vm, node, self._waits_for(vm, node, why))
+                await self._record_reason(vm, node, self._waits_for(vm, node, why))
 
     def _waits_for(self, vm: Vm, lost: Node, why: str) -> str:
         """Explain why a VM is not restarted automatically, and how it can start again."""
@@ -115,8 +115,8 @@ class RestartLostVms:
 
     def _may_leave(self, vm: Vm, lost: Node) -> bool:
         """Return whether a VM can restart elsewhere, and is not already starting from a standby."""
-        is_begun = vm.id in self._released and needs_standby(vm, lost)
-        return not is_begun and not loss_blocker(vm, lost)
+        is_starting = vm.id in self._released and needs_standby(vm, lost)
+        return not is_starting and not loss_blocker(vm, lost)
 
     def _priority(self, waiting: tuple[Vm, Node]) -> tuple[bool, tuple[int, str]]:
         """Return the sort key: the scheduler's restart order, with VMs that found no node last."""
@@ -137,35 +137,35 @@ class RestartLostVms:
         vms = (self._term.state.vms[vm_id].record for vm_id in self._term.state.vm_ids_on(node.id))
         return [vm for vm in vms if is_to_restart(vm, node)]
 
-    async def _release(self, waiting: list[tuple[Vm, Node]], room: int) -> None:
+    async def _release(self, waiting: list[tuple[Vm, Node]], slots: int) -> None:
         """Plan the first VMs that fit, query their new nodes concurrently, and rebind the VMs."""
         planner = self._capacity.planner()
         refusals = dict(self._refusals)
         self._rules.refresh()
         plans = await self._term.offload(
-            lambda: _plan_restarts(planner, waiting, room, refusals, self._rules.applied)
+            lambda: _plan_restarts(planner, waiting, slots, refusals, self._rules.applied)
         )
         await asyncio.gather(*(self._restart(plan, refusals) for plan in plans))
 
     async def _restart(self, planned: Restart, refusals: _Refusals) -> None:
         vm, lost, new_node = planned.vm, planned.lost, planned.placement.node
         if new_node is None:
-            whys = [refusal.why for (vm_id, _), refusal in refusals.items() if vm_id == vm.id]
-            why = "; ".join((planned.placement.reason(), *whys))
-            self._unplaced[vm.id] = self._term.clock.now() + REFUSAL_HOLDS
-            await self._note(vm, lost, f"no other node can run it at present: {why}")
+            reasons = [refusal.why for (vm_id, _), refusal in refusals.items() if vm_id == vm.id]
+            why = "; ".join((planned.placement.reason(), *reasons))
+            self._unplaced[vm.id] = self._term.clock.now() + REFUSAL_TTL
+            await self._record_reason(vm, lost, f"no other node can run it at present: {why}")
             return
         if needs_standby(vm, lost):
             await self._start_from_standby(vm)
             return
         why = await refusal_of(self._term.state, self._term.sessions, self._term.ids, vm, new_node)
         if why:
-            until = self._term.clock.now() + REFUSAL_HOLDS
+            until = self._term.clock.now() + REFUSAL_TTL
             self._refusals[vm.id, new_node] = _Refusal(why, until)
             if sum(vm_id == vm.id for vm_id, _ in self._refusals) >= REFUSALS_IN_A_ROW:
                 self._unplaced[vm.id] = until
             return
-        release = LetVmGo(
+        release = RebindLostVm(
             vm_id=vm.id,
             node_id=lost.id,
             new_node_id=new_node,
@@ -189,7 +189,7 @@ class RestartLostVms:
             return
         self._released[vm.id] = self._term.clock.now()
 
-    async def _note(self, vm: Vm, lost: Node, why: str) -> None:
+    async def _record_reason(self, vm: Vm, lost: Node, why: str) -> None:
         message = f"its node {lost.name} is off, and {why}"
         known = condition(vm, PLACED)
         if known is None or known.status or known.message != message:
@@ -199,7 +199,7 @@ class RestartLostVms:
         cluster = self._term.state.cluster()
         return NodeLossSettings() if cluster is None else cluster.node_loss
 
-    def _forget(self, now: datetime) -> None:
+    def _expire(self, now: datetime) -> None:
         """Drop expired refusals, and stop tracking released VMs that run or have timed out."""
         self._unplaced = {vm_id: until for vm_id, until in self._unplaced.items() if until > now}
         self._refusals = {key: entry for key, entry in self._refusals.items() if entry.until > now}
@@ -218,18 +218,18 @@ class RestartLostVms:
 def _plan_restarts(
     planner: Planner,
     waiting: list[tuple[Vm, Node]],
-    room: int,
+    slots: int,
     refusals: _Refusals,
     ruled: Ruled,
 ) -> list[Restart]:
-    """Plan VMs in order until ``room`` of them have a node."""
+    """Plan VMs in order until ``slots`` of them have a node."""
     refused: dict[str, list[str]] = defaultdict(list)
     for vm_id, node_id in refusals:
         refused[vm_id].append(node_id)
     planned: list[Restart] = []
     for restart in islice(plan_restarts(planner, waiting, ruled, refused), PLANNED_MAX):
         planned.append(restart)
-        room -= restart.placement.node is not None
-        if room == 0:
+        slots -= restart.placement.node is not None
+        if slots == 0:
             break
     return planned

@@ -14,7 +14,7 @@ from controlplane.sessions.agent_sessions import AgentSessionSettings
 from shared.model import NodeState
 
 
-class MarkSilentNodes:
+class MarkUnreachableNodes:
     name = "silence"
     period_s = 1.0
 
@@ -29,18 +29,20 @@ class MarkSilentNodes:
     async def reconcile(self) -> None:
         now_s = asyncio.get_running_loop().time()
         for node_id, stored in list(self._term.state.nodes.items()):
-            if stored.record.state is NodeState.READY and self._is_silent(node_id, now_s):
+            if stored.record.state is NodeState.READY and self._is_unreachable(node_id, now_s):
                 await self._term.applier.submit(
                     SetNodeState(node_id=node_id, state=NodeState.SILENT, by=Author("leader"))
                 )
-            elif stored.record.state is NodeState.SILENT and not self._is_silent(node_id, now_s):
+            elif stored.record.state is NodeState.SILENT and not self._is_unreachable(
+                node_id, now_s
+            ):
                 await self._mark_ready(node_id)
 
-    def _is_silent(self, node_id: str, now_s: float) -> bool:
-        silent_s = self._term.sessions.silent_for_s(node_id)
-        if silent_s is not None:
-            self._last_contact_s[node_id] = now_s - silent_s
-            return silent_s >= self._limit_s
+    def _is_unreachable(self, node_id: str, now_s: float) -> bool:
+        idle_s = self._term.sessions.idle_for_s(node_id)
+        if idle_s is not None:
+            self._last_contact_s[node_id] = now_s - idle_s
+            return idle_s >= self._limit_s
         return now_s - self._last_contact_s.setdefault(node_id, now_s) >= self._limit_s
 
     async def _mark_ready(self, node_id: str) -> None:

@@ -38,7 +38,7 @@ PERIOD_AFTER_FAILURE = timedelta(minutes=1)
 # A fence agent takes a quarter of a second of CPU time; many nodes make a round longer than PERIOD.
 AT_ONCE_MAX = 2
 # Devices that have never answered for their connected node are asked sooner, as after an upgrade.
-UNHEARD_AT_ONCE_MAX = 8
+UNCONFIRMED_AT_ONCE_MAX = 8
 # Silence is recorded after about 10 s, or 10 s after the election of a new leader.
 STILL_ONLINE_S = 30.0
 
@@ -108,25 +108,27 @@ class CheckPowerDevices:
         present = dict(self._devices())
         self._known = {k: known for k, known in self._known.items() if k in present}
         now = self._clock.now()
-        changed, unheard, later = [], [], []
+        changed, unconfirmed, later = [], [], []
         for node_id, devices in present.items():
             known = self._known.get(node_id)
             if node_id in self._asking:
                 continue
             if known is None or known.devices != devices:
                 changed.append(node_id)
-            elif self._is_unheard(node_id, known):
-                unheard.append(node_id)
+            elif self._is_unconfirmed(node_id, known):
+                unconfirmed.append(node_id)
             elif known.again_at <= now:
                 later.append((known.again_at, node_id))
         # Replicas that ask in different orders share the work, since the first answer counts.
-        self._rng.shuffle(unheard)
-        unheard = unheard[: max(0, UNHEARD_AT_ONCE_MAX - len(self._asking) - len(changed))]
-        room = max(0, AT_ONCE_MAX - len(self._asking) - len(changed) - len(unheard))
-        due = [*changed, *unheard, *(node_id for _, node_id in sorted(later)[:room])]
+        self._rng.shuffle(unconfirmed)
+        unconfirmed = unconfirmed[
+            : max(0, UNCONFIRMED_AT_ONCE_MAX - len(self._asking) - len(changed))
+        ]
+        slots = max(0, AT_ONCE_MAX - len(self._asking) - len(changed) - len(unconfirmed))
+        due = [*changed, *unconfirmed, *(node_id for _, node_id in sorted(later)[:slots])]
         return [self._state.nodes[node_id].record for node_id in due]
 
-    def _is_unheard(self, node_id: str, known: _Known) -> bool:
+    def _is_unconfirmed(self, node_id: str, known: _Known) -> bool:
         """Return whether a device has yet to say what it says of a node that has connected.
 
         A machine that has booted may have another plug than before, or be another machine.
@@ -144,8 +146,8 @@ class CheckPowerDevices:
         devices, connection = node.power.devices, Connection.of(node)
         is_well = False
         try:
-            said, why = await self._ask(node)
-            await self._note(node.id, devices, why, said, connection)
+            power_states, why = await self._ask(node)
+            await self._note(node.id, devices, why, power_states, connection)
             is_well = not why and self._is_certain(node.id)
         except NovacronError as error:
             log.info("the check of %s's power devices is not recorded: %s", node.name, error)
@@ -161,7 +163,7 @@ class CheckPowerDevices:
         try:
             return await self._power.status(node), ""
         except PowerFailed as failed:
-            return failed.said, str(failed)
+            return failed.power_states, str(failed)
 
     def _is_certain(self, node_id: str) -> bool:
         """Return whether a node is silent, or all of its devices say that it is on."""
@@ -175,23 +177,26 @@ class CheckPowerDevices:
         node_id: str,
         devices: tuple[PowerDevice, ...],
         why: str,
-        said: Mapping[str, bool],
+        power_states: Mapping[str, bool],
         connection: Connection | None,
     ) -> None:
         """Record the result unless the node's record has it already."""
-        is_on = {name: True for name, on in said.items() if on}
+        is_on = {name: True for name, on in power_states.items() if on}
         await self._write(node_id, devices, why, is_on, connection)
-        is_off = {name: False for name, on in said.items() if not on}
+        is_off = {name: False for name, on in power_states.items() if not on}
         if connection is None or not self._is_new(node_id, is_off):
             return
         await asyncio.sleep(STILL_ONLINE_S)
         if await self._is_online(node_id):
             await self._write(node_id, devices, why, is_off, connection)
 
-    def _is_new(self, node_id: str, said: Mapping[str, bool]) -> bool:
+    def _is_new(self, node_id: str, power_states: Mapping[str, bool]) -> bool:
         stored = self._state.nodes.get(node_id)
         power = None if stored is None else stored.record.power
-        return power is not None and answers_after(power, said, self._clock.now()) != power.answers
+        return (
+            power is not None
+            and answers_after(power, power_states, self._clock.now()) != power.answers
+        )
 
     async def _is_online(self, node_id: str) -> bool:
         """Return whether a node's agent answers; what it says does not matter."""
@@ -214,7 +219,7 @@ class CheckPowerDevices:
         node_id: str,
         devices: tuple[PowerDevice, ...],
         why: str,
-        said: Mapping[str, bool],
+        power_states: Mapping[str, bool],
         connection: Connection | None,
     ) -> None:
         stored = self._state.nodes.get(node_id)
@@ -222,7 +227,7 @@ class CheckPowerDevices:
             return
         known, replicas = stored.record.power.faults, frozenset(self._replicas())
         is_known = faults_after(known, self._replica, why, replicas, self._clock.now()) == known
-        if is_known and (connection is None or not self._is_new(node_id, said)):
+        if is_known and (connection is None or not self._is_new(node_id, power_states)):
             return
         await self._execute(
             NotePowerCheck(
@@ -232,7 +237,7 @@ class CheckPowerDevices:
                 why=why,
                 replicas=replicas,
                 by=Author(self._replica),
-                said=dict(said),
+                said=dict(power_states),
                 connection=connection,
             )
         )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from controlplane.commands.vm.balanced_guests import EndCooldown, has_rested
+from controlplane.commands.vm.balanced_guests import EndCooldown, is_cooldown_over
 from controlplane.reconcilers.term_parts import TermParts
 
 
@@ -17,5 +17,7 @@ class EndCooldowns:
 
     async def reconcile(self) -> None:
         now, vms = self._term.clock.now(), self._term.state.vms
-        for vm_id in [vm_id for vm_id, stored in vms.items() if has_rested(stored.record, now)]:
+        for vm_id in [
+            vm_id for vm_id, stored in vms.items() if is_cooldown_over(stored.record, now)
+        ]:
             await self._term.applier.submit(EndCooldown(vm_id=vm_id))

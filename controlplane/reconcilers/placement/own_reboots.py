@@ -34,18 +34,18 @@ class ArmReboots:
     def __init__(self, term: TermParts, capacity: Capacity) -> None:
         self._term = term
         self._capacity = capacity
-        self._turns: deque[str] = deque()
+        self._queue: deque[str] = deque()
         self._was_refused = False
         term.sessions.ends_at_reboot = self.ends_at_reboot
 
     async def reconcile(self) -> None:
         vms, is_refused = self._term.state.vms, self._term.applier.is_refused
         is_urgent, self._was_refused = is_refused and not self._was_refused, is_refused
-        if is_urgent or not self._turns:
-            self._turns = deque(self._term.state.vm_ids_with_next_size())
-        due = len(self._turns) if is_urgent else min(len(self._turns), TRIALS_AT_ONCE_MAX)
+        if is_urgent or not self._queue:
+            self._queue = deque(self._term.state.vm_ids_with_next_size())
+        due = len(self._queue) if is_urgent else min(len(self._queue), TRIALS_AT_ONCE_MAX)
         for _ in range(due):
-            if (stored := vms.get(self._turns.popleft())) is not None:
+            if (stored := vms.get(self._queue.popleft())) is not None:
                 self._term.sessions.mark(stored.record)
 
     def ends_at_reboot(self, vm: Vm) -> bool:
@@ -73,7 +73,7 @@ class ArmReboots:
 def _is_busy(vm: Vm) -> bool:
     """Return whether the end of a guest would break work off, or its domain is not ours."""
     has_claim = vm.status.migration is not None or vm.status.backup is not None
-    has_disk_work = disks_change(vm) or vm.disks.move is not None
+    has_disk_job = disks_change(vm) or vm.disks.move is not None
     is_open = vm.request_number > vm.status.answered_request
     merges = is_open and vm.request is not None and vm.request.kind is RequestKind.MERGE
-    return has_claim or has_disk_work or merges or vm.adoption is not None
+    return has_claim or has_disk_job or merges or vm.adoption is not None

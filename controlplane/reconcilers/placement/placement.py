@@ -48,7 +48,7 @@ class _Refused(Struct, frozen=True):
 
     vm: Vm
     relief: int
-    turn: int
+    pass_number: int
     at: datetime
 
 
@@ -64,7 +64,7 @@ class PlaceVms:
         self._refused: dict[str, _Refused] = {}
         self._rules = PlacementRules(term.state)
         self._spare = SpareCapacity()
-        self._turn = 0
+        self._pass_number = 0
         # What the last look at all waiting VMs saw, and when: until it changes, none can be placed.
         self._seen: tuple[object, ...] = ()
         self._seen_at = term.clock.now()
@@ -93,7 +93,7 @@ class PlaceVms:
         """Plan some VMs while the ones before them are written."""
         planner, reliefs = self._capacity.planner(), [self._capacity.relief(vm) for vm in vms]
         self._rules.refresh()
-        self._turn += 1
+        self._pass_number += 1
         # To spare nodes, all VMs are looked at as they were before any of these was placed.
         spares = planner.snapshot.settings.spare_nodes is SpareNodes.REFUSE
         together = len(vms) if spares else PLANNED_TOGETHER
@@ -124,7 +124,7 @@ class PlaceVms:
 
     async def _plan(self, planner: Planner, vms: list[Vm], reliefs: list[int]) -> list[Placement]:
         began_s = asyncio.get_running_loop().time()
-        placements = await self._term.offload(self._work(planner, vms))
+        placements = await self._term.offload(self._planning_job(planner, vms))
         each_s = (asyncio.get_running_loop().time() - began_s) / len(vms)
         if len(placements) < len(vms):
             self._seen = ()
@@ -133,10 +133,10 @@ class PlaceVms:
         for vm, placement, relief in zip(vms, placements, reliefs, strict=True):
             self._metrics.placement(each_s, placement.refusals)
             if placement.node is None:
-                self._refused[vm.id] = _Refused(vm, relief, self._turn, now)
+                self._refused[vm.id] = _Refused(vm, relief, self._pass_number, now)
         return placements
 
-    def _work(self, planner: Planner, vms: list[Vm]) -> Callable[[], list[Placement]]:
+    def _planning_job(self, planner: Planner, vms: list[Vm]) -> Callable[[], list[Placement]]:
         """Return the work of a pass, for a thread; the last VMs may be left for the next pass."""
         ruled = self._rules.applied
         if planner.snapshot.settings.spare_nodes is not SpareNodes.REFUSE:
@@ -153,8 +153,8 @@ class PlaceVms:
         if len(vms) > PLACEMENTS_PER_PASS_MAX:
             self._seen = ()
             # The others first, then those whose last turn is the longest ago.
-            turns = {vm_id: refused.turn for vm_id, refused in known.items()}
-            vms.sort(key=lambda vm: (turns.get(vm.id, 0), -vm.spec.ha.priority, vm.id))
+            refused_in = {vm_id: refused.pass_number for vm_id, refused in known.items()}
+            vms.sort(key=lambda vm: (refused_in.get(vm.id, 0), -vm.spec.ha.priority, vm.id))
         else:
             vms.sort(key=lambda vm: (-vm.spec.ha.priority, vm.id))
         return vms[:PLACEMENTS_PER_PASS_MAX]

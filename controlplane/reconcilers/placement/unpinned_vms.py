@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from controlplane.commands.restored import is_recovering
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.attempts import NotePlacement
-from controlplane.commands.vm.unpinned_vms import ForgetSilentNode, RebindVm, may_start_late
+from controlplane.commands.vm.unpinned_vms import ForgetUnreachableNode, RebindVm, may_start_late
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.node_refusals import refusal_of
 from controlplane.reconcilers.term_parts import TermParts
@@ -29,8 +29,8 @@ from controlplane.scheduler.planner import Placement, Planner
 from controlplane.scheduler.request import Load, ReservedCapacity, Ruled
 from shared.derived.unpinned_vms import (
     NODES_TRIED_MAX,
-    is_at_rest,
     is_proven_stopped,
+    is_stopped,
     nodes_that_failed,
     tie_to_node,
 )
@@ -46,7 +46,7 @@ log = logging.getLogger("controlplane.reconcilers.placement.free_vms")
 # Bounds a pass when thousands of VMs wait.
 SOUGHT_MAX = 100
 # A node that has refused a VM may accept it later, for example once its pool is mounted.
-REFUSAL_HOLDS = timedelta(seconds=30)
+REFUSAL_TTL = timedelta(seconds=30)
 # A VM for which there is no better node starts on its own, as long as that can take it.
 GIVEN_UP_FOR = timedelta(minutes=1)
 # For this long a start waits for the search, which asks other nodes.
@@ -108,7 +108,7 @@ class SeekOtherNodes:
         if is_recovering(self._term.state.cluster()):
             return
         self._forget(now)
-        await self._forget_silent_nodes()
+        await self._forget_unreachable_nodes()
         wanted = []
         for vm_id in self._term.state.vm_ids_to_start():
             vm = self._term.state.vms[vm_id].record
@@ -118,7 +118,7 @@ class SeekOtherNodes:
         free = []
         for each in wanted[:SOUGHT_MAX]:
             if why := _why_it_waits(each, now):
-                await self._give_up(each, why, is_stuck=each.node.unheard_since is not None)
+                await self._give_up(each, why, is_stuck=each.node.unreachable_since is not None)
             else:
                 free.append(each)
         if free:
@@ -127,7 +127,7 @@ class SeekOtherNodes:
     def _want(self, vm: Vm, now: datetime) -> _Wanted | None:
         """Return what may keep a VM from starting on its node; None if nothing is known to."""
         stored = self._term.state.nodes.get(vm.status.node or "")
-        if stored is None or stored.record.is_off or not is_at_rest(vm):
+        if stored is None or stored.record.is_off or not is_stopped(vm):
             return None
         node, placed = stored.record, condition(vm, PLACED)
         if node.state is NodeState.READY and not self._term.sessions.trusts(node.id):
@@ -177,7 +177,7 @@ class SeekOtherNodes:
         vm, new_node = wanted.vm, found.placement.node
         if found.stays:
             return
-        is_stuck = not wanted.why or wanted.node.unheard_since is not None
+        is_stuck = not wanted.why or wanted.node.unreachable_since is not None
         wanted = replace(wanted, why=found.why)
         if new_node is None:
             whys = [why for (vm_id, _), (why, _) in self._refusals.items() if vm_id == vm.id]
@@ -188,7 +188,7 @@ class SeekOtherNodes:
         if why := await refusal_of(
             self._term.state, self._term.sessions, self._term.ids, vm, new_node
         ):
-            self._refusals[vm.id, new_node] = why, self._term.clock.now() + REFUSAL_HOLDS
+            self._refusals[vm.id, new_node] = why, self._term.clock.now() + REFUSAL_TTL
             return
         rebind = RebindVm(
             vm_id=vm.id,
@@ -216,16 +216,18 @@ class SeekOtherNodes:
         if known is None or known.status or known.message != message:
             await self._term.applier.submit(NotePlacement(vm_id=vm.id, message=message))
 
-    async def _forget_silent_nodes(self) -> None:
+    async def _forget_unreachable_nodes(self) -> None:
         """Let VMs start that were proven stopped when they left a node that cannot be asked."""
         for stored in list(self._term.state.nodes.values()):
             node = stored.record
-            if node.unheard_since is None or node.is_off:
+            if node.unreachable_since is None or node.is_off:
                 continue
             for vm_id in self._term.state.vm_ids_on(node.id):
                 left = self._term.state.vms[vm_id].record.status.leftovers
                 if any(each.node == node.id and each.at_rest and not each.empty for each in left):
-                    await self._term.applier.submit(ForgetSilentNode(vm_id=vm_id, node_id=node.id))
+                    await self._term.applier.submit(
+                        ForgetUnreachableNode(vm_id=vm_id, node_id=node.id)
+                    )
 
     def _forget(self, now: datetime) -> None:
         """Drop what no longer holds."""
@@ -254,7 +256,7 @@ def _why_it_waits(wanted: _Wanted, now: datetime) -> str:
     tried = nodes_that_failed(vm, now)
     if len(tried) >= NODES_TRIED_MAX:
         return f"so have {len(tried) - 1} others: the cause may be the VM itself"
-    if node.unheard_since is None:
+    if node.unreachable_since is None:
         return ""
     if vm.spec.ha.on_node_loss is not NodeLoss.RESTART:
         return "it is to wait for its node (ha.on_node_loss)"

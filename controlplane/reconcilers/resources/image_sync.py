@@ -57,7 +57,7 @@ class SyncImages:
         self._changed = Changes()
         self._importing = asyncio.Semaphore(IMPORTS_MAX)
         self._copying = asyncio.Semaphore(COPIES_MAX)
-        self._work: dict[str, tuple[ImageTask, asyncio.Task[None]]] = {}
+        self._jobs: dict[str, tuple[ImageTask, asyncio.Task[None]]] = {}
         self._unclaimed: dict[str, float] = {}
         # The last problem of each image, so that it is logged once.
         self._failures: dict[str, str] = {}
@@ -65,15 +65,15 @@ class SyncImages:
 
     async def run(self) -> None:
         """Keep the images until cancelled."""
-        has_looked = False
+        has_checked = False
         async with asyncio.TaskGroup() as tasks:
             while True:
                 # The wait begins before the pass, so that a change during the pass leads to another
                 # one.
                 changed = self._changed.next()
                 try:
-                    has_looked = has_looked or await self._check()
-                    if has_looked:
+                    has_checked = has_checked or await self._check()
+                    if has_checked:
                         self._pass(tasks)
                     await asyncio.wait([changed], timeout=POLL_S)
                 finally:
@@ -93,12 +93,12 @@ class SyncImages:
         known = {*self._state.images, *self._contents.held, *self._contents.begun()}
         for image_id in sorted(known):
             image_task = self._next_task(image_id)
-            under_way = self._work.get(image_id)
-            if under_way is not None and self._is_void(image_id, under_way[0]):
-                under_way[1].cancel()
-            elif under_way is None and image_task is not None:
+            in_progress = self._jobs.get(image_id)
+            if in_progress is not None and self._is_void(image_id, in_progress[0]):
+                in_progress[1].cancel()
+            elif in_progress is None and image_task is not None:
                 task = tasks.create_task(self._do(image_task, image_id))
-                self._work[image_id] = image_task, task
+                self._jobs[image_id] = image_task, task
                 task.add_done_callback(partial(self._ended, image_id))
 
     def _is_void(self, image_id: str, image_task: ImageTask) -> bool:
@@ -110,14 +110,14 @@ class SyncImages:
 
     def _ended(self, image_id: str, _: asyncio.Task[None]) -> None:
         """Start the next pass at once."""
-        del self._work[image_id]
+        del self._jobs[image_id]
         if image_id not in self._state.images:
             self._imports.forget(image_id)
             self._failures.pop(image_id, None)
         self._changed.notify()
 
     def _next_task(self, image_id: str) -> ImageTask | None:
-        if self._contents.is_in_hand(image_id) and image_id not in self._work:
+        if self._contents.is_in_hand(image_id) and image_id not in self._jobs:
             return None  # a user uploads it
         stored = self._state.images.get(image_id)
         held = self._contents.held.get(image_id)

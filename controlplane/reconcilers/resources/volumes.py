@@ -8,7 +8,7 @@ from controlplane.commands.resources.volumes import NoteVolumeGone
 from controlplane.commands.transaction import Author
 from controlplane.reconcilers.term_parts import TermParts
 from shared.errors import NovacronError
-from shared.messages.queries import FilesKept, FilesToDelete, Query, QueryKind
+from shared.messages.queries import FilesToDelete, Query, QueryKind, RetainedFiles
 from shared.parts.attachments import PoolFile
 from shared.records.volumes import Volume
 from shared.runtime.codec import pack, unpack
@@ -34,13 +34,15 @@ class DeleteVolumes:
             try:
                 answer = await self._term.sessions.ask(node_id, _question(volume))
                 # Agents of 0.4 send an empty answer.
-                kept = unpack(answer, FilesKept).kept if answer else ()
+                retained = unpack(answer, RetainedFiles).kept if answer else ()
             except NovacronError as error:
                 log.warning(
                     "cannot delete the files of %s yet, and will retry: %s", volume.id, error
                 )
                 continue
-            await self._term.applier.submit(NoteVolumeGone(volume_id=volume.id, kept=kept, by=BY))
+            await self._term.applier.submit(
+                NoteVolumeGone(volume_id=volume.id, kept=retained, by=BY)
+            )
 
     def _holder(self, volume: Volume) -> str | None:
         """Return a connected node that has the volume's files."""

@@ -82,7 +82,7 @@ class Draft:
             takers = self.planner.fitting(request) & self.able(number)
             if has_groups(vm):
                 nodes = self.planner.nodes(request)
-                takers &= self.groups.kept_on(self.planner, vm, nodes, soft=soft)
+                takers &= self.groups.allowed_nodes(self.planner, vm, nodes, soft=soft)
         return takers
 
     def may_take(self, number: int, row: int) -> bool:

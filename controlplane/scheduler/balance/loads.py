@@ -92,14 +92,14 @@ class Loads:
     def _allocated_mib(self, situation: Situation, vms: Sequence[Vm]) -> Floats:
         """Return the memory that nodes have promised once all migrations have ended."""
         views = situation.planner.views
-        promised = np.array([view.allocated_memory_mib for view in views], np.float64)
+        allocated = np.array([view.allocated_memory_mib for view in views], np.float64)
         for vm in vms:
             if vm.id in self.number_of and (vm.status.migration or vm.status.leftovers):
                 for node_id, load in loads_of(vm).items():
                     if node_id in self.row_of:
-                        promised[self.row_of[node_id]] -= load.memory_mib
-                promised[self.row_of[seat_of(vm)]] += _memory_mib(vm)
-        return promised
+                        allocated[self.row_of[node_id]] -= load.memory_mib
+                allocated[self.row_of[seat_of(vm)]] += _memory_mib(vm)
+        return allocated
 
 
 def seat_of(vm: Vm) -> str:

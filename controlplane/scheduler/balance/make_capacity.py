@@ -41,7 +41,7 @@ STEPS_MAX = 2000
 # What a move costs besides its GiB: of two plans that copy about as much, the shorter one wins.
 MOVE_PRICE_GIB = 1.0
 
-_ROOM = frozenset(
+_CAPACITY_REASONS = frozenset(
     (
         ReasonCode.INSUFFICIENT_MEMORY,
         ReasonCode.INSUFFICIENT_CPU,
@@ -129,7 +129,7 @@ class _Search:
         yield ruled(vm, request_of(vm))
         if own is None or tie_to_node(vm, own, self._situation.now):
             return
-        if own.unheard_since is None or is_proven_stopped(vm):
+        if own.unreachable_since is None or is_proven_stopped(vm):
             yield ruled(vm, cold_request(vm, own))
 
     def _targets(self) -> Iterator[_Target]:
@@ -152,7 +152,10 @@ class _Search:
             quick = replace(request, anti_affinity=rules)
             for row in np.flatnonzero(able).tolist():
                 node_id = planner.views[row].id
-                if all(r.code in _ROOM for r in reasons_against(planner.snapshot, quick, node_id)):
+                if all(
+                    r.code in _CAPACITY_REASONS
+                    for r in reasons_against(planner.snapshot, quick, node_id)
+                ):
                     yield _Target(node_id, request, tuple(np.maximum(lacks[:, row], 0).tolist()))
 
     def _plans(self, targets: Sequence[_Target]) -> list[CapacityPlan]:
@@ -224,7 +227,7 @@ class _Search:
             planner.remove(vm)
             nodes = planner.nodes(request)
             able = planner.fitting(request) & self._take_part & (nodes.avoided() == 0)
-            able &= self._rules.kept_on(planner, vm, nodes)
+            able &= self._rules.allowed_nodes(planner, vm, nodes)
             if not able.any():
                 return
             used = np.maximum(nodes.cpu_used, nodes.memory_used)

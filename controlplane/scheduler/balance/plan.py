@@ -91,11 +91,15 @@ def plan_balance(situation: Situation) -> BalancePlan:
 
 
 def _make_capacity(draft: Draft) -> _Outcome:
-    room, loads = plan_capacity(draft.situation), draft.loads
-    for move in room.moves:
+    capacity_plan, loads = plan_capacity(draft.situation), draft.loads
+    for move in capacity_plan.moves:
         draft.make(Step(loads.number_of[move.vm], loads.row_of[move.destination], move.purpose))
-    notes = [f"{room.why_not[0].upper()}{room.why_not[1:]}."] if room.why_not else []
-    return _Outcome(purpose=MovePurpose.ROOM, room_on=room.node, notes=notes)
+    notes = (
+        [f"{capacity_plan.why_not[0].upper()}{capacity_plan.why_not[1:]}."]
+        if capacity_plan.why_not
+        else []
+    )
+    return _Outcome(purpose=MovePurpose.ROOM, room_on=capacity_plan.node, notes=notes)
 
 
 def _relieve(draft: Draft) -> _Outcome:

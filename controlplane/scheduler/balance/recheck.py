@@ -72,9 +72,9 @@ def _why_unfit(situation: Situation, vm: Vm, request: PlacementRequest, move: Pl
             if not has_groups(vm):
                 return ""
             nodes, soft = planner.nodes(request), move.purpose is not MovePurpose.REPAIR
-            kept = GroupRules(situation.vms).kept_on(planner, vm, nodes, soft=soft)
-            is_kept = (kept & nodes.are((move.destination,))).any()
-            return "" if is_kept else "the rules about its groups would be followed less"
+            allowed = GroupRules(situation.vms).allowed_nodes(planner, vm, nodes, soft=soft)
+            is_allowed = (allowed & nodes.are((move.destination,))).any()
+            return "" if is_allowed else "the rules about its groups would be followed less"
     finally:
         for loads in admitted:
             planner.take_away(loads)

@@ -85,16 +85,18 @@ class GroupRules:
             for rule in vm.spec.placement.anti_affinity:
                 self._rules[vm.tenant, rule.group].add((False, rule))
 
-    def kept_on(self, planner: Planner, vm: Vm, nodes: Nodes, *, soft: bool = True) -> Mask:
+    def allowed_nodes(self, planner: Planner, vm: Vm, nodes: Nodes, *, soft: bool = True) -> Mask:
         """Return where a lifted VM may go so that the rules about its groups are followed no less
         than before; without ``soft`` only the hard ones.
         """
         own = nodes.are((vm.status.node or "",))
-        kept = np.ones_like(own)
+        allowed = np.ones_like(own)
         for attracts, rule in self._about(vm):
             if rule.hard or soft:
-                kept &= _kept_on(planner, nodes, int(own.argmax()), rule, attracts=attracts)
-        return kept
+                allowed &= _allowed_by_rule(
+                    planner, nodes, int(own.argmax()), rule, attracts=attracts
+                )
+        return allowed
 
     def is_held(self, planner: Planner, vm: Vm) -> bool:
         """Return whether a VM, which counts on its node, must run together with another there."""
@@ -109,7 +111,9 @@ class GroupRules:
             yield from self._rules[vm.tenant, own.group]
 
 
-def _kept_on(planner: Planner, nodes: Nodes, row: int, rule: GroupRule, *, attracts: bool) -> Mask:
+def _allowed_by_rule(
+    planner: Planner, nodes: Nodes, row: int, rule: GroupRule, *, attracts: bool
+) -> Mask:
     """Return where a VM may go from a node for the sake of one rule about its group."""
     members = nodes.members(rule.group, rule.label)
     if attracts and members[row]:
@@ -123,5 +127,5 @@ def _kept_on(planner: Planner, nodes: Nodes, row: int, rule: GroupRule, *, attra
     is_inside = np.broadcast_to(nodes.is_in_domain(rule.label), members.shape)
     if rule.hard and not is_inside[row]:
         return np.ones(len(members), np.bool_)
-    kept: Mask = (is_inside >= is_inside[row]) & (members <= members[row])
-    return kept
+    allowed: Mask = (is_inside >= is_inside[row]) & (members <= members[row])
+    return allowed

@@ -244,9 +244,9 @@ def _make_in_order(draft: Draft, places: dict[int, int], end: int) -> None:
     while places and len(draft.steps) < end:
         numbers, rows = np.array(list(places)), np.array(list(places.values()))
         gains = draft.loads.gains_of(numbers, rows)
-        for turn in np.argsort(-gains.round(12), kind="stable").tolist():
-            number, row = int(numbers[turn]), int(rows[turn])
-            if gains[turn] > 2 * TINY and draft.may_take(number, row):
+        for index in np.argsort(-gains.round(12), kind="stable").tolist():
+            number, row = int(numbers[index]), int(rows[index])
+            if gains[index] > 2 * TINY and draft.may_take(number, row):
                 draft.make(Step(number, row))
                 del places[number]
                 break

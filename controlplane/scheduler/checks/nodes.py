@@ -51,17 +51,17 @@ def reserved(request: PlacementRequest, node: NodeView, context: PlacementContex
         return Reason(ReasonCode.OTHER_TENANTS, "the node is reserved for other tenants")
     if request.move is not None:
         return None
-    taken = [
+    forbidden = [
         name
         for name in sorted(request.disks_gib)
         if not may_use(request.tenant, "", shares.get(pool_id(name)))
     ]
-    if not taken:
+    if not forbidden:
         return None
-    verb = "are" if len(taken) > 1 else "is"
+    verb = "are" if len(forbidden) > 1 else "is"
     return Reason(
         ReasonCode.OTHER_TENANTS,
-        f"{listed('storage pool', taken)} {verb} reserved for other tenants",
+        f"{listed('storage pool', forbidden)} {verb} reserved for other tenants",
     )
 
 

@@ -14,7 +14,7 @@ from controlplane.services.node.fencing import hold_on
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
 from controlplane.telemetry.windows import Rates
-from shared.derived.qemu_bugs import MENDED_RELEASES, loses_writes
+from shared.derived.qemu_bugs import FIXED_RELEASES, loses_writes
 from shared.model import Node, NodeState
 from shared.parts.cpu_models import QEMU64
 from shared.parts.node_faults import NodeFaultKind
@@ -150,7 +150,7 @@ def _copies(node: Node) -> Iterator[Issue]:
         FindingCode.QEMU_LOSES_WRITES,
         f"has QEMU {inventory.versions.qemu}, whose copies of disks may lack what the guest writes "
         f"in the first moment. NovaCron pauses a guest for that moment when its disk moves{harm}",
-        f"update QEMU there to {MENDED_RELEASES}; VMs that run already need a stop and a start",
+        f"update QEMU there to {FIXED_RELEASES}; VMs that run already need a stop and a start",
     )
 
 

@@ -74,7 +74,7 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield found
     elif _stays_unconnected(vm, now):
         yield _of_condition(vm, CONNECTED, FindingVerdict.FAILED)
-    elif status.fault is not None and not _is_at_rest(vm):
+    elif status.fault is not None and not _is_stopped(vm):
         detail = status.fault.detail or status.fault.title
         remedy = f"novacron vm show {NAME}"
         yield _issue(vm, FindingCode.VM_FAULT, detail, remedy, FindingVerdict.WARNING, None)
@@ -89,7 +89,7 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
             noted.since,
         )
     elif not sees_nodes and (loss := node_loss(vm, node)):
-        since = None if node is None else node.unheard_since
+        since = None if node is None else node.unreachable_since
         remedy = "ask those who run the cluster"
         yield _issue(vm, FindingCode.VM_NODE_SILENT, loss, remedy, FindingVerdict.WARNING, since)
 
@@ -99,7 +99,7 @@ def is_as_wanted(vm: Vm, node: Node | None) -> bool:
     phase = vm_phase(vm)
     if phase is VmPhase.STOPPED:
         return True
-    is_reported = node is None or node.unheard_since is None
+    is_reported = node is None or node.unreachable_since is None
     wanted = VmPhase.PAUSED if vm.spec.power is Power.PAUSED else VmPhase.RUNNING
     return is_reported and phase is wanted
 
@@ -116,7 +116,7 @@ def _is_well(vm: Vm, node: Node | None) -> bool:
     return (
         attempt is not None
         and attempt.state is AttemptState.RUNNING
-        and (node is None or node.unheard_since is None)
+        and (node is None or node.unreachable_since is None)
     )
 
 
@@ -132,7 +132,7 @@ def _too_many_sockets(vm: Vm) -> Issue:
     )
 
 
-def _is_at_rest(vm: Vm) -> bool:
+def _is_stopped(vm: Vm) -> bool:
     attempt = vm.status.attempt
     return attempt is None or attempt.state is AttemptState.ENDED
 
@@ -145,12 +145,12 @@ def _stays_unconnected(vm: Vm, now: datetime) -> bool:
 
 def _not_running(vm: Vm, now: datetime) -> Issue | None:
     status, attempt = vm.status, vm.status.attempt
-    at_rest = _is_at_rest(vm)
+    stopped = _is_stopped(vm)
     if crash := _crash(vm, now):
         return crash
     if vm.spec.power is Power.STOPPED:
         return None
-    if at_rest and status.fault is not None:
+    if stopped and status.fault is not None:
         return _issue(
             vm,
             FindingCode.VM_NOT_STARTED,
@@ -161,7 +161,7 @@ def _not_running(vm: Vm, now: datetime) -> Issue | None:
         )
     for kind in (LOCATED, PLACED):
         noted = condition(vm, kind)
-        if noted is not None and not noted.status and (at_rest or kind == LOCATED):
+        if noted is not None and not noted.status and (stopped or kind == LOCATED):
             return _of_condition(vm, kind, FindingVerdict.FAILED)
     if (
         attempt is not None
@@ -184,7 +184,7 @@ def _crash(vm: Vm, now: datetime) -> Issue | None:
     status, attempt = vm.status, vm.status.attempt
     if not status.crashes:
         return None
-    if attempt is not None and not _is_at_rest(vm):
+    if attempt is not None and not _is_stopped(vm):
         is_stable = now - attempt.permitted_at >= STABLE_AFTER
         if is_stable or status.crashes == 1:
             return None

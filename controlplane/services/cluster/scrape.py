@@ -68,12 +68,12 @@ async def _cluster(context: Context, windows: Windows) -> tuple[bytes, ...]:
     sending = windows.clocks(context.clock.now().timestamp())
     summed = 0
     for node in [stored.record for stored in context.state.nodes.values()]:
-        taken = allocated(context.state, node)
+        allocation = allocated(context.state, node)
         latest = windows.latest(node.id)
         # Another replica may get the node's samples by now, and old ones are no present usage.
         usage = latest if node.id in sending else None
-        nodes.append(_node_figures(node, taken, None if latest is None else latest.at, usage))
-        summed += 1 + taken.vms
+        nodes.append(_node_figures(node, allocation, None if latest is None else latest.at, usage))
+        summed += 1 + allocation.vms
         if summed >= SUMMED_AT_ONCE:
             summed = 0
             await asyncio.sleep(0)
@@ -92,7 +92,7 @@ def _vms(state: ClusterState, nodes: list[NodeFigures]) -> Iterator[VmFigures]:
 
 
 def _node_figures(
-    node: Node, taken: Allocated, reported_at: float | None, usage: Rates | None
+    node: Node, allocation: Allocated, reported_at: float | None, usage: Rates | None
 ) -> NodeFigures:
     inventory = node.inventory
     return NodeFigures(
@@ -103,8 +103,8 @@ def _node_figures(
         can_be_fenced=node.power is not None and node.power.can_fence,
         capacity_cpus=0 if inventory is None else inventory.cpus,
         capacity_memory_bytes=0 if inventory is None else inventory.memory_mib * MIB,
-        allocated_vcpus=taken.vcpus,
-        allocated_memory_bytes=taken.memory_mib * MIB,
+        allocated_vcpus=allocation.vcpus,
+        allocated_memory_bytes=allocation.memory_mib * MIB,
         reported_at=reported_at,
         usage=usage,
     )

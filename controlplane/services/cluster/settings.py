@@ -127,12 +127,12 @@ async def _show(context: Context, principal: Principal) -> SettingsView:
     vms = [stored.record for stored in state.vms.values()]
     new_models = has_level(state, HARDWARE_LEVEL)
 
-    def work() -> SettingsView:
+    def compute() -> SettingsView:
         ours = (vm for vm in vms if principal.scope.shows(vm.tenant))
         restarts = list(_restarts(ours, nodes, settings, new_models=new_models))
         return _view(cluster, nodes.values(), restarts, limits, revision)
 
-    return await context.offload(work)
+    return await context.offload(compute)
 
 
 def _limits(context: Context, cluster: Cluster) -> tuple[LimitView, ...]:

@@ -55,17 +55,17 @@ async def get_summary(context: Context, principal: Principal) -> SummaryView:
     """
     sees_nodes = principal.sees_cell and Permission.NODES_READ in principal.permissions
     key = (principal.scope, sees_nodes)
-    kept = _of_state.setdefault(context.state, _Cached())
+    cached = _of_state.setdefault(context.state, _Cached())
 
     async def make() -> SummaryView:
         new = await _summary(context, principal, sees_nodes=sees_nodes)
-        last = kept.last.get(key)
+        last = cached.last.get(key)
         # Clients that have an equal answer need no new one (ETag).
         if last is None or replace(new, revision=last.revision) != last:
-            kept.last[key] = new
-        return kept.last[key]
+            cached.last[key] = new
+        return cached.last[key]
 
-    return await kept.summaries.get(context.clock, key, make)
+    return await cached.summaries.get(context.clock, key, make)
 
 
 async def _summary(context: Context, principal: Principal, *, sees_nodes: bool) -> SummaryView:

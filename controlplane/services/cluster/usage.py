@@ -11,8 +11,8 @@ from msgspec.structs import astuple
 
 from controlplane.services.cluster.usage_history import (
     DIGITS,
-    KEPT,
     PROMETHEUS_RETENTION,
+    RETENTION,
     Subject,
     begin_of,
     series_since,
@@ -86,8 +86,8 @@ async def list_usage(context: Context, principal: Principal, query: UsageQuery) 
 
 async def _series(context: Context, subject: Subject, since: str | None) -> SeriesView:
     now = context.clock.now()
-    kept = KEPT if context.prometheus is None else PROMETHEUS_RETENTION
-    begin = None if since is None else begin_of(since, now, kept)
+    retention = RETENTION if context.prometheus is None else PROMETHEUS_RETENTION
+    begin = None if since is None else begin_of(since, now, retention)
     if begin is not None and now - begin > timedelta(seconds=WINDOW_S):
         return await series_since(context, subject, begin, now)
     found = await context.figures.series(subject.id)

@@ -20,7 +20,7 @@ from shared.errors import FieldError, Unavailable, ValidationFailed
 
 log = logging.getLogger(__name__)
 
-KEPT = timedelta(days=30)
+RETENTION = timedelta(days=30)
 # With a Prometheus; few keep more.
 PROMETHEUS_RETENTION = timedelta(days=5 * 365)
 # The replicas have minutes for a day and quarters of an hour for 30 days.
@@ -43,7 +43,7 @@ class Subject(Struct, frozen=True):
     query: Callable[[int], str]
 
 
-def begin_of(since: str, now: datetime, kept: timedelta = KEPT) -> datetime:
+def begin_of(since: str, now: datetime, retention: timedelta = RETENTION) -> datetime:
     """Return the date that a client means by ``1h``, ``7d`` or a date, if figures are kept so long.
 
     Raises ValidationFailed.
@@ -52,7 +52,7 @@ def begin_of(since: str, now: datetime, kept: timedelta = KEPT) -> datetime:
     try:
         if span is not None:
             seconds = int(span[1]) * _UNITS_S[span[2]]
-            begin = now - timedelta(seconds=min(seconds, kept.total_seconds()))
+            begin = now - timedelta(seconds=min(seconds, retention.total_seconds()))
         else:
             begin = datetime.fromisoformat(since)
             begin = begin if begin.tzinfo is not None else begin.replace(tzinfo=UTC)
@@ -62,7 +62,7 @@ def begin_of(since: str, now: datetime, kept: timedelta = KEPT) -> datetime:
     if begin >= now:
         message = f"must be before now, which is {now:%Y-%m-%dT%H:%M:%SZ}"
         raise ValidationFailed((FieldError("/since", "too_large", message),))
-    return max(begin, now - kept)
+    return max(begin, now - retention)
 
 
 async def series_since(
@@ -114,7 +114,7 @@ async def _with_earlier(
         query = subject.query(period_min)
         earlier = await prometheus.points(query, first_min, end_min, period_min)
     except Unavailable as error:
-        if now - begin > KEPT:
+        if now - begin > RETENTION:
             raise
         log.warning("a graph has gaps: %s", error)
         return points

@@ -17,10 +17,10 @@ from controlplane.services.pages import Walk, walk
 from controlplane.services.revisions import epoch_of, present, seq_after
 from controlplane.services.schemas.audit_views import AuditList, audit_view
 from controlplane.services.schemas.requests import AuditExportQuery, AuditQuery
-from controlplane.services.scope import needs, object_ids, owners_seen, scope_mark
+from controlplane.services.scope import needs, object_ids, owners_seen, scope_fingerprint
 from controlplane.store.audit_archive import AuditPage
 from controlplane.store.history_filter import EntryFilter, EntryType
-from controlplane.store.keys import MARK
+from controlplane.store.keys import COMMIT_MARKER
 from shared.errors import FieldError, HistoryGone, Unavailable, ValidationFailed
 from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord, HistoryEntry
@@ -64,7 +64,7 @@ async def list_audit_records(
     """
     if query.last is not None:
         return await _last_records(context, principal, query, query.last)
-    filters = ("audit", scope_mark(principal), query.since, query.object, query.action)
+    filters = ("audit", scope_fingerprint(principal), query.since, query.object, query.action)
     objects = object_ids(context, principal, query.object)
     here = walk(context.state, query.cursor, *filters, objects=objects)
     wanted = EntryFilter(
@@ -174,7 +174,7 @@ async def verify_audit_records(context: Context, principal: Principal) -> AuditV
 
 async def _commit_marker(context: Context) -> Applied:
     """Return the commit marker, once this replica has read all commits up to it."""
-    found = await context.store.get(MARK)
+    found = await context.store.get(COMMIT_MARKER)
     state = context.state
     marker = Applied(group="", seq=0) if found is None else unpack(found.value, Applied)
     try:
@@ -231,10 +231,10 @@ class _Verification:
                 if record.seq > self._context.state.last_seq:
                     self._check.fault(record.seq, "it was added: etcd has never held it")
                 continue
-            kept = self._recent.pop(record.seq, record)
-            if kept != record:
+            cached = self._recent.pop(record.seq, record)
+            if cached != record:
                 self._check.fault(record.seq, "its copy differs from the record in etcd")
-            self._check.take(kept)
+            self._check.take(cached)
 
     async def _check_restarts(self, expired_seq: int) -> None:
         """Check that the ends of earlier chains are what the restores after them name."""

@@ -26,7 +26,14 @@ from controlplane.services.schemas.views import (
     Progress,
     operation_view,
 )
-from controlplane.services.scope import authorize, needs, object_ids, owners_seen, scope_mark, shown
+from controlplane.services.scope import (
+    authorize,
+    needs,
+    object_ids,
+    owners_seen,
+    scope_fingerprint,
+    shown,
+)
 from controlplane.state import ClusterState
 from controlplane.store.history_filter import CELL, OperationFilter, owner_of
 from shared.derived.event_kinds import kind_matches
@@ -130,7 +137,7 @@ async def list_operations(
     here = walk(
         state,
         query.cursor,
-        *(scope_mark(principal), *_filter_mark(query)),
+        *(scope_fingerprint(principal), *_filter_fingerprint(query)),
         objects=object_ids(context, principal, named),
     )
     target = here.objects[0] if here.objects else None
@@ -173,7 +180,7 @@ async def list_operations(
     )
 
 
-def _filter_mark(query: OperationQuery) -> tuple[object, ...]:
+def _filter_fingerprint(query: OperationQuery) -> tuple[object, ...]:
     """Return what tells a query's filter from others in the fingerprint of a cursor.
 
     A filter that release 0.4 knows is marked as there: lists go on while replicas are upgraded.

@@ -14,7 +14,7 @@ import pyotp
 from msgspec.structs import replace
 
 from controlplane.commands.identity.second_factor import Proof
-from controlplane.encryption import Encryptor, Sealed, available
+from controlplane.encryption import Ciphertext, Encryptor, available
 from controlplane.tokens import digest, new_secret, random_bytes
 from shared.records.identity import Totp
 
@@ -41,16 +41,16 @@ def uri_of(secret: str, user_name: str) -> str:
 
 def with_secret(encryptor: Encryptor | None, user_id: str, totp: Totp | None, secret: str) -> Totp:
     """Return a user's second factor with its secret encrypted. Raises Unavailable without a key."""
-    sealed = available(encryptor, "second factors").seal(secret.encode(), _owner(user_id))
+    encrypted = available(encryptor, "second factors").encrypt(secret.encode(), _owner(user_id))
     if totp is None:
-        return Totp(secret=sealed.data, key_id=sealed.key_id)
-    return replace(totp, secret=sealed.data, key_id=sealed.key_id)
+        return Totp(secret=encrypted.data, key_id=encrypted.key_id)
+    return replace(totp, secret=encrypted.data, key_id=encrypted.key_id)
 
 
 def secret_of(encryptor: Encryptor | None, user_id: str, totp: Totp) -> str:
     """Return the secret of a second factor. Raises Unavailable, RecordUnreadable."""
-    sealed = Sealed(totp.key_id, totp.secret)
-    text = available(encryptor, "second factors").open(sealed, _owner(user_id))
+    encrypted = Ciphertext(totp.key_id, totp.secret)
+    text = available(encryptor, "second factors").decrypt(encrypted, _owner(user_id))
     return text.decode()
 
 

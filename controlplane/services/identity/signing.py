@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec import Struct
 
 from controlplane.commands.identity.signing_keys import signing_key
-from controlplane.encryption import Encryptor, Sealed
+from controlplane.encryption import Ciphertext, Encryptor
 from controlplane.services.access_tokens import ALGORITHM, LIFETIME, Claims, sign
 from controlplane.services.context import Context
 from controlplane.services.scope import open_to_everyone
@@ -42,13 +42,13 @@ class PublicKeys(Struct, frozen=True, kw_only=True):
 
 def new_signing_key(key_id: str, private: bytes, encryptor: Encryptor, now: datetime) -> SigningKey:
     """Return the record of a key; ``private`` are its random bytes."""
-    sealed = encryptor.seal(private, owner_of_signing_key(key_id))
+    encrypted = encryptor.encrypt(private, owner_of_signing_key(key_id))
     public = Ed25519PrivateKey.from_private_bytes(private).public_key()
     return SigningKey(
         id=key_id,
         public=public.public_bytes(Encoding.Raw, PublicFormat.Raw),
-        private=sealed.data,
-        key_id=sealed.key_id,
+        private=encrypted.data,
+        key_id=encrypted.key_id,
         created_at=now,
     )
 
@@ -86,7 +86,9 @@ def signer(context: Context) -> Signer:
         )
     if key is None or cluster is None:
         raise Unavailable("the cluster has no key for access tokens yet: try again in a minute")
-    private = context.encryptor.open(Sealed(key.key_id, key.private), owner_of_signing_key(key.id))
+    private = context.encryptor.decrypt(
+        Ciphertext(key.key_id, key.private), owner_of_signing_key(key.id)
+    )
     key_id, cell = key.id, cluster.cell
 
     def signs(session: Session) -> tuple[str, datetime]:

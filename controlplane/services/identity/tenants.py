@@ -113,8 +113,8 @@ async def change_tenant(
         message = "must be more than 0; for no warnings, remove the budget"
         raise ValidationFailed((FieldError("/budget", "too_small", message),))
     decimals = context.ports[Pricing].decimals(context.state, context.clock.now().date())
-    if isinstance(patch.budget, str) and (doubt := ambiguity(patch.budget, decimals)):
-        raise ValidationFailed((FieldError("/budget", "bad_format", doubt),))
+    if isinstance(patch.budget, str) and (why_ambiguous := ambiguity(patch.budget, decimals)):
+        raise ValidationFailed((FieldError("/budget", "bad_format", why_ambiguous),))
     command = ChangeTenant(
         tenant_id=tenant.id,
         description=patch.description,

@@ -58,16 +58,16 @@ async def plan_drain(
     now, rules = context.clock.now(), PlacementRules(state)
     copies = has_level(state, STORAGE_LEVEL)
 
-    def plan_at_rest() -> list[DrainAction | None]:
+    def plan_stopped() -> list[DrainAction | None]:
         planner = Planner(snapshot)
         return [
             action_when_stopped(node, vm, planner, now, rules.applied, copies=copies) for vm in here
         ]
 
-    at_rest = await context.offload(plan_at_rest)
+    if_stopped = await context.offload(plan_stopped)
     chosen = [
         (vm, _skip() if vm.id in request.skip else action or DrainAction(DrainActionKind.MOVE))
-        for vm, action in zip(here, at_rest, strict=True)
+        for vm, action in zip(here, if_stopped, strict=True)
     ]
     if (found := grouped(state, node, here)) is not None:
         alone = chosen

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from controlplane.commands.node.fencing import FENCE, RequestFence, journal_of
 from controlplane.commands.transaction import Author
 from controlplane.sagas.fence import FENCING
-from controlplane.sagas.fence_facts import lets_a_vm_run
+from controlplane.sagas.fence_facts import would_unblock_a_vm
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.operation_starts import start_operation
 from controlplane.services.schemas.cluster_views import HeldNode
@@ -52,7 +52,7 @@ def hold_on(state: ClusterState, node: Node) -> Hold | None:
         return journal.hold
     has_devices = node.power is not None and bool(node.power.devices)
     # A node that reboots is expected back.
-    if not has_devices and node.left_at is None and lets_a_vm_run(state, node):
+    if not has_devices and node.left_at is None and would_unblock_a_vm(state, node):
         return Hold(
             code="no_devices",
             why=(

@@ -145,16 +145,16 @@ def _part(versioned: Versioned[Vm], node_id: str) -> _Part:
 
 
 def _limits_of(node: Node, inventory: Inventory, settings: SchedulerSettings) -> _Limits:
-    kept = _limits.get(node.id)
+    cached = _limits.get(node.id)
     if (
-        kept is not None
-        and kept.inventory is inventory
-        and (kept.labels, kept.settings) == (node.labels, settings)
+        cached is not None
+        and cached.inventory is inventory
+        and (cached.labels, cached.settings) == (node.labels, settings)
     ):
-        return kept
+        return cached
     if len(_limits) >= NODES_CACHED_MAX:
         _limits.clear()
     view = build_snapshot((node,), (), settings).nodes[node.id]
-    kept = _Limits(inventory, node.labels, settings, view.vcpus_limit, view.memory_limit_mib)
-    _limits[node.id] = kept
-    return kept
+    cached = _Limits(inventory, node.labels, settings, view.vcpus_limit, view.memory_limit_mib)
+    _limits[node.id] = cached
+    return cached

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from controlplane.commands.node.power import SetPower, taken_outlets
+from controlplane.commands.node.power import SetPower, outlet_conflicts
 from controlplane.commands.node.power_trial import RequestPowerTest
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.power.agents import device_faults
@@ -43,14 +43,14 @@ async def set_power(
     devices = tuple(_device(node, new) for new in order.devices)
     if faults := tuple(_faults(context, node, order, devices)):
         raise ValidationFailed(faults)
-    sealed = tuple(
+    encrypted = tuple(
         device
         if new.password is None
         else with_password(context.encryptor, node.id, device, new.password)
         for new, device in zip(order.devices, devices, strict=True)
     )
     await context.execute(
-        SetPower(node_id=node.id, devices=sealed, on_again=order.on_again, by=principal.author)
+        SetPower(node_id=node.id, devices=encrypted, on_again=order.on_again, by=principal.author)
     )
     return node_view(context.state, find_node(context, node.id))
 
@@ -112,4 +112,4 @@ def _faults(
         password = new.password if new.password is not None or device.password else ""
         yield from device_faults(device, password, f"/devices/{position}")
     nodes = (stored.record for stored in context.state.nodes.values())
-    yield from taken_outlets(node.id, devices, nodes)
+    yield from outlet_conflicts(node.id, devices, nodes)

@@ -24,7 +24,7 @@ from shared.records.standbys import Standby
 MOVE_COPIES = "move copies"
 KEEP_COPIES = "keep copies"
 LOSE_COPIES = "lose copies"
-_KEPT = "its only standby copies may stay on this node: the drain does not wait for them"
+_COPIES_MAY_STAY = "its only standby copies may stay on this node: the drain does not wait for them"
 
 
 @needs(Permission.NODES_WRITE)
@@ -47,7 +47,7 @@ def lost_copies(context: Context, node: Node) -> tuple[PlannedVm, ...]:
 async def plan_copy_moves(context: Context, node: Node, skip: Collection[str]) -> list[PlannedVm]:
     """Return the VMs of other nodes for whose copies a drain would wait, or fail."""
     return [
-        replace(planned_vm(context, vm, KEEP_COPIES, None), notes=(_KEPT,))
+        replace(planned_vm(context, vm, KEEP_COPIES, None), notes=(_COPIES_MAY_STAY,))
         if vm.id in skip
         else await _copy_move(context, vm, node)
         for vm in ([] if node.is_off else only_copies_on(context.state, node.id))

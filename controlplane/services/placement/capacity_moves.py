@@ -55,13 +55,13 @@ async def room_moves(context: Context, principal: Principal, vm: Vm) -> RoomMove
     held = reserved_capacity(state, state.saga_ids())
     if held is not None and held.vm.id == vm.id and (node := state.find(Node, held.node)):
         return RoomMovesView(node=node.id, node_name=node.name, under_way=True)
-    kept = _of_state.setdefault(state, _Cached())
+    cached = _of_state.setdefault(state, _Cached())
 
     async def make() -> RoomMovesView | None:
-        async with kept.planning:
+        async with cached.planning:
             return await _plan(context, vm.id)
 
-    return await kept.answers.get(context.clock, (vm.id, vm.updated_at), make)
+    return await cached.answers.get(context.clock, (vm.id, vm.updated_at), make)
 
 
 async def capacity_moves_of_first(

@@ -53,8 +53,8 @@ _of_state: WeakKeyDictionary[ClusterState, _Cached] = WeakKeyDictionary()
 
 async def headroom_now(context: Context, tenant: str) -> Headroom:
     """Return the room for a tenant's VMs and for the loss of a node, at most some seconds old."""
-    kept = _of_state.setdefault(context.state, _Cached())
-    planned = await kept.planned.get(context.clock, "", lambda: _plan(context, kept.losses))
+    cached = _of_state.setdefault(context.state, _Cached())
+    planned = await cached.planned.get(context.clock, "", lambda: _plan(context, cached.losses))
     largest = await context.offload(lambda: largest_vm(planned.snapshot, tenant))
     return Headroom(planned.at, largest, planned.losses)
 

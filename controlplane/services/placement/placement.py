@@ -21,7 +21,7 @@ from controlplane.services.schemas.plan_views import CandidateView, PlacementVie
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import check_new_vm
-from shared.derived.unpinned_vms import is_at_rest, is_proven_stopped, tie_to_node
+from shared.derived.unpinned_vms import is_proven_stopped, is_stopped, tie_to_node
 from shared.derived.vm_properties import may_run_elsewhere
 from shared.model import Vm
 
@@ -88,12 +88,12 @@ async def planned(
     revision, rules = cluster_revision(context.state), PlacementRules(context.state)
     asked = _request(context, vm)
 
-    def work() -> tuple[Plan, tuple[Reason, ...]]:
+    def compute() -> tuple[Plan, tuple[Reason, ...]]:
         request = rules.applied(vm, asked)
         snapshot = cluster.without(vm) if vm.id else cluster
         return plan(snapshot, request), _at_odds(snapshot, request)
 
-    decision, at_odds = await context.offload(work)
+    decision, at_odds = await context.offload(compute)
     if only is not None:
         decision = only_node(decision, only)
     return replace(placement_view(principal, decision, revision), at_odds=_reasons(at_odds))
@@ -116,17 +116,17 @@ def _at_odds(snapshot: Snapshot, request: PlacementRequest) -> tuple[Reason, ...
     here = request.bound_to
     if here not in snapshot.nodes or not request.keeps_reservation:
         return ()
-    anew = replace(request, bound_to=None, keeps_reservation=False)
-    return tuple(each for each in reasons_against(snapshot, anew, here) if each.code in _RULES)
+    unbound = replace(request, bound_to=None, keeps_reservation=False)
+    return tuple(each for each in reasons_against(snapshot, unbound, here) if each.code in _RULES)
 
 
 def _request(context: Context, vm: Vm) -> PlacementRequest:
     """Return what a VM asks of the nodes; one that can leave its own asks all of them."""
     stored = context.state.nodes.get(vm.status.node or "")
-    if stored is None or not is_at_rest(vm) or may_run_elsewhere(vm):
+    if stored is None or not is_stopped(vm) or may_run_elsewhere(vm):
         return request_of(vm)
     node = stored.record
-    is_free = node.unheard_since is None or is_proven_stopped(vm)
+    is_free = node.unreachable_since is None or is_proven_stopped(vm)
     if not is_free or tie_to_node(vm, node, context.clock.now()):
         return request_of(vm)
     return cold_request(vm, node, stays=True)

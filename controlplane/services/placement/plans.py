@@ -28,10 +28,10 @@ from controlplane.services.schemas.requests import NewVm
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import check_new_vm
 from controlplane.services.spec.vm_changes import check_change
-from shared.derived.qemu_bugs import MENDED_RELEASES, loses_writes
+from shared.derived.qemu_bugs import FIXED_RELEASES, loses_writes
 from shared.derived.standby_rules import same_node_notes, usable_copies
 from shared.derived.states import VmAction
-from shared.derived.unpinned_vms import is_at_rest
+from shared.derived.unpinned_vms import is_stopped
 from shared.model import Node, Power, Vm
 
 # The action for a VM that is migrated live.
@@ -122,7 +122,7 @@ async def plan_change(
 async def _planned_start(context: Context, principal: Principal, vm: Vm) -> PlannedVm:
     """Return the plan of a start: with the VM's next size if its node has room, as a permit is."""
     notes: tuple[str, ...] = ()
-    if vm.next_size is not None and vm.spec.power is Power.STOPPED and is_at_rest(vm):
+    if vm.next_size is not None and vm.spec.power is Power.STOPPED and is_stopped(vm):
         resized = at_next_start(vm)
         placement = await planned(context, principal, resized)
         if placement.node is not None and placement.node == vm.status.node:
@@ -176,11 +176,11 @@ def with_copy_note(context: Context, vm: Vm, planned: PlannedVm, source: Node) -
         return planned
     exposed = same_node_notes(context.state.standby_series_of(vm.id), target.record)
     planned = replace(planned, notes=(*planned.notes, *exposed))
-    if not loses_writes(qemu) or is_at_rest(vm) or not copied_disks(vm, source, target.record):
+    if not loses_writes(qemu) or is_stopped(vm) or not copied_disks(vm, source, target.record):
         return planned
     message = (
         "the copy of its local disks may lack what the guest writes in the first moment, by a "
-        f"fault of its node's QEMU. Safe: update that to {MENDED_RELEASES}, then stop and start "
+        f"fault of its node's QEMU. Safe: update that to {FIXED_RELEASES}, then stop and start "
         "the VM before it migrates"
     )
     return replace(planned, notes=(*planned.notes, message))

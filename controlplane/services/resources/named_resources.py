@@ -26,7 +26,7 @@ from controlplane.services.context import (
 from controlplane.services.other_tenants import other_tenants_hint
 from controlplane.services.pages import cut, records, walk
 from controlplane.services.schemas.requests import PageQuery
-from controlplane.services.scope import authorize, find_named, scope_mark, shown
+from controlplane.services.scope import authorize, find_named, scope_fingerprint, shown
 from controlplane.state import ClusterState, Versioned, name_of
 from shared.errors import DeletedSince, Forbidden, NotFound
 from shared.model import Record
@@ -100,7 +100,7 @@ async def list_items(
     Raises Forbidden, ValidationFailed, CursorExpired, Unavailable.
     """
     authorize(principal, kind.reads)
-    scope = "" if kind.of_cell else scope_mark(principal)
+    scope = "" if kind.of_cell else scope_fingerprint(principal)
     here = walk(context.state, query.cursor, kind.name, scope)
     then = records(context.state, kind.record, here.at)
     found = [versioned for versioned in map(then.get, then.ids()) if versioned is not None]

@@ -279,8 +279,8 @@ def _addresses(new: NewNetwork, subnet: Subnet, faults: list[FieldError]) -> dic
         gateway = subnet.network_address + 1
     lowest = subnet.network_address + 1
     first = found["first"] or (lowest + 1 if gateway == lowest else lowest)
-    room = int(subnet.broadcast_address) - (1 if subnet.version == 4 else 0) - int(first)
-    last = found["last"] or first + min(ADDRESSES_MAX - 1, room)
+    available = int(subnet.broadcast_address) - (1 if subnet.version == 4 else 0) - int(first)
+    last = found["last"] or first + min(ADDRESSES_MAX - 1, available)
     if int(last) < int(first):
         faults.append(
             FieldError("/last", "too_small", f"must not be lower than the first address, {first}")
@@ -297,9 +297,11 @@ def _addresses(new: NewNetwork, subnet: Subnet, faults: list[FieldError]) -> dic
 
 def _free_subnet(state: ClusterState) -> str:
     """Return the first default subnet that the cell does not use; the last if all are used."""
-    taken = {each.record.subnet for each in state.networks.values() if each.record.ovn is None}
-    taken |= {used.subnet for _, used in _used_subnets(state)}
-    others = [ipaddress.ip_network(text) for text in taken if text is not None]
+    used_subnets = {
+        each.record.subnet for each in state.networks.values() if each.record.ovn is None
+    }
+    used_subnets |= {used.subnet for _, used in _used_subnets(state)}
+    others = [ipaddress.ip_network(text) for text in used_subnets if text is not None]
     for text in NAT_SUBNETS:
         if not any(ipaddress.ip_network(text).overlaps(other) for other in others):
             return text

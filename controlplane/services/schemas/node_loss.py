@@ -11,9 +11,10 @@ from shared.model import Node, NodeState, Power, Vm
 
 def node_loss(vm: Vm, node: Node | None) -> str:
     """Return what a person has to know about a VM's silent node; empty while it reports the VM."""
-    if node is not None and node.state is NodeState.READY and node.deaf_since is not None:
+    if node is not None and node.state is NodeState.READY and node.libvirt_down_since is not None:
         return (
-            f"libvirt on its node {node.name} has not answered since {_minute(node.deaf_since)}; "
+            f"libvirt on its node {node.name} has not answered since "
+            f"{_minute(node.libvirt_down_since)}; "
             f"if the VM ran, it runs on. Look there: systemctl status libvirtd"
         )
     if node is None or node.state is not NodeState.SILENT:
@@ -26,12 +27,14 @@ def node_loss(vm: Vm, node: Node | None) -> str:
     since = f"its node {node.name} has been silent since {_minute(node.state_since)}"
     if is_proven_stopped(vm) and not tie_to_node(vm, node, node.state_since):
         return f"{since}; the VM is stopped, and can start on another node"
-    silent = f"{since}; nobody can prove that it is off"
+    unreachable = f"{since}; nobody can prove that it is off"
     if node.power is not None and node.power.devices:
-        return f"{silent}. Its power devices are to do that: see novacron node show {node.name}"
+        return (
+            f"{unreachable}. Its power devices are to do that: see novacron node show {node.name}"
+        )
     return (
-        f"{silent}. Look at the machine, and if it is off, confirm that: novacron node confirm-off "
-        f"{node.name}"
+        f"{unreachable}. Look at the machine, and if it is off, confirm that: "
+        f"novacron node confirm-off {node.name}"
     )
 
 

@@ -168,7 +168,7 @@ def vm_row(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmRow:
         flavor=vm.flavor,
         migration=migration_of(vm),
         waits=reason_to_wait(vm, node),
-        node_silent_since=None if node is None else node.unheard_since,
+        node_silent_since=None if node is None else node.unreachable_since,
         node_off_since=None if node is None or node.off is None else node.off.at,
         adoption=_adoption(vm),
         on_node_loss=spec.ha.on_node_loss,

@@ -216,7 +216,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
             fault=status.fault,
             migration=migration_of(vm),
             left_on=tuple(leftover.node for leftover in cleanups_of(vm)),
-            node_silent_since=None if node is None else node.unheard_since,
+            node_silent_since=None if node is None else node.unreachable_since,
             node_off_since=None if node is None or node.off is None else node.off.at,
             node_loss=node_loss(vm, node),
             virtualization=status.virtualization,

@@ -9,7 +9,7 @@ from shared.records.cloud_init import SealedSeed, Seed, SshKey, owner_of
 from shared.runtime.codec import pack
 
 
-def sealed_seed(context: Context, principal: Principal, new: NewVm) -> SealedSeed | None:
+def encrypted_seed(context: Context, principal: Principal, new: NewVm) -> SealedSeed | None:
     """Return a new VM's encrypted cloud-init data; None if it needs none.
 
     A guest that boots from an image gets at least its name and addresses. Raises Unavailable.
@@ -29,13 +29,13 @@ def sealed_seed(context: Context, principal: Principal, new: NewVm) -> SealedSee
         network_config=given.network_config,
     )
     seed_id = context.new_id("seed")
-    sealed = available(context.encryptor, "cloud-init data").seal(
+    encrypted = available(context.encryptor, "cloud-init data").encrypt(
         pack(seed), owner_of(seed_id, tenant)
     )
     return SealedSeed(
         id=seed_id,
         tenant=tenant,
-        key_id=sealed.key_id,
-        sealed=sealed.data,
+        key_id=encrypted.key_id,
+        sealed=encrypted.data,
         created_at=context.clock.now(),
     )

@@ -23,7 +23,7 @@ from controlplane.services.schemas.requests import USER_DATA_MAX, CloudInit
 from controlplane.services.spec.yaml_errors import LOADER, YamlFault, check_yaml
 from shared.errors import FieldError, TextUnreadable
 from shared.text.documents import FENCE
-from shared.text.text_files import decode_as_is, unpacked, with_line_feeds, without_marks
+from shared.text.text_files import decode_as_is, unpacked, with_line_feeds, without_boms
 
 _CLOUD_CONFIG = "#cloud-config"
 # First lines that are followed by YAML, and the YAML's kind; longer ones first. The last is read by
@@ -76,7 +76,7 @@ def cloud_init_faults(given: CloudInit) -> Iterator[FieldError]:
 
 
 def _unwrapped(text: str) -> str:
-    text = without_marks(text)
+    text = without_boms(text)
     if _BASE64.fullmatch(text):
         text = _from_base64(text)
     if not text.strip():
@@ -138,8 +138,8 @@ def _why_ignored(text: str, lines_before: int) -> str:
         return f"{at} must be {_TEMPLATE}: {ignored}"
     for number, line in enumerate(lines[first + 1 :], start=lines_before + first + 2):
         if line.startswith((_CLOUD_CONFIG, "#!")):
-            begun = line.split()[0]
-            return f"{at} stands before {begun} in line {number}, which must come first: {ignored}"
+            start = line.split()[0]
+            return f"{at} stands before {start} in line {number}, which must come first: {ignored}"
     return (
         f"{at} does not name the text's type: begin with {_CLOUD_CONFIG}, or #! and a shell: "
         f"{ignored}"

@@ -65,7 +65,7 @@ def exposed_nics(state: ClusterState, tenant: str, vm: Vm) -> Iterator[FieldErro
             yield FieldError(f"/spec/nics/{index}/network", "not_found", message)
 
 
-def kept_flavor(state: ClusterState, tenant: str, vm: Vm, spec: VmSpec) -> Flavor | None:
+def matching_flavor(state: ClusterState, tenant: str, vm: Vm, spec: VmSpec) -> Flavor | None:
     """Return the flavor of a VM, if it still exists and has the sizes of its copy's ``spec``."""
     flavor = None if vm.flavor is None else usable(state, Flavor, vm.flavor, tenant)
     if flavor is None or (flavor.vcpus, flavor.memory_mib) != (spec.vcpus, spec.memory_mib):

@@ -125,9 +125,9 @@ def _spec(
     """Merge a request's own spec over its template's; add missing sizes to ``missing``."""
     sizes = {}
     for name in ("vcpus", "memory_mib"):
-        said = getattr(own, name)
-        said = getattr(beginning, name) if said is UNSET else said
-        sizes[name] = said or getattr(flavor, name, None)
+        given = getattr(own, name)
+        given = getattr(beginning, name) if given is UNSET else given
+        sizes[name] = given or getattr(flavor, name, None)
         if sizes[name] is None:
             missing.append(_is_missing(f"/spec/{name}"))
     spec = VmSpec(vcpus=sizes["vcpus"] or _ANY_SIZE, memory_mib=sizes["memory_mib"] or _ANY_SIZE)
@@ -178,13 +178,13 @@ def _labels(beginning: Labels, order: VmOrder) -> Labels:
 def _traced(fault: FieldError, order: VmOrder, template: Template | None) -> FieldError:
     """Return a fault unchanged, or as a fault of the template if the value comes from there."""
     path = fault.pointer.split("/")[1:]
-    if template is None or _says(order, path) or not _says(template, path):
+    if template is None or _is_set(order, path) or not _is_set(template, path):
         return fault
     message = f"template {template.name!r} is not valid at {fault.pointer}: {fault.message}"
     return FieldError("/template", fault.code, message)
 
 
-def _says(parts: Struct, path: list[str]) -> bool:
+def _is_set(parts: Struct, path: list[str]) -> bool:
     """Return whether the field at a path is set; a list counts as one field."""
     value: object = parts
     for name in path:

@@ -155,8 +155,8 @@ def _reason(text: str, error: Any) -> str:
     if indent:
         what = "a tab" if indent[0] == "\t" else f"U+{ord(indent[0]):04X}, which looks like a space"
         return f"line {mark.line + 1} is indented by {what}: YAML allows only spaces"
-    begun = error.context_mark
-    since = f" ({error.context} from line {begun.line + 1} on)" if begun and error.context else ""
+    start = error.context_mark
+    since = f" ({error.context} from line {start.line + 1} on)" if start and error.context else ""
     return (
         f"line {mark.line + 1} is not YAML: {error.problem}{since}{lookalike(line, mark.line + 1)}"
     )

@@ -29,15 +29,15 @@ from controlplane.services.schemas.plan_views import PlannedSpec, PlannedVm, Pla
 from controlplane.services.schemas.requests import CloudInit, NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_node, find_vm, needs
-from controlplane.services.spec.cloud_init import sealed_seed
+from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.validation import new_vm_faults
 from controlplane.services.spec.vm_copies import (
     NO_FAULTS,
     copied_spec,
-    kept_flavor,
+    matching_flavor,
     without_deleted_references,
 )
-from shared.derived.unpinned_vms import is_at_rest
+from shared.derived.unpinned_vms import is_stopped
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.model import Vm
 from shared.records.cloud_init import SealedSeed
@@ -105,7 +105,7 @@ async def clone_vm(
         )
     # Its user data has run long ago; a new instance gets its own name, keys and addresses.
     seeded = replace(clone.new, cloud_init=CloudInit())
-    seed = None if clone.original.seed is None else sealed_seed(context, clone.principal, seeded)
+    seed = None if clone.original.seed is None else encrypted_seed(context, clone.principal, seeded)
     return await start_operation(context, _command(clone, order, seed))
 
 
@@ -169,7 +169,7 @@ def _new_vm(context: Context, original: Vm, snapshot_id: str, order: CloneOrder)
         description=original.description,
         labels=original.labels,
         spec=replace(spec, disks=disks, guest=replace(spec.guest, hostname=None)),
-        flavor=kept_flavor(context.state, original.tenant, original, spec),
+        flavor=matching_flavor(context.state, original.tenant, original, spec),
     )
 
 
@@ -229,7 +229,7 @@ def _notes(clone: _Clone) -> Iterator[str]:
     """Yield what the user has to know about the inside of a clone."""
     original = clone.original
     yield _SAME_WITHOUT_CLOUD_INIT if original.seed is None else _SAME_WITH_CLOUD_INIT
-    if not clone.snapshot_id and not is_at_rest(original):
+    if not clone.snapshot_id and not is_stopped(original):
         yield _RUNS
     cloned = {disk.name for disk in clone.new.spec.disks}
     for disk in original.spec.disks:

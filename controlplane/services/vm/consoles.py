@@ -140,12 +140,12 @@ async def take_screenshot(open_line: OpenConsole, vm: Vm) -> bytes:
     if vm.status.node is None or attempt is None:
         raise NodeUnreachable(f"{vm.name!r} does not run any more")
     line = await open_line(vm, vm.status.node, ConsoleKind.SCREENSHOT, attempt.generation)
-    picture = bytearray()
+    png = bytearray()
     try:
         async with asyncio.timeout(SCREENSHOT_TIMEOUT_S):
             while part := await line.receive():
-                picture += part
-                if len(picture) > SCREENSHOT_BYTES_MAX:
+                png += part
+                if len(png) > SCREENSHOT_BYTES_MAX:
                     raise PayloadTooLarge(
                         f"the screenshot is larger than {SCREENSHOT_BYTES_MAX} bytes"
                     )
@@ -153,9 +153,9 @@ async def take_screenshot(open_line: OpenConsole, vm: Vm) -> bytes:
         raise NodeUnreachable("the node did not send the screenshot in time: try again") from None
     finally:
         line.close()
-    if not picture.endswith(PNG_END):
+    if not png.endswith(PNG_END):
         raise NodeUnreachable("the node sent an incomplete screenshot: try again")
-    return bytes(picture)
+    return bytes(png)
 
 
 async def ask_serial(

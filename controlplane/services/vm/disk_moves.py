@@ -53,8 +53,8 @@ async def move_disk(
     """
     vm = find_vm(context, principal, reference).record
     command = _command(principal, vm, disk, order)
-    if no_room := await _lack_of_space(context, principal, vm, disk_of(vm, disk), order.pool):
-        raise MoveRefused((*await _reasons(context, command), *no_room))
+    if no_space := await _lack_of_space(context, principal, vm, disk_of(vm, disk), order.pool):
+        raise MoveRefused((*await _reasons(context, command), *no_space))
     return await start_operation(context, command)
 
 
@@ -123,8 +123,8 @@ async def _lack_of_space(
     """Return why the new pool cannot promise what the disk may grow to; empty if it can."""
     snapshot = await snapshot_now(context)
     node = snapshot.nodes.get(vm.status.node or "")
-    is_under_way = vm.disks.move is not None and vm.disks.move.disk == disk.name
-    if node is None or pool not in node.pools or pool == disk.pool or is_under_way:
+    is_in_progress = vm.disks.move is not None and vm.disks.move.disk == disk.name
+    if node is None or pool not in node.pools or pool == disk.pool or is_in_progress:
         return ()
     needed_gib = disks_by_pool(vm, (disk.name,))[disk.pool]
     free_gib = max(0.0, snapshot.free_gib(node, pool))

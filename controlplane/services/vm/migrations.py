@@ -36,7 +36,7 @@ from controlplane.services.scope import authorize, find_node, find_vm, needs, sh
 from controlplane.services.vm.companions import with_companions
 from controlplane.state import ClusterState
 from shared.derived.standby_rules import copy_nodes
-from shared.derived.unpinned_vms import is_at_rest, local_disks
+from shared.derived.unpinned_vms import is_stopped, local_disks
 from shared.derived.vm_properties import may_have_run
 from shared.errors import FieldError, NotFound, NovacronError
 from shared.journals.migration import MigrationJournal
@@ -196,7 +196,7 @@ async def _ask_nodes(
     destination = find_node(context, target).record
     notes: tuple[str, ...] = ()
     try:
-        if not is_at_rest(vm):
+        if not is_stopped(vm):
             blockers = await blockers_of(context.ask, principal.request_id, vm, source, destination)
         elif local_disks(vm, source):
             found, blockers = await stopped_blockers(

@@ -44,9 +44,9 @@ class _ViewCache(Generic[V]):
     def of(self, state: ClusterState, vm: Versioned[Vm], epoch: int) -> V:
         node_id = vm.record.status.node
         node = None if node_id is None else state.nodes.get(node_id)
-        kept = self._cache.get(vm.record.id)
-        if kept is not None and kept.vm is vm and kept.node is node and kept.epoch == epoch:
-            return kept.view
+        cached = self._cache.get(vm.record.id)
+        if cached is not None and cached.vm is vm and cached.node is node and cached.epoch == epoch:
+            return cached.view
         view = self._build(vm, epoch, None if node is None else node.record)
         if len(self._cache) >= self._most:
             self._cache.clear()

@@ -22,9 +22,9 @@ from controlplane.services.schemas.views import (
     VmList,
     VmView,
 )
-from controlplane.services.scope import authorize, find_node, find_vm, needs, scope_mark
+from controlplane.services.scope import authorize, find_node, find_vm, needs, scope_fingerprint
 from controlplane.services.selection import carries
-from controlplane.services.spec.cloud_init import sealed_seed
+from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.validation import check_new_vm
 from controlplane.services.spec.vm_changes import check_change
 from controlplane.services.vm.view_cache import row_of, view_of
@@ -81,7 +81,7 @@ async def _page(context: Context, principal: Principal, query: VmQuery) -> _Page
     state = context.state
     if query.node is not None:
         authorize(principal, Permission.NODES_READ)
-    filters = (scope_mark(principal), query.label, query.node, query.phase, query.name)
+    filters = (scope_fingerprint(principal), query.label, query.node, query.phase, query.name)
     here = walk(state, query.cursor, *filters)
     node_id = None if query.node is None else find_node(context, query.node).record.id
     then = records(state, Vm, here.at)
@@ -120,7 +120,7 @@ async def create_vm(context: Context, principal: Principal, new: NewVm) -> Opera
         by=principal.author,
         flavor=None if new.flavor is None else new.flavor.id,
         template=None if new.template is None else new.template.id,
-        seed=sealed_seed(context, principal, new),
+        seed=encrypted_seed(context, principal, new),
     )
     return await start_operation(context, command)
 

@@ -141,7 +141,7 @@ def queue_keeps_its_order(before: Replay, event: SimEvent) -> Iterator[str]:
         claim, earlier = vm.status.migration, None if known is None else known.status.migration
         if claim is None or claim.destination is None or earlier is None or earlier.destination:
             continue
-        if any(before.nodes[each].unheard_since for each in (claim.source, claim.destination)):
+        if any(before.nodes[each].unreachable_since for each in (claim.source, claim.destination)):
             continue
         admitted = before.operations[claim.operation]
         for waiting in _waiting(before):
@@ -231,8 +231,8 @@ def _has_slot(replay: Replay, source: str, destination: str) -> bool:
         for claim in _claims(replay)
         if claim.destination is not None
         and claim.stage not in _COPIES_NOTHING
-        and replay.nodes[claim.source].unheard_since is None
-        and replay.nodes[claim.destination].unheard_since is None
+        and replay.nodes[claim.source].unreachable_since is None
+        and replay.nodes[claim.destination].unreachable_since is None
     ]
     slots = cluster.migrations
     return (

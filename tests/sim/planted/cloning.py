@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from controlplane.sagas import clone
 from controlplane.sagas.file_jobs import copy_files
-from shared.messages.file_orders import FileWork
+from shared.messages.file_orders import FileJobState
 from shared.messages.vault import Stage
 
 
 def begun_copies_are_whole() -> AbstractContextManager[Any]:
     """A clone is released once its node has begun to copy."""
 
-    async def begun(*arguments: Any) -> FileWork:
+    async def begun(*arguments: Any) -> FileJobState:
         return replace(await copy_files(*arguments), stage=Stage.DONE)
 
     return patch.object(clone, "copy_files", begun)

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.operations import put_vm
 from controlplane.commands.preconditions import Conditional
-from controlplane.commands.transaction import Author, SealedTransaction, Transaction
+from controlplane.commands.transaction import Author, PreparedTransaction, Transaction
 from controlplane.commands.vm import migration_requests
 from controlplane.commands.vm.attempts import PermitStart
 from controlplane.commands.vm.reports import ObserveVm
-from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
+from controlplane.reconcilers.node.node_heartbeats import MarkUnreachableNodes
 from controlplane.services import preconditions
 from controlplane.services.context import Context
 from controlplane.state import ClusterState
@@ -54,7 +54,7 @@ def failures_reported_as_success() -> AbstractContextManager[Any]:
         try:
             return await commit(self, guard, writes)
         except OutcomeUnknown:
-            return Committed(guard.mark_revision)
+            return Committed(guard.marker_revision)
 
     return patch.object(EtcdStore, "commit", hopeful)
 
@@ -74,22 +74,22 @@ def commits_without_the_term() -> AbstractContextManager[Any]:
 
 def silence_is_proof() -> AbstractContextManager[Any]:
     """A node is recorded as off because it is silent."""
-    reconcile = MarkSilentNodes.reconcile
+    reconcile = MarkUnreachableNodes.reconcile
 
-    async def hasty(self: MarkSilentNodes) -> None:
+    async def hasty(self: MarkUnreachableNodes) -> None:
         await reconcile(self)
         for node_id, stored in list(self._term.state.nodes.items()):
             if stored.record.state is NodeState.SILENT:
                 await self._term.applier.submit(ConfirmOff(node_id=node_id, by=Author("leader")))
 
-    return patch.object(MarkSilentNodes, "reconcile", hasty)
+    return patch.object(MarkUnreachableNodes, "reconcile", hasty)
 
 
 def old_proof_counts() -> AbstractContextManager[Any]:
     """A node that was off once is recorded as off again as soon as its next boot is silent."""
-    reconcile, were_off = MarkSilentNodes.reconcile, dict[str, None]()
+    reconcile, were_off = MarkUnreachableNodes.reconcile, dict[str, None]()
 
-    async def credulous(self: MarkSilentNodes) -> None:
+    async def credulous(self: MarkUnreachableNodes) -> None:
         await reconcile(self)
         for node_id, stored in list(self._term.state.nodes.items()):
             if ended_boot(stored.record.boot_id) is not None:
@@ -97,7 +97,7 @@ def old_proof_counts() -> AbstractContextManager[Any]:
             elif node_id in were_off and stored.record.state is NodeState.SILENT:
                 await self._term.applier.submit(ConfirmOff(node_id=node_id, by=Author("leader")))
 
-    return patch.object(MarkSilentNodes, "reconcile", credulous)
+    return patch.object(MarkUnreachableNodes, "reconcile", credulous)
 
 
 class _MoveAway(Struct, frozen=True, kw_only=True):
@@ -115,16 +115,16 @@ class _MoveAway(Struct, frozen=True, kw_only=True):
 
 def silence_is_death() -> AbstractContextManager[Any]:
     """VMs of a silent node are started elsewhere."""
-    reconcile = MarkSilentNodes.reconcile
+    reconcile = MarkUnreachableNodes.reconcile
 
-    async def impatient(self: MarkSilentNodes) -> None:
+    async def impatient(self: MarkUnreachableNodes) -> None:
         await reconcile(self)
         for node_id, stored in list(self._term.state.nodes.items()):
             if stored.record.state.value == "silent":
                 for vm_id in sorted(self._term.state.vm_ids_on(node_id)):
                     await self._term.applier.submit(_MoveAway(vm_id=vm_id))
 
-    return patch.object(MarkSilentNodes, "reconcile", impatient)
+    return patch.object(MarkUnreachableNodes, "reconcile", impatient)
 
 
 def starts_without_room() -> AbstractContextManager[Any]:
@@ -139,18 +139,18 @@ def starts_without_room() -> AbstractContextManager[Any]:
 
 def refused_change_uses_a_number() -> AbstractContextManager[Any]:
     """Numbers are given out before the outcome is known: a group that fails leaves a gap."""
-    sealed = Transaction.sealed
+    sealed = Transaction.prepare
     # By the memory itself, not its address: a new process must begin without the old numbers.
     given_out: WeakKeyDictionary[ClusterState, int] = WeakKeyDictionary()
 
-    def eager(self: Transaction, last_seq: int, audit: ChainEnd | None) -> SealedTransaction:
+    def eager(self: Transaction, last_seq: int, audit: ChainEnd | None) -> PreparedTransaction:
         memory = self._state
         transaction = sealed(self, max(last_seq, given_out.get(memory, 0)), audit)
         if transaction.history:
             given_out[memory] = transaction.history[-1].seq
         return transaction
 
-    return patch.object(Transaction, "sealed", eager)
+    return patch.object(Transaction, "prepare", eager)
 
 
 @contextmanager
@@ -207,8 +207,10 @@ def acknowledged_before_it_is_stored() -> AbstractContextManager[Any]:
     """Clients get a result from memory before it is committed."""
     write = Applier._write
 
-    async def hasty(self: Applier, sealed: SealedTransaction, group: list[tuple[Any, Any]]) -> None:
-        self._take(sealed, self._state.revision)
+    async def hasty(
+        self: Applier, sealed: PreparedTransaction, group: list[tuple[Any, Any]]
+    ) -> None:
+        self._apply(sealed, self._state.revision)
         applier._resolve(group)
         await write(self, sealed, group)
 

@@ -29,7 +29,7 @@ def every_off_is_a_proof() -> AbstractContextManager[Any]:
     async def trusting(*_: Any) -> list[str]:
         return []
 
-    return patch.object(DeviceGroups, "_doubts", trusting)
+    return patch.object(DeviceGroups, "_why_off_is_unproven", trusting)
 
 
 def brake_is_ignored() -> AbstractContextManager[Any]:

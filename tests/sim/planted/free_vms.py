@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm import unpinned_vms
 from controlplane.reconcilers.placement import unpinned_vms as search
-from shared.derived.unpinned_vms import is_at_rest
+from shared.derived.unpinned_vms import is_stopped
 from shared.model import Node, Vm, VmStatus
 
 
@@ -32,7 +32,7 @@ def old_node_is_not_awaited() -> AbstractContextManager[Any]:
 def refused_starts_are_ends() -> Iterator[None]:
     """A VM whose start was refused or not answered leaves a silent node as a stopped one does."""
     with (
-        patch.object(unpinned_vms, "is_proven_stopped", is_at_rest),
-        patch.object(search, "is_proven_stopped", is_at_rest),
+        patch.object(unpinned_vms, "is_proven_stopped", is_stopped),
+        patch.object(search, "is_proven_stopped", is_stopped),
     ):
         yield

@@ -14,7 +14,7 @@ from controlplane.features.standbys.commands import starts
 from controlplane.features.standbys.reconcilers import transfer
 from controlplane.features.standbys.sagas import start
 from controlplane.features.standbys.services import copies
-from shared.messages.standby_orders import ReceiveCopy, StandbyWork
+from shared.messages.standby_orders import ReceiveCopy, StandbyJobState
 from shared.messages.vault import Stage
 
 
@@ -22,7 +22,7 @@ def half_a_copy_counts() -> AbstractContextManager[Any]:
     """A copy is recorded, so that a VM may start from it, as soon as its node has begun it."""
     ask = transfer.ask_standby_node
 
-    async def hasty(asking: Any, node_id: str, order: Any) -> StandbyWork:
+    async def hasty(asking: Any, node_id: str, order: Any) -> StandbyJobState:
         work = await ask(asking, node_id, order)
         has_begun = isinstance(order, ReceiveCopy) and work.stage is Stage.WORKING
         return replace(work, stage=Stage.DONE) if has_begun else work
@@ -41,7 +41,7 @@ def standby_starts_without_proof() -> Iterator[None]:
     with contextlib.ExitStack() as planted:
         for module in (starts, start):
             planted.enter_context(patch.object(module, "why_no_start", lambda *_: ""))
-        planted.enter_context(patch.object(starts, "check_let_go", lambda *_: None))
+        planted.enter_context(patch.object(starts, "check_rebind", lambda *_: None))
         yield
 
 

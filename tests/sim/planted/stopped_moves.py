@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 from agent.files.fetcher import FileFetcher
 from agent.files.stopped_vms import StoppedVmFiles
-from shared.messages.file_orders import InspectFiles, RestingFiles
+from shared.messages.file_orders import InspectFiles, StoppedFiles
 
 
 def copies_are_not_flushed() -> AbstractContextManager[Any]:
@@ -24,7 +24,7 @@ def old_files_go_before_the_commit() -> AbstractContextManager[Any]:
     """The old node deletes its files as soon as it has found them unchanged."""
     inspect, stamps = StoppedVmFiles.inspect, set()
 
-    async def and_delete(self: StoppedVmFiles, order: InspectFiles) -> RestingFiles:
+    async def and_delete(self: StoppedVmFiles, order: InspectFiles) -> StoppedFiles:
         found = await inspect(self, order)
         for file in found.files if found.stamp in stamps else ():
             await self._hypervisor.delete_volume(file.pool, file.name)

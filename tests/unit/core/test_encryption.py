@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from controlplane.encryption import KEY_BYTES, KeyRing, Sealed, new_key_line, read_key_file
+from controlplane.encryption import KEY_BYTES, Ciphertext, KeyRing, new_key_line, read_key_file
 from shared.errors import RecordUnreadable, Unavailable
 
 OLD, NEW = bytes(KEY_BYTES), bytes([1]) * KEY_BYTES
@@ -17,43 +17,43 @@ TEXT = b"password: hunter2 " * 100
 
 def test_encrypted_text_decrypts_to_the_original() -> None:
     ring = KeyRing([OLD])
-    sealed = ring.seal(TEXT, "acme/seed-1")
+    sealed = ring.encrypt(TEXT, "acme/seed-1")
     assert b"hunter2" not in sealed.data
-    assert ring.open(sealed, "acme/seed-1") == TEXT
-    assert ring.seal(TEXT, "acme/seed-1") != sealed
+    assert ring.decrypt(sealed, "acme/seed-1") == TEXT
+    assert ring.encrypt(TEXT, "acme/seed-1") != sealed
 
 
 def test_the_first_key_seals_and_every_key_opens() -> None:
-    sealed = KeyRing([OLD]).seal(TEXT, "a")
+    sealed = KeyRing([OLD]).encrypt(TEXT, "a")
     both = KeyRing([NEW, OLD])
-    assert both.open(sealed, "a") == TEXT
-    assert both.seal(TEXT, "a").key_id == KeyRing([NEW]).key_id
+    assert both.decrypt(sealed, "a") == TEXT
+    assert both.encrypt(TEXT, "a").key_id == KeyRing([NEW]).key_id
     with pytest.raises(Unavailable, match=f"lacks the key {sealed.key_id}"):
-        KeyRing([NEW]).open(sealed, "a")
+        KeyRing([NEW]).decrypt(sealed, "a")
 
 
 def test_moved_or_changed_ciphertext_is_refused() -> None:
     ring = KeyRing([OLD])
-    sealed = ring.seal(TEXT, "acme/seed-1")
+    sealed = ring.encrypt(TEXT, "acme/seed-1")
     rng = random.Random(1)
     with pytest.raises(RecordUnreadable):
-        ring.open(sealed, "acme/seed-2")
+        ring.decrypt(sealed, "acme/seed-2")
     for _ in range(1000):
         place = rng.randrange(len(sealed.data))
         flipped = bytearray(sealed.data)
         flipped[place] ^= 1 << rng.randrange(8)
         for data in (bytes(flipped), sealed.data[:place]):
             with pytest.raises(RecordUnreadable):
-                ring.open(replace(sealed, data=data), "acme/seed-1")
+                ring.decrypt(replace(sealed, data=data), "acme/seed-1")
 
 
 def test_a_key_file_has_a_key_a_line(tmp_path: Path) -> None:
     file = tmp_path / "sealing.keys"
     lines = [new_key_line(), new_key_line()]
     file.write_text("".join(lines))
-    sealed = read_key_file(file).seal(TEXT, "a")
+    sealed = read_key_file(file).encrypt(TEXT, "a")
     file.write_text(lines[0])
-    assert read_key_file(file).open(sealed, "a") == TEXT
+    assert read_key_file(file).decrypt(sealed, "a") == TEXT
 
 
 @pytest.mark.parametrize(
@@ -68,4 +68,4 @@ def test_invalid_key_file_is_refused_with_the_reason(tmp_path: Path, text: str, 
 
 def test_decryption_without_the_matching_key_fails() -> None:
     with pytest.raises(Unavailable):
-        KeyRing([OLD]).open(Sealed("nobody's", b""), "a")
+        KeyRing([OLD]).decrypt(Ciphertext("nobody's", b""), "a")

@@ -18,8 +18,8 @@ from shared.messages.standby_orders import (
     EndCapture,
     KeepCopies,
     ReceiveCopy,
+    StandbyJobState,
     StandbyOrder,
-    StandbyWork,
 )
 from shared.messages.vault import Stage
 from shared.model import DiskSpec
@@ -79,7 +79,7 @@ def confirm(copy: int) -> ConfirmCopy:
     )
 
 
-def receive(order: CaptureDisks, captured: StandbyWork) -> ReceiveCopy:
+def receive(order: CaptureDisks, captured: StandbyJobState) -> ReceiveCopy:
     assert captured.offer is not None, captured
     return ReceiveCopy(
         vm=VM,
@@ -93,7 +93,7 @@ def receive(order: CaptureDisks, captured: StandbyWork) -> ReceiveCopy:
     )
 
 
-async def finish(node: Node, order: StandbyOrder) -> StandbyWork:
+async def finish(node: Node, order: StandbyOrder) -> StandbyJobState:
     """Repeat an order as the leader does; each answer comes within a second."""
     for _ in range(200):
         async with asyncio.timeout(1.0):
@@ -104,7 +104,7 @@ async def finish(node: Node, order: StandbyOrder) -> StandbyWork:
     raise AssertionError(f"{order} does not end")
 
 
-def detail(work: StandbyWork) -> str:
+def detail(work: StandbyJobState) -> str:
     assert work.problem is not None, work
     return f"{work.problem.code}: {work.problem.detail}"
 
@@ -124,7 +124,7 @@ class Pair:
         assert self.standby.state.storage.is_whole(file(name))
         return self.standby.state.storage.read(file(name))
 
-    async def transfer(self, copy: int, base: int = 0, **changes: Any) -> StandbyWork:
+    async def transfer(self, copy: int, base: int = 0, **changes: Any) -> StandbyJobState:
         order = capture(copy, base, **changes)
         captured = await finish(self.source, order)
         assert (await finish(self.standby, receive(order, captured))).stage is Stage.DONE

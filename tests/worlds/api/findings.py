@@ -87,7 +87,7 @@ class Cell(World):
         operation = self.state.operations[operation_id].record
         fault = replace(LOCKED, detail=detail)
         end_operation(transaction, operation, OperationEvent.FAILED, fault)
-        sealed = transaction.sealed(self.state.last_seq)
+        sealed = transaction.prepare(self.state.last_seq)
         self.state.remove(Operation, operation_id)
         for entry in sealed.history:
             self.state.put_history(entry)

@@ -42,7 +42,7 @@ from controlplane.services.snapshot_cache import Snapshots
 from controlplane.sessions.console_streams import ConsoleStreams
 from controlplane.state import ClusterState
 from controlplane.store import keys
-from controlplane.store.applier import take_writes
+from controlplane.store.applier import apply_writes
 from controlplane.store.history import History
 from controlplane.store.port import KeyValue, Listing, MemberStatus, Room, Store
 from controlplane.store.space import Repaired
@@ -106,7 +106,7 @@ class OneMember:
         self._audit = audit
 
     async def get(self, key: str) -> KeyValue:
-        assert key == keys.MARK
+        assert key == keys.COMMIT_MARKER
         marker = Applied(group="group-1", seq=self._state.last_seq, audit=self._audit())
         return KeyValue(key, pack(marker), 1, 1)
 
@@ -253,11 +253,11 @@ class World:
     def apply(self, command: Command[Result]) -> Result:
         transaction = Transaction(self.state, self.ids, self.clock.now())
         decided = command.decide(transaction)
-        sealed = transaction.sealed(self.state.last_seq, self.audit)
+        sealed = transaction.prepare(self.state.last_seq, self.audit)
         self.audit = sealed.audit
         if sealed:
             revision = self.state.revision + 1
-            take_writes(self.state, sealed.changes, sealed.history, sealed.trimmed, revision)
+            apply_writes(self.state, sealed.changes, sealed.history, sealed.trimmed, revision)
         return decided
 
     async def submit(self, command: Command[Result]) -> Result:

@@ -30,7 +30,7 @@ def puts(count: int) -> list[Put]:
 
 async def commit_surely(store: EtcdStore, fence: CommitGuard) -> CommitGuard:
     """Commit one change, repeating it after unknown outcomes as the port says."""
-    writes = [Put(keys.MARK, b"mark"), *puts(1)]
+    writes = [Put(keys.COMMIT_MARKER, b"mark"), *puts(1)]
     async with asyncio.timeout(CALL_S):
         while True:
             try:
@@ -40,7 +40,7 @@ async def commit_surely(store: EtcdStore, fence: CommitGuard) -> CommitGuard:
             if isinstance(done, Committed):
                 return CommitGuard(fence.leader_revision, done.revision)
             assert done.mark is not None, "a commit that was refused had taken effect before"
-            assert done.mark.mod_revision > fence.mark_revision
+            assert done.mark.mod_revision > fence.marker_revision
             return CommitGuard(fence.leader_revision, done.mark.mod_revision)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from controlplane.features.backups.simulated import SimulatedVaults
-from shared.messages.vault import SaveDisks, WorkState
+from shared.messages.vault import SaveDisks, VaultJobState
 from shared.model import Vm
 from shared.records.backups import ArchivedVm, BackupSeries, BackupTarget, Vault, series_id
 from tests.worlds.core.world import BORN
@@ -32,11 +32,11 @@ def archive(
         record=msgspec.json.encode(ArchivedVm(vm=vm)),
     )
     begun = vault.answer(request)
-    assert isinstance(begun, WorkState)
+    assert isinstance(begun, VaultJobState)
     for disk, token in begun.tokens.items():
         vault.save(token, contents.get(disk, {}), None)
     done = vault.answer(request)
-    assert isinstance(done, WorkState)
+    assert isinstance(done, VaultJobState)
     assert done.backup is not None
     vault.transfer_s = transfer_s
     return BackupSeries(

@@ -22,8 +22,8 @@ from controlplane.registry import SAGAS
 from controlplane.sagas.context import SagaDependencies
 from controlplane.sagas.engine import SagaEngine
 from controlplane.sagas.fence import FENCING
-from controlplane.sagas.fence_facts import SilentNodes
-from controlplane.store.applier import take_writes
+from controlplane.sagas.fence_facts import UnreachableNodeCounter
+from controlplane.store.applier import apply_writes
 from controlplane.store.port import MemberStatus
 from shared.errors import LeadershipLost, NodeUnreachable, NovacronError
 from shared.journals.fencing import FenceJournal, Reached, RelayProbed
@@ -152,9 +152,9 @@ class FenceWorld(CoreWorld):
         term = Term(1, self.leaders)
         transaction = Transaction(self.state, self.ids, self.loop_clock.now(), term)
         result = command.decide(transaction)
-        sealed = transaction.sealed(self.state.last_seq)
+        sealed = transaction.prepare(self.state.last_seq)
         revision = self.state.revision + 1
-        take_writes(self.state, sealed.changes, sealed.history, sealed.trimmed, revision)
+        apply_writes(self.state, sealed.changes, sealed.history, sealed.trimmed, revision)
         return result
 
     def lead(self) -> SagaEngine:
@@ -177,7 +177,9 @@ class FenceWorld(CoreWorld):
                 silence_limit_s=10.0,
                 replicas=lambda: (_replica("r1", "192.0.2.7"),),
                 agents=lambda: dict.fromkeys(sorted(self.connected), VERSION),
-                count_silent=SilentNodes(self.state, self.trusts, self.loop_clock).count,
+                count_unreachable=UnreachableNodeCounter(
+                    self.state, self.trusts, self.loop_clock
+                ).count,
             ),
             vaults=self.vaults,
         )

@@ -91,13 +91,13 @@ class MoveWorld(CoreWorld):
             "claim": claim_destination(no_check, copied=("root",)),
             "prepare": to_stage(MigrationStage.TRANSFER),
             "switch": switch(ObservedPower.RUNNING),
-            "finalize": close_claim(None, swept=True),
+            "finalize": close_claim(None, cleaned_up=True),
         }
 
     def left_over(self, name: str = "web-1") -> str:
         """Return a VM that has moved to ``n2``, and of which ``n1`` may still hold something."""
         vm_id, operation_id = self.moving("finalize", name)
-        self.finish(operation_id, "finalize", close_claim(None, swept=False))
+        self.finish(operation_id, "finalize", close_claim(None, cleaned_up=False))
         return vm_id
 
     def claim(self, vm_id: str) -> MigrationClaim:

@@ -7,7 +7,7 @@ from typing import Any, TypeVar, cast
 
 from controlplane.commands.transaction import Command
 from controlplane.reconcilers.cluster.deadlines import ExpireOperations
-from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
+from controlplane.reconcilers.node.node_heartbeats import MarkUnreachableNodes
 from controlplane.reconcilers.node.node_reboots import EndLostAttempts
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.placement import PlaceVms
@@ -41,7 +41,7 @@ class Sessions:
     def greeted(self, node_id: str) -> bool:
         return node_id in self.silent
 
-    def silent_for_s(self, node_id: str) -> float | None:
+    def idle_for_s(self, node_id: str) -> float | None:
         return self.silent.get(node_id)
 
     def on_trust_change(self, observer: Callable[[str], None]) -> None:
@@ -85,7 +85,7 @@ class Term:
         self.starts = PermitStarts(parts, self.capacity, SeekOtherNodes(parts, self.capacity))
         self.boots = EndLostAttempts(parts)
         self.deadlines = ExpireOperations(parts)
-        self.silence = MarkSilentNodes(parts, SILENCE)
+        self.silence = MarkUnreachableNodes(parts, SILENCE)
 
     async def submit(self, command: Command[R]) -> R:
         self.before(command)

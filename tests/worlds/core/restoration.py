@@ -38,7 +38,7 @@ def items_of(core: CoreWorld, *more: Record) -> Items:
         records += [stored.record for stored in table.values()]
     found = [(keys.record_key(record), pack(record)) for record in records]
     found += [(keys.history_key(entry.seq), pack(entry)) for entry in state.history.values()]
-    return [*found, (keys.MARK, pack(Applied(group="group-1", seq=state.last_seq)))]
+    return [*found, (keys.COMMIT_MARKER, pack(Applied(group="group-1", seq=state.last_seq)))]
 
 
 def made(items: Items, **changes: Any) -> Restoration:

@@ -12,7 +12,7 @@ from controlplane.commands.vm.attempts import BindVm, PermitStart
 from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vms import ActOnVm, CreateVm
 from controlplane.state import ClusterState
-from controlplane.store.applier import take_writes
+from controlplane.store.applier import apply_writes
 from shared.derived.states import VmAction
 from shared.errors import NovacronError
 from shared.messages.protocol import Desired, Intent, VmReport
@@ -71,10 +71,10 @@ class CoreWorld:
     def apply(self, command: Command[R]) -> R:
         transaction = Transaction(self.state, self.ids, self.clock.now())
         result = command.decide(transaction)
-        sealed = transaction.sealed(self.state.last_seq, self.audit)
+        sealed = transaction.prepare(self.state.last_seq, self.audit)
         self.audit = sealed.audit
         revision = self.state.revision + 1
-        take_writes(self.state, sealed.changes, sealed.history, sealed.trimmed, revision)
+        apply_writes(self.state, sealed.changes, sealed.history, sealed.trimmed, revision)
         return result
 
     def refused(self, command: Command[Any]) -> NovacronError:

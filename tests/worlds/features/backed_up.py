@@ -42,7 +42,7 @@ class Live:
         fence = await self.world.lead()
         puts = [Put(keys.record_key(record), pack(record)) for record in records]
         puts += [Put(keys.history_key(entry.seq), pack(entry)) for entry in history]
-        mark = Put(keys.MARK, pack(Applied(group="group-1", seq=last_seq)))
+        mark = Put(keys.COMMIT_MARKER, pack(Applied(group="group-1", seq=last_seq)))
         for start in range(0, len(puts), WRITES_AT_ONCE):
             done = await self.store.commit(fence, [mark, *puts[start : start + WRITES_AT_ONCE]])
             assert isinstance(done, Committed)

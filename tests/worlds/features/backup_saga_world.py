@@ -9,7 +9,7 @@ from controlplane.features.backups.sagas.backup import BACKING_UP
 from controlplane.features.backups.simulated import SimulatedLink, SimulatedVault, SimulatedVaults
 from shared.derived.problems import problem, problem_of
 from shared.errors import NodeUnreachable, NovacronError
-from shared.messages.backup_orders import BackupOrder, BackupWork, EndSending, SendDisks
+from shared.messages.backup_orders import BackupJobState, BackupOrder, EndSending, SendDisks
 from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import Stage
 from shared.model import DiskSpec, Operation
@@ -101,28 +101,30 @@ class BackupWorld(FenceWorld):
             for link in self.works.pop(order.work, []):
                 link.close()
             self.marks = {name: each for name, each in self.marks.items() if name in order.keep}
-            return pack(BackupWork(stage=Stage.DONE))
+            return pack(BackupJobState(stage=Stage.DONE))
         assert isinstance(order, SendDisks)
         return pack(self._send(order))
 
-    def _send(self, order: SendDisks) -> BackupWork:
+    def _send(self, order: SendDisks) -> BackupJobState:
         marked = self.marks.get(order.base)
         full = {"root": "nothing marks them"} if order.base and marked is None else {}
         if order.work not in self.works and not order.tokens:
-            return BackupWork(stage=Stage.FAILED, problem=problem("no_token", "it is unknown"))
+            return BackupJobState(stage=Stage.FAILED, problem=problem("no_token", "it is unknown"))
         if order.work not in self.works:
             self.works[order.work] = []
             changed = None if marked is None else frozenset(marked)
             try:
                 link = self.all_vaults.save(order.vault, order.tokens["root"], self.blocks, changed)
             except NovacronError as error:
-                return BackupWork(stage=Stage.FAILED, problem=problem_of(error))
+                return BackupJobState(stage=Stage.FAILED, problem=problem_of(error))
             self.works[order.work].append(link)
             kept = {order.base, *order.keep}
             self.marks = {name: each for name, each in self.marks.items() if name in kept}
             self.marks[order.checkpoint] = set()
         if not all(link.is_open for link in self.works[order.work]):
-            return BackupWork(stage=Stage.FAILED, problem=problem("connection_lost", "it broke"))
-        return BackupWork(
+            return BackupJobState(
+                stage=Stage.FAILED, problem=problem("connection_lost", "it broke")
+            )
+        return BackupJobState(
             stage=Stage.DONE, full=full, quiesced=True, missing_disks=self.missing_disks
         )

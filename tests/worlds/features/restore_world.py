@@ -32,8 +32,8 @@ from shared.derived.problems import problem
 from shared.derived.vm_properties import attempt_generation, written_files
 from shared.errors import LeadershipLost, NodeUnreachable, NovacronError
 from shared.messages.backup_orders import (
+    BackupJobState,
     BackupOrder,
-    BackupWork,
     EndFetching,
     FetchDisks,
     FollowDisks,
@@ -43,9 +43,9 @@ from shared.messages.vault import (
     OfferDisks,
     Stage,
     VaultAnswer,
+    VaultJobState,
     VaultRequest,
     VerifyBackup,
-    WorkState,
 )
 from shared.model import DiskSpec, ObservedPower, Operation, Power, Problem, Vm
 from shared.parts.attachments import DiskState
@@ -192,7 +192,7 @@ class RestoreWorld(CoreWorld):
             since=self.clock.now(),
             fencing=cast(Any, None),
             vaults=self._call_vault,
-            picture=self._picture,
+            screenshot=self._picture,
         )
         return SagaEngine(parts, SAGAS)
 
@@ -271,9 +271,9 @@ class RestoreWorld(CoreWorld):
         self, vault: Vault, request: VaultRequest, limit_s: float = CALL_LIMIT_S
     ) -> VaultAnswer:
         if self.fault is not None and isinstance(request, VerifyBackup):
-            return WorkState(stage=Stage.FAILED, problem=self.fault)
+            return VaultJobState(stage=Stage.FAILED, problem=self.fault)
         answer = await self.vaults(vault, request, limit_s)
-        if isinstance(request, OfferDisks) and isinstance(answer, WorkState):
+        if isinstance(request, OfferDisks) and isinstance(answer, VaultJobState):
             self.offers.append(request)
             return replace(answer, problem=self.met_damage)
         return answer
@@ -307,18 +307,18 @@ class RestoreWorld(CoreWorld):
             case FollowDisks():
                 assert order.tokens, "a relay needs them"
                 self.followed += 1
-                return pack(BackupWork(stage=Stage.WORKING, bytes_done=1, bytes_total=2))
+                return pack(BackupJobState(stage=Stage.WORKING, bytes_done=1, bytes_total=2))
         return pack(self._end(order))
 
-    def _fetch(self, order: FetchDisks) -> BackupWork:
+    def _fetch(self, order: FetchDisks) -> BackupJobState:
         """Fetch what is new; the files appear all at once, when they are whole."""
         now_s = asyncio.get_running_loop().time()
         if self.met_damage is not None:
             fault = problem("restore_failed", "qemu-img: Input/output error")
-            return BackupWork(stage=Stage.FAILED, problem=fault)
+            return BackupJobState(stage=Stage.FAILED, problem=fault)
         if order.work not in self.works:
             if not order.tokens:
-                return BackupWork(stage=Stage.FAILED, problem=problem("lost", "no token"))
+                return BackupJobState(stage=Stage.FAILED, problem=problem("lost", "no token"))
             found = {
                 each.file: dict(self.vaults.fetch(order.vault, order.tokens[each.disk]))
                 for each in order.disks
@@ -326,15 +326,15 @@ class RestoreWorld(CoreWorld):
             self.works[order.work] = now_s + self.takes_s * (not order.lazily), found
         due_s, found = self.works[order.work]
         if now_s < due_s:
-            return BackupWork(stage=Stage.WORKING)
+            return BackupJobState(stage=Stage.WORKING)
         self.files |= {name: blocks for name, blocks in found.items() if name not in self.files}
-        return BackupWork(stage=Stage.DONE)
+        return BackupJobState(stage=Stage.DONE)
 
-    def _end(self, order: EndFetching) -> BackupWork:
+    def _end(self, order: EndFetching) -> BackupJobState:
         self.works.pop(order.work, None)
         for each in order.disks:
             self.files.pop(each.file, None)
-        return BackupWork(stage=Stage.DONE)
+        return BackupJobState(stage=Stage.DONE)
 
 
 def _course(**changes: Any) -> Course:

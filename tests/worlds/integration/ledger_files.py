@@ -22,7 +22,7 @@ async def backdate(world, days):
         assert world.replica.terminate() == 0
         lease = await store.grant_lease(5)
         await store.campaign(b"", lease)
-        leader, mark = await store.get(keys.LEADER), await store.get(keys.MARK)
+        leader, mark = await store.get(keys.LEADER), await store.get(keys.COMMIT_MARKER)
         older = replace(head, begun_s=head.begun_s - days * DAY_S)
         guard = CommitGuard(leader.mod_revision, mark.mod_revision)
         await store.commit(guard, [Put(HEAD, pack(older))])

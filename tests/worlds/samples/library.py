@@ -8,7 +8,7 @@ from typing import Any
 from msgspec import Struct
 
 from shared.errors import FieldError
-from shared.messages.queries import FilesKept, FilesToDelete
+from shared.messages.queries import FilesToDelete, RetainedFiles
 from shared.model import ApiKey, Cluster, Problem
 from shared.parts import node_power, spec_parts
 from shared.parts.adoption import Adoption, AdoptionStage
@@ -242,7 +242,7 @@ LIBRARY: tuple[Struct, ...] = (
         announced_end=AT + timedelta(days=1),
     ),
     FilesToDelete(files=(PoolFile(pool="fast", name="a.qcow2"),)),
-    FilesKept(kept=("volume 'a.qcow2' in pool 'fast' stays: domain 'other' has it",)),
+    RetainedFiles(kept=("volume 'a.qcow2' in pool 'fast' stays: domain 'other' has it",)),
     placement_rules.PlacementRule(
         id="placement-rule-1",
         name="dmz",

@@ -30,7 +30,7 @@ from shared.derived.vm_properties import (
 )
 from shared.errors import StateConflict
 from shared.journals.backups import BackupClaim, BackupJournal
-from shared.messages.backup_orders import BackupWork
+from shared.messages.backup_orders import BackupJobState
 from shared.model import Operation, OperationState, Power, Vm
 from shared.parts.cluster_settings import BackupSlots
 from shared.records.backups import (
@@ -217,7 +217,7 @@ def read_everything(why: str) -> Effect:
     return effect
 
 
-def note_opened(opened: BackupWork) -> Effect:
+def note_opened(opened: BackupJobState) -> Effect:
     """Record how the node has opened the disks."""
     full = opened.full
 

@@ -38,8 +38,8 @@ from shared.derived.problems import problem, problem_of
 from shared.derived.vm_properties import attempt_generation, disks_change
 from shared.errors import NovacronError
 from shared.journals.backups import BackupJournal
-from shared.messages.backup_orders import BackupOrder, BackupWork, EndSending, SendDisks
-from shared.messages.vault import Accepted, EndWork, SaveDisks, Stage, VaultPlace, WorkState
+from shared.messages.backup_orders import BackupJobState, BackupOrder, EndSending, SendDisks
+from shared.messages.vault import Accepted, EndJob, SaveDisks, Stage, VaultJobState, VaultPlace
 from shared.model import AttemptState, Node, Problem, Vm
 from shared.parts.cluster_settings import BackupSlots
 from shared.records.backups import (
@@ -144,7 +144,7 @@ async def _open(context: StepContext) -> Outcome:
         if isinstance(state, NovacronError) or state.stage is not Stage.DONE:
             raise StepFailed(_fault(work))
     if state.stage is Stage.DONE or (work is not None and work.stage is Stage.DONE):
-        opened = work or BackupWork(stage=Stage.DONE)
+        opened = work or BackupJobState(stage=Stage.DONE)
         return Done(note_opened(opened))
     _check_node(context, journal)
     if context.is_over_limit(ANSWER_LIMIT if work is None else OPEN_LIMIT):
@@ -257,9 +257,9 @@ def _lost_node(context: StepContext, vm: Vm) -> str:
     node = context.state.find(Node, vm.status.node or "")
     if node is None or node.is_off:
         return "the VM's node is off: back the VM up once it runs again"
-    if node.unheard_since is None:
+    if node.unreachable_since is None:
         return ""
-    since = max(node.unheard_since, context.operation.created_at, context.parts.since)
+    since = max(node.unreachable_since, context.operation.created_at, context.parts.since)
     if context.parts.clock.now() - since > SILENT_LIMIT:
         return f"node {node.name!r} does not answer: back the VM up once it does"
     return ""
@@ -310,8 +310,8 @@ def _save(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveDisks:
 
 
 async def _sent(
-    context: StepContext, vm: Vm, journal: BackupJournal, vault: Vault, state: WorkState
-) -> BackupWork | None:
+    context: StepContext, vm: Vm, journal: BackupJournal, vault: Vault, state: VaultJobState
+) -> BackupJobState | None:
     """Return the state of the node's work, which this begins once."""
     base = checkpoint_name(journal.base) if journal.base else ""
     attempt = vm.status.attempt
@@ -334,17 +334,19 @@ async def _sent(
 
 async def _vault_work(
     context: StepContext, vault: Vault, request: SaveDisks
-) -> WorkState | NovacronError:
+) -> VaultJobState | NovacronError:
     """Return the state of the vault's work, or why it cannot tell now. Raises StepFailed."""
     try:
-        return await ask_vault(context, vault, request, WorkState)
+        return await ask_vault(context, vault, request, VaultJobState)
     except StepFailed:
         raise
     except NovacronError as error:
         return error
 
 
-async def _node_work(context: StepContext, node_id: str, order: BackupOrder) -> BackupWork | None:
+async def _node_work(
+    context: StepContext, node_id: str, order: BackupOrder
+) -> BackupJobState | None:
     """Return the state of the node's work; None while it does not answer. Raises StepFailed."""
     try:
         return await ask_node(context, node_id, order)
@@ -386,7 +388,7 @@ async def _ended_at_vault(context: StepContext, journal: BackupJournal) -> bool:
     """Return whether the vault has ended the work, or can have none."""
     try:
         vault = vault_of(context, journal.target)
-        await ask_vault(context, vault, EndWork(work=journal.backup), Accepted)
+        await ask_vault(context, vault, EndJob(work=journal.backup), Accepted)
     except StepFailed:
         return True
     except NovacronError:
@@ -412,7 +414,7 @@ async def _ended_on_node(context: StepContext, journal: BackupJournal) -> bool:
     return work is not None and work.stage is Stage.DONE
 
 
-def _fault(state: WorkState | BackupWork) -> Problem:
+def _fault(state: VaultJobState | BackupJobState) -> Problem:
     return state.problem or problem(
         "backup_failed", "the backup failed: see the logs of the vault and of the VM's agent"
     )

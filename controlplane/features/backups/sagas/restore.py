@@ -48,7 +48,7 @@ from shared.derived.vm_properties import disks_change, reverts_disks
 from shared.errors import BackupDamaged, NotFound, NovacronError, Unavailable
 from shared.journals.backups import RestoreJournal
 from shared.messages.backup_orders import EndFetching, FetchDisks, FollowDisks
-from shared.messages.vault import Accepted, EndWork, OfferDisks, Stage, VaultPlace, WorkState
+from shared.messages.vault import Accepted, EndJob, OfferDisks, Stage, VaultJobState, VaultPlace
 from shared.model import AttemptState, NodeState, Power, Problem, Vm
 from shared.records.backups import BackupTarget
 from shared.records.volumes import Volume
@@ -268,7 +268,7 @@ async def _offer(
     vault = vault_of(context, journal.target)
     place = VaultPlace(name=vault.name, address=vault.address)
     try:
-        offered = await ask_vault(context, vault, _request(context, journal), WorkState)
+        offered = await ask_vault(context, vault, _request(context, journal), VaultJobState)
     except Unavailable:
         if not journal.fetching:
             raise
@@ -288,7 +288,7 @@ async def _damage(context: StepContext, journal: RestoreJournal) -> Problem | No
     """Return the damage that a node met as it read: its own error names no disk."""
     try:
         vault = vault_of(context, journal.target)
-        offered = await ask_vault(context, vault, _request(context, journal), WorkState)
+        offered = await ask_vault(context, vault, _request(context, journal), VaultJobState)
     except (NovacronError, StepFailed):
         return None
     fault = offered.problem
@@ -333,7 +333,7 @@ async def _end_at_vault(context: StepContext, journal: RestoreJournal) -> None:
     """End the vault's offer; one that nobody asks for any more ends by itself."""
     try:
         vault = vault_of(context, journal.target)
-        await ask_vault(context, vault, EndWork(work=context.operation.id), Accepted)
+        await ask_vault(context, vault, EndJob(work=context.operation.id), Accepted)
     except (NovacronError, StepFailed) as error:
         log.info("the vault still offers the disks of %s: %s", journal.backup, error)
 

@@ -48,13 +48,13 @@ from shared.journals.backups import VerifyJournal
 from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import (
     Accepted,
-    EndWork,
+    EndJob,
     KeepFile,
     ReadRecord,
     RecordRead,
     Stage,
+    VaultJobState,
     VerifyBackup,
-    WorkState,
 )
 from shared.model import AttemptState, Node, Operation, Problem, Vm, VmSpec
 from shared.parts.guests import GuestAnswer
@@ -90,7 +90,7 @@ async def _read(context: StepContext) -> Outcome:
         target=journal.target, vm=journal.vm, backup=journal.backup, work=context.operation.id
     )
     try:
-        state = await ask_vault(context, vault_of(context, journal.target), request, WorkState)
+        state = await ask_vault(context, vault_of(context, journal.target), request, VaultJobState)
     except Unavailable as away:
         if context.is_over_limit(AWAY_LIMIT):
             raise StepFailed(problem(away.code, str(away), retryable=True)) from away
@@ -206,7 +206,7 @@ async def _end_work(context: StepContext) -> None:
     journal = journal_of(context.operation)
     try:
         vault = vault_of(context, journal.target)
-        await ask_vault(context, vault, EndWork(work=context.operation.id), Accepted)
+        await ask_vault(context, vault, EndJob(work=context.operation.id), Accepted)
     except NovacronError as error:
         log.info("the vault may still read %s: %s", journal.backup, error)
 
@@ -288,7 +288,7 @@ async def _store_screenshot(context: StepContext, journal: VerifyJournal, vm: Vm
     """Return the name of the picture in the target; empty if there is none, which is no fault."""
     name = f"{journal.backup}.png"
     try:
-        picture = await context.parts.picture(vm)
+        picture = await context.parts.screenshot(vm)
         request = KeepFile(
             target=journal.target, kind=PICTURES, name=name, data=picture, keep=SCREENSHOTS_RETAINED
         )

@@ -21,7 +21,7 @@ from controlplane.features.backups.schemas import (
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
 from controlplane.services.pages import records, walk
-from controlplane.services.scope import find_named, needs, scope_mark, shown
+from controlplane.services.scope import find_named, needs, scope_fingerprint, shown
 from shared.errors import NotFound, SourceUnreachable, StateConflict, Unavailable
 from shared.messages.vault import (
     BackupsDeleted,
@@ -51,7 +51,7 @@ async def list_backups(context: Context, principal: Principal, query: BackupQuer
     state, target = context.state, ""
     if query.target is not None:
         target = find_named(context, BackupTarget, "backup target", query.target).record.id
-    mark = scope_mark(principal)
+    mark = scope_fingerprint(principal)
     here = walk(state, query.cursor, "backups", mark, query.vm, query.target)
     then = records(state, BackupSeries, here.at)
     named = state.vm_id_by_name(principal.scope.tenant, query.vm or "")

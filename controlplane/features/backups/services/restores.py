@@ -37,13 +37,13 @@ from controlplane.services.schemas.plan_views import PlannedSpec, PlannedVm, Pla
 from controlplane.services.schemas.requests import CloudInit, NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_vm, needs
-from controlplane.services.spec.cloud_init import sealed_seed
+from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.validation import name_faults, new_vm_faults, pool_faults
 from controlplane.services.spec.vm_copies import (
     NO_FAULTS,
     copied_spec,
     exposed_nics,
-    kept_flavor,
+    matching_flavor,
     without_deleted_references,
 )
 from controlplane.services.vm.disks import check_capacity
@@ -103,7 +103,7 @@ async def restore_backup(
         # Its user data has run long ago; the guest needs its new addresses.
         has_seed = found.archived.seed is not None and not order.keep_addresses
         new = replace(new, cloud_init=CloudInit() if has_seed else None)
-        seed = sealed_seed(context, found.principal, new) if has_seed else None
+        seed = encrypted_seed(context, found.principal, new) if has_seed else None
         return await start_operation(context, _as_vm(found, order, new, seed))
     if order.into is RestoreInto.SAME_VM:
         return await start_operation(context, _restore_in_place(context, found, order))
@@ -221,7 +221,7 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
         description=archived.description,
         spec=spec,
         labels=_labels(archived.labels, order),
-        flavor=kept_flavor(state, tenant, archived, spec),
+        flavor=matching_flavor(state, tenant, archived, spec),
     )
     check_spec(state, new.spec)
     keeps_nics = _keeps_nics(order)

@@ -109,7 +109,7 @@ def why_not_ended(records: Records, vm: Vm | None, now: datetime) -> str:
     node = records.find(Node, attempt.node)
     if node is None or node.boot_id != attempt.boot_id or (attempt.alone and attempt.ran):
         return ""
-    if node.unheard_since is None and now - attempt.permitted_at >= LATE_START_MAX:
+    if node.unreachable_since is None and now - attempt.permitted_at >= LATE_START_MAX:
         return ""
     return "its node may still carry out a start that had failed"
 

@@ -21,14 +21,14 @@ from shared.messages.source_calls import (
     CopyDisks,
     Decided,
     GuestsSeen,
+    InspectGuests,
     ListVms,
     LockGuest,
-    LookAtGuests,
     ReleaseGuest,
     VmsFound,
 )
 from shared.messages.source_vms import FoundVm, OldGuest, OldPower
-from shared.messages.vault import Accepted, EndWork, Stage, VaultAnswer, VaultRequest, WorkState
+from shared.messages.vault import Accepted, EndJob, Stage, VaultAnswer, VaultJobState, VaultRequest
 from shared.model import StepState
 from shared.records.imports import Import, ImportSource
 from shared.runtime.codec import to_json
@@ -62,7 +62,7 @@ class SourceCalls:
 
     async def look(self) -> OldGuest:
         """Return the old guest, once no earlier order for it is under way."""
-        request = LookAtGuests(
+        request = InspectGuests(
             place=self.source.place, keys=(self.record.key,), decided=self.decided
         )
         return self.guest_in(await self.ask(request, GuestsSeen))
@@ -100,7 +100,7 @@ class SourceCalls:
         why = f"{self.source.name!r} no longer has the VM {self.record.old_name!r}"
         return StepFailed(problem("not_found", why))
 
-    async def copy(self, backup: str, *, at_rest: bool) -> WorkState:
+    async def copy(self, backup: str, *, at_rest: bool) -> VaultJobState:
         """Return the state of a copy, which this begins once, and report how far it is."""
         request = CopyDisks(
             place=self.source.place,
@@ -112,7 +112,7 @@ class SourceCalls:
             record=to_json(archived(self._context.state, self.record)),
             at_rest=at_rest,
         )
-        state = await self.ask(request, WorkState)
+        state = await self.ask(request, VaultJobState)
         if state.stage is Stage.FAILED:
             raise StepFailed(state.problem or problem("copy_failed", "the vault gives no reason"))
         if state.stage is Stage.WORKING and state.bytes_done:
@@ -122,7 +122,7 @@ class SourceCalls:
     async def has_ended(self, backup: str) -> bool:
         """End a copy; return whether that is done, or not worth waiting for any longer."""
         try:
-            await self.ask(EndWork(work=backup), Accepted)
+            await self.ask(EndJob(work=backup), Accepted)
         except StepFailed:
             return True
         except NovacronError:
@@ -151,7 +151,7 @@ def is_waiting(context: StepContext) -> bool:
     return any(note.startswith(NO_ANSWER) for note in context.operation.notes)
 
 
-def _report(context: StepContext, state: WorkState) -> None:
+def _report(context: StepContext, state: VaultJobState) -> None:
     steps = context.operation.steps
     began = next(step.at for step in steps if step.state is StepState.RUNNING)
     assert began is not None, "a step that runs has its time"

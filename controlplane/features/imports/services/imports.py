@@ -72,7 +72,7 @@ from shared.errors import (
     ValidationFailed,
 )
 from shared.journals.imports import Handover
-from shared.messages.source_calls import Decided, GuestsSeen, LookAtGuests
+from shared.messages.source_calls import Decided, GuestsSeen, InspectGuests
 from shared.messages.source_vms import KEY_SEPARATOR, OldPower
 from shared.messages.vault import BackupsDeleted, DeleteBackups
 from shared.model import DEFAULT_TENANT, Operation
@@ -352,7 +352,7 @@ async def _old_power(
 ) -> OldPower | None:
     """Return the power of an old guest now; None if its VM is gone. Raises as ``ask_vault``."""
     source = source_of(context.state, record)
-    request = LookAtGuests(place=source.place, keys=(record.key,), decided=decided)
+    request = InspectGuests(place=source.place, keys=(record.key,), decided=decided)
     guest = (await ask_vault(context, source.target, request, GuestsSeen)).guests.get(record.key)
     return None if guest is None else guest.power
 

@@ -125,7 +125,7 @@ def why_away(records: ClusterState | Transaction, move: PlannedMove) -> str:
         node = records.find(Node, node_id)
         if node is None:
             return f"node {node_id} was removed"
-        if node.unheard_since is not None:
+        if node.unreachable_since is not None:
             return f"node {node.name} does not answer"
     return ""
 

@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 
 from controlplane.commands.rebalance_journal import FAILURES_MAX, OPEN, journal_of
 from controlplane.commands.vm.migration_queue import MigrationQueue, newcomer
-from controlplane.commands.vm.migrations import MOTIONLESS
+from controlplane.commands.vm.migrations import IDLE_STAGES
 from controlplane.features.rebalance.commands.holds import why_over, why_paused
 from controlplane.features.rebalance.commands.moves import (
     abandon_move,
@@ -189,7 +189,7 @@ def _hangs(context: StepContext, move: PlannedMove) -> bool:
 
 
 def _is_long_away(context: StepContext, node: Node) -> bool:
-    since = node.unheard_since
+    since = node.unreachable_since
     return since is not None and _now(context) - max(since, context.parts.since) > AWAY_LIMIT
 
 
@@ -200,7 +200,7 @@ def _is_unsettled(context: StepContext, move: PlannedMove, child: Operation) -> 
     """
     vm = context.state.find(Vm, move.vm)
     claim = None if vm is None else vm.status.migration
-    goes_well = claim is not None and claim.generation and claim.stage not in MOTIONLESS
+    goes_well = claim is not None and claim.generation and claim.stage not in IDLE_STAGES
     if (goes_well and not child.undoing) or why_away(context.state, move):
         return False
     return _now(context) - child.updated_at <= AWAY_LIMIT

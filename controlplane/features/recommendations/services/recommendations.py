@@ -45,7 +45,7 @@ from controlplane.services.context import (
 from controlplane.services.history.operations import any_operation
 from controlplane.services.pages import cut, walk
 from controlplane.services.schemas.views import operation_view
-from controlplane.services.scope import authorize, needs, needs_either, scope_mark, shown
+from controlplane.services.scope import authorize, needs, needs_either, scope_fingerprint, shown
 from controlplane.services.spec.vm_changes import check_change
 from controlplane.state import ClusterState
 from controlplane.telemetry.vm_days import DAYS
@@ -90,7 +90,7 @@ async def list_recommendations(
     Raises Forbidden, ValidationFailed, CursorExpired, Unavailable.
     """
     state = context.state
-    filters = (scope_mark(principal), query.kind, query.object, query.dismissed)
+    filters = (scope_fingerprint(principal), query.kind, query.object, query.dismissed)
     here = walk(state, query.cursor, *filters)
     is_upgraded = has_level(state, STORAGE_LEVEL)
     made = await survey(context) if is_upgraded else Survey(as_of=context.clock.now())

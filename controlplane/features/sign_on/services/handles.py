@@ -11,7 +11,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from controlplane.encryption import Sealed, available
+from controlplane.encryption import Ciphertext, available
 from controlplane.features.sign_on.client_secret import WHAT
 from controlplane.features.sign_on.commands.people import Joining
 from controlplane.features.sign_on.oidc import Secrets
@@ -36,7 +36,7 @@ class PendingSignOn(Struct, frozen=True, kw_only=True):
 
 def handle_of(context: Context, begun: PendingSignOn) -> str:
     """Return the text for the client. Raises Unavailable without a key file."""
-    sealed = available(context.encryptor, WHAT).seal(pack(begun), _OWNER)
+    sealed = available(context.encryptor, WHAT).encrypt(pack(begun), _OWNER)
     return f"{sealed.key_id}.{base64.urlsafe_b64encode(sealed.data).decode()}"
 
 
@@ -45,7 +45,7 @@ def pending_sign_on(context: Context, handle: str) -> PendingSignOn:
     encryptor = available(context.encryptor, WHAT)
     key_id, _, data = handle.partition(".")
     try:
-        opened = encryptor.open(Sealed(key_id, base64.urlsafe_b64decode(data)), _OWNER)
+        opened = encryptor.decrypt(Ciphertext(key_id, base64.urlsafe_b64decode(data)), _OWNER)
         begun = unpack(opened, PendingSignOn)
     except (ValueError, RecordUnreadable, Unavailable):
         raise SignOnRefused("this sign-on was not begun here: begin again") from None

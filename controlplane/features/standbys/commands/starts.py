@@ -16,7 +16,7 @@ from datetime import timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.node.node_off import bound_elsewhere, check_let_go
+from controlplane.commands.node.node_off import bound_elsewhere, check_rebind
 from controlplane.commands.operations import free_volumes, put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.standby_series import delete_series, put_series, retire
@@ -35,7 +35,7 @@ from shared.derived.standby_rules import (
     standby_of,
     why_not_by_itself,
 )
-from shared.derived.unpinned_vms import is_at_rest
+from shared.derived.unpinned_vms import is_stopped
 from shared.derived.vm_properties import (
     AS_RECORDED,
     backup_tie,
@@ -141,12 +141,12 @@ def why_no_start(vm: Vm, node: Node) -> str:
     """Return why a VM cannot start from any copy at present; empty if it can. ``node`` is its."""
     if (why := why_held(vm)) or node.is_off:
         return why
-    if node.unheard_since is not None:
+    if node.unreachable_since is not None:
         return (
             "its node is not proven off, so its guest may still run there: if the machine is off, "
             "an administrator confirms that first (novacron node confirm-off)"
         )
-    if vm.spec.power is not Power.STOPPED or not is_at_rest(vm):
+    if vm.spec.power is not Power.STOPPED or not is_stopped(vm):
         return (
             f"it is not stopped, and its node is not proven off: stop it first (novacron vm stop "
             f"{vm.name})"
@@ -184,7 +184,7 @@ def start_from(confirmed: Confirmed, check: NodeCheck) -> Effect:
         vm = without_backup_claim(transaction, vm)
         lost = transaction.node(vm.status.node or "")
         new_node = transaction.node(confirmed.series.node)
-        check_let_go(transaction, vm, lost)
+        check_rebind(transaction, vm, lost)
         check(transaction, vm, new_node.id)
         by = Author(operation.by)
         disks = _disks_from(vm, copy)
@@ -251,7 +251,7 @@ def _with_disks(
     transaction: Transaction, vm: Vm, disks: tuple[DiskSpec, ...], confirmed: Confirmed
 ) -> Vm:
     """Return a VM that is to run over a copy's files, by a change that is never reverted."""
-    free_volumes(transaction, vm, kept=disks)
+    free_volumes(transaction, vm, retained=disks)
     power = Power.RUNNING if vm.spec.power is Power.STOPPED else vm.spec.power
     vm = replace(vm, spec=replace(vm.spec, disks=disks, power=power))
     chains = {each.disk: each for each in confirmed.chains}

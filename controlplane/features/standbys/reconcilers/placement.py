@@ -113,7 +113,7 @@ class PlaceStandbys:
             # The copies may be all that is left of a VM whose node does not answer, or dies before
             # a disk has reached the shared pool that the record names. A release may still fail.
             is_changing = vm is not None and (disks_change(vm) or is_being_released(vm))
-            if live and not is_changing and (node is None or node.unheard_since is None):
+            if live and not is_changing and (node is None or node.unreachable_since is None):
                 seen = tuple(standbys.get(live[0].tenant, ()))
                 await submit(RetireSeries(vm_id=vm_id, seen=seen))
         elif not node.is_off and vm.status.migration is None:
@@ -158,7 +158,7 @@ class PlaceStandbys:
 
     def _why_unfit(self, standby: Standby, series: StandbySeries, own: Node, node: Node) -> str:
         """Return why a VM's copies have to leave a node, or their pool; empty if they can stay."""
-        unheard = node.unheard_since
+        unheard = node.unreachable_since
         if node.id == own.id:
             return "the VM is on the node of its copies"
         if node.is_off:
@@ -236,7 +236,7 @@ class PlaceStandbys:
         if not why_not_by_itself(standby, vm, node, series, self._term.clock.now()):
             there = state.find(Node, usable_copies(series)[-1].series.node)
             # No node is switched off for a standby that cannot start.
-            if there is not None and (node.is_off or there.unheard_since is None):
+            if there is not None and (node.is_off or there.unreachable_since is None):
                 refusal = self._refusals.lasting(vm.id, there.id)
                 node_id = "" if refusal is not None and is_forbidden(refusal) else there.id
         if node_id != vm.status.standby_on:

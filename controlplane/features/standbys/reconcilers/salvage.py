@@ -46,7 +46,9 @@ class SalvageVolumes:
         if old is not None and old.is_off and volume.pool in old.shared_pools:
             nodes = (stored.record for stored in state.nodes.values())
             sharing = (node for node in nodes if volume.pool in node.shared_pools)
-            return next((n.id for n in sharing if n.unheard_since is None and trusts(n.id)), None)
+            return next(
+                (n.id for n in sharing if n.unreachable_since is None and trusts(n.id)), None
+            )
         left = () if vm is None else vm.status.leftovers
         is_left = any(each.node == volume.node for each in left)
         return volume.node if not is_left and trusts(volume.node or "") else None

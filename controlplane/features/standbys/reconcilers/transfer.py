@@ -30,8 +30,8 @@ from shared.messages.standby_orders import (
     CaptureDisks,
     EndCapture,
     ReceiveCopy,
+    StandbyJobState,
     StandbyOrder,
-    StandbyWork,
 )
 from shared.messages.vault import Stage
 from shared.model import AttemptState, Node, Problem, Vm
@@ -112,10 +112,10 @@ async def end_capture(term: TermParts, vm: Vm, marks: tuple[str, ...]) -> None:
 
 async def finish(
     term: TermParts, node_id: str, order: StandbyOrder, is_wanted: Callable[[], bool] = lambda: True
-) -> StandbyWork:
+) -> StandbyJobState:
     """Repeat an order until it is done. Raises WorkFailed, Interrupted, NodeUnreachable."""
     loop = asyncio.get_running_loop()
-    pause_s, work = POLL_FIRST_S, StandbyWork(stage=Stage.WAITING)
+    pause_s, work = POLL_FIRST_S, StandbyJobState(stage=Stage.WAITING)
     heard_s = moved_s = loop.time()
     while is_wanted():
         try:

@@ -6,12 +6,12 @@ import hashlib
 
 from controlplane.sagas.preflight import Ask
 from shared.messages.queries import Query, QueryKind
-from shared.messages.standby_orders import StandbyOrder, StandbyWork
+from shared.messages.standby_orders import StandbyJobState, StandbyOrder
 from shared.records.standbys import StandbySeries
 from shared.runtime.codec import pack, unpack
 
 
-async def ask_standby_node(ask: Ask, node_id: str, order: StandbyOrder) -> StandbyWork:
+async def ask_standby_node(ask: Ask, node_id: str, order: StandbyOrder) -> StandbyJobState:
     """Return the state of a node's work. Raises NodeUnreachable, Overloaded, the node's problem."""
     # An answer that comes late must not be taken for that of another order.
     payload = pack(order)
@@ -22,7 +22,7 @@ async def ask_standby_node(ask: Ask, node_id: str, order: StandbyOrder) -> Stand
         domain_name="",
         payload=payload,
     )
-    return unpack(await ask(node_id, query), StandbyWork)
+    return unpack(await ask(node_id, query), StandbyJobState)
 
 
 def pools_of(series: StandbySeries) -> tuple[str, ...]:

@@ -254,7 +254,7 @@ def _vm_view(
     state, now = context.state, context.clock.now()
     vm, standby, present, copies = covered.vm, covered.standby, covered.present, covered.copies
     newest = _copy_view(state, vm, copies[-1], now) if copies else None
-    is_away = covered.node is not None and covered.node.unheard_since is not None
+    is_away = covered.node is not None and covered.node.unreachable_since is not None
     away = "its own node does not answer" if is_away else ""
     problems = problems_of(state, covered, checks, sees_nodes=principal.sees_cell)
     waits = covered.node and why_not_by_itself(standby, vm, covered.node, covered.series, now)

@@ -29,7 +29,14 @@ from shared.errors import FieldError, ValidationFailed
 from shared.model import Node, Vm
 from shared.parts.node_power import NodeLoss
 from shared.records.identity import Share
-from shared.records.standbys import EVERY_S, KEEP, EverySeconds, KeptCopies, MibPerSecond, Standby
+from shared.records.standbys import (
+    EVERY_S,
+    KEEP,
+    EverySeconds,
+    MibPerSecond,
+    RetainedCopies,
+    Standby,
+)
 from shared.text.names import Labels, Name, Reference
 
 AfterLoss = Literal["restart", "wait"]
@@ -48,7 +55,7 @@ class NewStandby(Struct, frozen=True, kw_only=True):
     vm: Reference | None = None
     labels: Labels = {}
     every_s: EverySeconds = EVERY_S
-    keep: KeptCopies = KEEP
+    keep: RetainedCopies = KEEP
     node: Reference | None = None
     pool: Name | None = None
     mib_per_s: MibPerSecond = 0
@@ -62,7 +69,7 @@ class StandbyPatch(Struct, frozen=True, kw_only=True):
 
     labels: Labels | None = None
     every_s: EverySeconds | None = None
-    keep: KeptCopies | None = None
+    keep: RetainedCopies | None = None
     node: Reference | None = None
     any_node: bool = False
     pool: Name | None = None

@@ -19,7 +19,7 @@ from agent.simulated.driver import SimulatedDriver
 from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
 from agent.workqueue import WorkQueue
 from shared.errors import HypervisorUnavailable, PoolAtWork, Unavailable
-from shared.messages.backup_orders import BackupWork, EndSending, SendDisks
+from shared.messages.backup_orders import BackupJobState, EndSending, SendDisks
 from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import Stage, VaultPlace
 from shared.model import DiskSpec, ObservedPower, VmSpec
@@ -103,7 +103,7 @@ class World:
             self.precedence,
         )
 
-    async def until(self, stage: Stage, order: Any = ORDER) -> BackupWork:
+    async def until(self, stage: Stage, order: Any = ORDER) -> BackupJobState:
         """Repeat an order, as the leader does."""
         handlers = {SendDisks: self.sendings.send, EndSending: self.sendings.end}
         query = Query(
@@ -111,7 +111,7 @@ class World:
         )
         async with asyncio.timeout(20):
             while True:
-                answer = unpack(await BackupOrders(handlers).answer(query), BackupWork)
+                answer = unpack(await BackupOrders(handlers).answer(query), BackupJobState)
                 if answer.stage is stage:
                     return answer
                 await asyncio.sleep(0.01)
@@ -133,7 +133,7 @@ async def test_a_vault_gets_the_disks_as_they_are_and_the_next_time_the_changes(
     world: World,
 ) -> None:
     world.storage.write(ROOT, 1, 7)
-    assert await world.until(Stage.DONE) == BackupWork(stage=Stage.DONE, missing_disks=())
+    assert await world.until(Stage.DONE) == BackupJobState(stage=Stage.DONE, missing_disks=())
     world.storage.write(ROOT, 2, 8)
     await world.until(Stage.DONE, END)
     assert not world.vault.links[0].is_open

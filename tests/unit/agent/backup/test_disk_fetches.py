@@ -16,7 +16,7 @@ from agent.storage import disk_copy
 from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorError, Unauthenticated, Unavailable
 from shared.journals.backups import RestoredDisk
-from shared.messages.backup_orders import BackupWork, EndFetching, FetchDisks, FollowDisks
+from shared.messages.backup_orders import BackupJobState, EndFetching, FetchDisks, FollowDisks
 from shared.messages.protocol import Intent
 from shared.messages.vault import Stage, VaultPlace
 from shared.model import DiskSpec, ObservedPower
@@ -88,7 +88,7 @@ class World:
             it.vms.queue.add,
         )
 
-    async def until_done(self, order: FetchDisks = ORDER) -> BackupWork:
+    async def until_done(self, order: FetchDisks = ORDER) -> BackupJobState:
         for _ in range(60):
             work = await self.fetches.fetch(order)
             if work.stage in (Stage.DONE, Stage.FAILED):

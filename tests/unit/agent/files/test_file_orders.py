@@ -12,8 +12,8 @@ from shared.messages.file_orders import (
     EndFileFetch,
     FetchFiles,
     FileCopy,
+    FileJobState,
     FileOrder,
-    FileWork,
     OfferFiles,
     WithdrawFiles,
     same_copies,
@@ -39,11 +39,11 @@ class Orders:
     def __init__(self, node: Node) -> None:
         self.offers, self.part = node.vms.offers, node.vms.file_orders
 
-    async def give(self, order: FileOrder) -> FileWork:
+    async def give(self, order: FileOrder) -> FileJobState:
         query = Query(id="q", kind=QueryKind.FILES, vm_id=VM, domain_name="", payload=pack(order))
-        return unpack(await self.part.answer(query), FileWork)
+        return unpack(await self.part.answer(query), FileJobState)
 
-    async def finish(self, order: FileOrder) -> FileWork:
+    async def finish(self, order: FileOrder) -> FileJobState:
         while True:
             work = await self.give(order)
             if work.stage in (Stage.DONE, Stage.FAILED):

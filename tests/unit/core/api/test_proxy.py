@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from controlplane.api.client_address import HOPS_MAX, client_address, resolve_client
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.services.public_urls import AskedName, url_for_client
-from controlplane.services.untrusted_proxies import ADDRESSES_MAX, KEPT
+from controlplane.services.untrusted_proxies import ADDRESSES_MAX, RETENTION
 from controlplane.tokens import Token
 from shared.errors import UpgradeUnfinished
 from shared.parts.cluster_settings import ProxySettings
@@ -239,7 +239,7 @@ async def test_proxies_that_are_not_trusted_are_bounded_and_forgotten(world):
     kept = seen.recent(world.clock.now())
     assert (len(kept), kept[0]) == (ADDRESSES_MAX, "10.0.0.6")
     assert len(await found(world, "proxy_not_trusted")) == 1
-    world.clock.at += KEPT
+    world.clock.at += RETENTION
     assert await found(world, "proxy_not_trusted") == []
 
 

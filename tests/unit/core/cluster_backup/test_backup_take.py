@@ -70,7 +70,7 @@ async def test_cluster_backup_leaves_out_keys_written_while_it_is_made() -> None
             async for piece in making:
                 pieces.append(piece)
                 if len(pieces) == 1:
-                    mark = await it.store.get(keys.MARK)
+                    mark = await it.store.get(keys.COMMIT_MARKER)
                     assert mark is not None
                     leader = await it.world.lead()
                     late = Put(f"{keys.STATE}vms/vm-zzz", b"late")

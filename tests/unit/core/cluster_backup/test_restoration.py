@@ -290,8 +290,8 @@ def test_an_attempt_stays_as_the_backup_has_it_until_its_node_has_told() -> None
 def test_the_chain_of_audit_records_begins_again_and_names_its_old_end() -> None:
     end = ChainEnd(seq=7, number=3, link=b"old")
     core = CoreWorld()
-    items = [item for item in items_of(core) if item[0] not in (keys.MARK, keys.CLUSTER)]
-    mark = (keys.MARK, pack(Applied(group="group-1", seq=7, audit=end)))
+    items = [item for item in items_of(core) if item[0] not in (keys.COMMIT_MARKER, keys.CLUSTER)]
+    mark = (keys.COMMIT_MARKER, pack(Applied(group="group-1", seq=7, audit=end)))
     for level, chained in ((SCHEMA_LEVEL, True), (3, False)):
         cluster = (keys.CLUSTER, pack(replace(CLUSTER, schema_level=level)))
         restoration = made([*items, cluster, mark])

@@ -16,7 +16,7 @@ from controlplane.cluster_backup.into_etcd import (
     RESTORING,
     UNFINISHED,
     Present,
-    look,
+    inspect_store,
     refusals,
     too_large,
     write,
@@ -91,7 +91,7 @@ def expected(restoration: Restoration) -> dict[str, bytes]:
     return {
         **{put.key: put.value for put in restoration.puts},
         keys.CLUSTER: pack(restoration.cluster),
-        keys.MARK: pack(restoration.mark),
+        keys.COMMIT_MARKER: pack(restoration.mark),
     }
 
 
@@ -119,7 +119,7 @@ async def test_restore_removes_keys_that_were_there_before() -> None:
     async with live() as it:
         header, found = await backup_of(it, a_world())
         stray = Put(f"{keys.STATE}vms/vm-other", b"x")
-        mark = await it.store.get(keys.MARK)
+        mark = await it.store.get(keys.COMMIT_MARKER)
         assert mark is not None
         fence = await it.world.lead()
         await it.store.commit(CommitGuard(fence.leader_revision, mark.mod_revision), [stray])
@@ -143,7 +143,7 @@ async def test_interrupted_restore_lets_no_replica_lead_and_can_be_repeated() ->
             failing.cut_before = cut
             with pytest.raises(Cut):
                 await write(cast(Store, failing), restoration, f"cut-{cut}")
-            present = await look(it.store)
+            present = await inspect_store(it.store)
             assert (present.leader, present.cut_off) == (RESTORING, True)
             assert not await a_replica_leads(it)
             assert not list(refusals(header, present, CLUSTER, BORN, replace=False))
@@ -167,9 +167,12 @@ async def fill(it: Live) -> None:
     fence = await it.world.lead()
     with suppress(StoreFull):
         while True:
-            mark = await it.store.get(keys.MARK)
+            mark = await it.store.get(keys.COMMIT_MARKER)
             assert mark is not None
-            writes = [Put(keys.MARK, b"mark"), Put(f"{keys.STATE}vms/vm-other", bytes(10_000))]
+            writes = [
+                Put(keys.COMMIT_MARKER, b"mark"),
+                Put(f"{keys.STATE}vms/vm-other", bytes(10_000)),
+            ]
             await it.store.commit(CommitGuard(fence.leader_revision, mark.mod_revision), writes)
     await it.store.resign(fence.leader_revision)
 
@@ -198,7 +201,7 @@ async def test_restore_that_exceeds_the_quota_fails_and_stays_marked_as_cut_off(
     async with live(size // 4) as it:
         with pytest.raises(StoreFull, match="a larger quota"):
             await write(it.store, restoration, "i1")
-        present = await look(it.store)
+        present = await inspect_store(it.store)
         assert present.cut_off
 
 
@@ -229,10 +232,10 @@ async def test_a_replica_that_leads_before_the_last_answer_is_no_failure() -> No
                 last = any(each.key == keys.LEADER for each in writes)
                 if last and isinstance(outcome, Committed):
                     leader = await it.world.lead()
-                    mark = await it.store.get(keys.MARK)
+                    mark = await it.store.get(keys.COMMIT_MARKER)
                     assert mark is not None
                     own = CommitGuard(leader.leader_revision, mark.mod_revision)
-                    await it.store.commit(own, [Put(keys.MARK, b"a replica's")])
+                    await it.store.commit(own, [Put(keys.COMMIT_MARKER, b"a replica's")])
                     raise OutcomeUnknown("the answer was lost")
                 return outcome
 
@@ -358,7 +361,7 @@ def test_restore_into_another_cluster_of_the_same_cell_is_refused() -> None:
 
 async def test_look_before_a_restore_finds_leader_replicas_and_cluster() -> None:
     async with live() as it:
-        assert await look(it.store) == Present()
+        assert await inspect_store(it.store) == Present()
         await it.lead(CoreWorld())
         lease = await it.store.grant_lease(60)
         leader = LeaderKey(replica="r1", incarnation="i1")
@@ -372,7 +375,7 @@ async def test_look_before_a_restore_finds_leader_replicas_and_cluster() -> None
             started_at=BORN,
         )
         await it.store.register_replica("r1", pack(registration), lease)
-        present = await look(it.store)
+        present = await inspect_store(it.store)
         assert (present.leader, present.replicas, present.cut_off) == ("r1", ("r1",), False)
         assert present.cluster == CLUSTER
         found: dict[str, bytes] = await it.found()
@@ -382,7 +385,7 @@ async def test_look_before_a_restore_finds_leader_replicas_and_cluster() -> None
 async def test_unreadable_leader_key_counts_as_a_present_leader() -> None:
     async with live() as it:
         await it.world.lead()
-        present = await look(it.store)
+        present = await inspect_store(it.store)
         assert (present.leader, present.cut_off) == ("?", False)
 
 

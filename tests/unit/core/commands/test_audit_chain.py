@@ -184,7 +184,7 @@ async def test_the_chain_begins_at_its_level_and_goes_on_under_another_leader() 
         store = cast(Store, world.store)
 
         async def mark() -> Applied:
-            found = await store.get(keys.MARK)
+            found = await store.get(keys.COMMIT_MARKER)
             assert isinstance(found, KeyValue)
             return unpack(found.value, Applied)
 
@@ -198,7 +198,7 @@ async def test_the_chain_begins_at_its_level_and_goes_on_under_another_leader() 
 
             ids = IdSource(CELL, clock, random.Random(1))
             term = Term(1, fence.leader_revision)
-            before = await store.get(keys.MARK)
+            before = await store.get(keys.COMMIT_MARKER)
             applier = Applier(store, state, term, before, ids, clock, writable)
             running = asyncio.ensure_future(applier.run())
             for group in groups:

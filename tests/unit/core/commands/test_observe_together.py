@@ -11,9 +11,9 @@ from msgspec import to_builtins
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.reports import (
     TOGETHER_WRITES_MAX,
+    AppliedReports,
     ObserveVm,
     ObserveVms,
-    TakenReports,
 )
 from controlplane.store.applier import GROUP_WRITES_MAX
 from shared.errors import IllegalTransition
@@ -35,7 +35,7 @@ def a_report(vm_id: str, power: ObservedPower, generation: int = 1) -> VmReport:
     )
 
 
-def together(world: CoreWorld, reports: list[VmReport]) -> TakenReports:
+def together(world: CoreWorld, reports: list[VmReport]) -> AppliedReports:
     return world.apply(ObserveVms(node_id=world.node_id, reports=tuple(reports), by=AGENT))
 
 
@@ -73,7 +73,7 @@ def test_vm_reports_without_news_write_nothing() -> None:
     transaction = Transaction(world.state, world.ids, world.clock.now())
     reports = tuple(a_report(vm_id, ObservedPower.RUNNING) for vm_id in vm_ids)
     taken = ObserveVms(node_id=world.node_id, reports=reports, by=AGENT).decide(transaction)
-    assert taken == TakenReports(50, ())
+    assert taken == AppliedReports(50, ())
     assert transaction.size() == 0
 
 
@@ -104,7 +104,7 @@ def test_failing_vm_report_leaves_no_trace_and_does_not_stop_the_others() -> Non
     with patch.object(ObserveVm, "decide", refuse_one):
         reports = [a_report(vm_id, ObservedPower.PAUSED) for vm_id in vm_ids]
         taken = together(world, reports)
-    assert taken == TakenReports(3, ((vm_ids[1], "no such row"),))
+    assert taken == AppliedReports(3, ((vm_ids[1], "no such row"),))
     assert [world.vm(vm_id).status.power_seen for vm_id in vm_ids] == [
         ObservedPower.PAUSED,
         ObservedPower.RUNNING,

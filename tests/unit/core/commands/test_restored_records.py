@@ -70,7 +70,7 @@ def backup_of(core: CoreWorld) -> list[tuple[str, bytes]]:
         records += [stored.record for stored in table.values()]
     records += [stored.record for stored in state.all_of(BackupSeries)]
     found = [(keys.record_key(each), pack(each)) for each in records]
-    return sorted([*found, (keys.MARK, pack(Applied(group="g", seq=state.last_seq)))])
+    return sorted([*found, (keys.COMMIT_MARKER, pack(Applied(group="g", seq=state.last_seq)))])
 
 
 def restore(core: CoreWorld, items: list[tuple[str, bytes]], *connected: str) -> None:

@@ -28,7 +28,7 @@ def test_a_refused_command_leaves_no_trace() -> None:
 
     assert transaction.size() == size
     assert transaction.vm_by_name("default", "b") is None
-    sealed = transaction.sealed(world.state.last_seq)
+    sealed = transaction.prepare(world.state.last_seq)
     assert [entry.seq for entry in sealed.history] == [
         world.state.last_seq + 1,
         world.state.last_seq + 2,
@@ -71,7 +71,7 @@ def test_numbers_are_dense_whatever_was_refused_between() -> None:
         if number % 2:
             transaction.rollback(savepoint)
 
-    seqs = [entry.seq for entry in transaction.sealed(40).history]
+    seqs = [entry.seq for entry in transaction.prepare(40).history]
 
     assert seqs == list(range(41, 41 + len(seqs)))
     assert len(seqs) == 6  # an audit record and an event for each that stayed

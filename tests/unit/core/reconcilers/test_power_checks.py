@@ -154,7 +154,7 @@ async def test_devices_that_never_answered_are_asked_after_an_upgrade() -> None:
     assert sorted(name for names in rounds for name in names) == sorted(
         f"n{n}" for n in range(1, 21)
     )
-    assert max(map(len, rounds)) <= power_checks.UNHEARD_AT_ONCE_MAX
+    assert max(map(len, rounds)) <= power_checks.UNCONFIRMED_AT_ONCE_MAX
     assert all(checked.power(node_id).can_fence for node_id in checked.world.state.nodes)
 
     checked.checks = checked.new_checks("r2")

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.fencing import OFF_LIMIT, journal_of
 from controlplane.commands.vm.reports import ObserveVm
-from controlplane.sagas.fence_facts import lets_a_vm_run
+from controlplane.sagas.fence_facts import would_unblock_a_vm
 from shared.journals.fencing import Reached
 from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.messages.protocol import VmReport
@@ -222,7 +222,7 @@ async def test_a_vm_that_has_left_a_dead_node_needs_it_off_before_its_next_start
     if ended:
         report = VmReport(vm_id=vm.id, generation=2, power=ObservedPower.CRASHED, permit_used=True)
         world.apply(ObserveVm(node_id=node_id, report=report, by=LEADER))
-    assert lets_a_vm_run(world.state, world.node()) is ended
+    assert would_unblock_a_vm(world.state, world.node()) is ended
 
 
 @pytest.mark.parametrize("stage", [MigrationStage.LOOK, MigrationStage.CLEAN])
@@ -242,7 +242,7 @@ async def test_a_paused_guest_needs_the_dead_node_off_that_it_was_to_reach(
     )
     moving = replace(vm, status=replace(vm.status, migration=claim))
     world.state.put(moving, world.state.revision + 1)
-    assert lets_a_vm_run(world.state, world.node(world.others[0]))
+    assert would_unblock_a_vm(world.state, world.node(world.others[0]))
 
 
 async def test_lying_devices_of_a_connected_node_are_named() -> None:

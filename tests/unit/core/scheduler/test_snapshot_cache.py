@@ -89,7 +89,7 @@ def test_kept_snapshot_equals_a_rebuilt_one_after_every_transaction(
             else:
                 transaction.put(change)
             _check_all(capacity, transaction)
-        for kind, record_id, record in transaction.sealed(0).changes:
+        for kind, record_id, record in transaction.prepare(0).changes:
             if record is None:
                 state.remove(kind, record_id)
             else:

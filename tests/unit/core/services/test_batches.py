@@ -274,16 +274,16 @@ async def test_a_hundred_deletions_take_a_few_commits(world: World) -> None:
     async with model_world() as (etcd, _):
         guard = await etcd.lead()
         mark = b""
-        while guard.mark_revision <= world.state.revision:
+        while guard.marker_revision <= world.state.revision:
             mark = pack(Applied(group="group-1", seq=world.state.last_seq, audit=world.audit))
-            written = await etcd.store.commit(guard, (Put(keys.MARK, mark),))
+            written = await etcd.store.commit(guard, (Put(keys.COMMIT_MARKER, mark),))
             assert isinstance(written, Committed)
             guard = CommitGuard(guard.leader_revision, written.revision)
         applier = Applier(
             etcd.store,
             world.state,
             Term(1, guard.leader_revision),
-            KeyValue(keys.MARK, mark, guard.mark_revision, guard.mark_revision),
+            KeyValue(keys.COMMIT_MARKER, mark, guard.marker_revision, guard.marker_revision),
             world.ids,
             world.clock,
             lambda: asyncio.sleep(0),

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.fencing import journal_of, note_hold
 from controlplane.commands.node.nodes import SetCordon
-from controlplane.reconcilers.node.fencing import FenceSilentNodes
-from controlplane.sagas.fence_facts import lets_a_vm_run
+from controlplane.reconcilers.node.fencing import FenceUnreachableNodes
+from controlplane.sagas.fence_facts import would_unblock_a_vm
 from controlplane.services.node.fencing import held_nodes, hold_on
 from shared.derived.states import VmAction
 from shared.errors import UpgradeUnfinished
@@ -33,7 +33,9 @@ class _Applier:
 
 async def opened(world: FenceWorld) -> int:
     """Return how many sagas are open on the node after two passes."""
-    reconciler = FenceSilentNodes(term_parts(applier=cast(Any, _Applier(world)), state=world.state))
+    reconciler = FenceUnreachableNodes(
+        term_parts(applier=cast(Any, _Applier(world)), state=world.state)
+    )
     await reconciler.reconcile()
     await reconciler.reconcile()
     return len(world.kinds())
@@ -63,11 +65,11 @@ async def test_fencing_does_not_start_where_it_would_help_no_vm() -> None:
 async def test_a_vm_whose_disk_is_only_there_gains_nothing() -> None:
     world = FenceWorld()
     world.act(world.vm_id, VmAction.STOP)
-    assert not lets_a_vm_run(world.state, world.node())
+    assert not would_unblock_a_vm(world.state, world.node())
     world.running("local", disks=(DiskSpec(name="root", size_gib=1),))
-    assert not lets_a_vm_run(world.state, world.node())
+    assert not would_unblock_a_vm(world.state, world.node())
     world.running("free")
-    assert lets_a_vm_run(world.state, world.node())
+    assert would_unblock_a_vm(world.state, world.node())
 
 
 async def test_users_see_why_a_node_is_not_switched_off() -> None:

@@ -272,8 +272,8 @@ async def test_a_follower_that_missed_something_lists_again(world: World, since:
     """A moment from before a restore, an event's id, and a moment that is not kept any more."""
     for name in ("a", "b"):
         create(world, name)
-    world.state.past.turn(world.state.revision)
-    world.state.past.turn(world.state.revision)
+    world.state.past.rotate(world.state.revision)
+    world.state.past.rotate(world.state.revision)
     reader = Reader(world, "objects=vm", since)
     (first,) = await reader.frames()
     assert (first.name, first.id) == ("resync", moment(world))

@@ -169,7 +169,7 @@ def test_earlier_records_are_exact_or_unknown(
         kept: RecordHistory[int] = RecordHistory()
         now: dict[str, int] = {}
         seen: dict[int, dict[str, int]] = {}
-        kept.seal(0, 1)
+        kept.end_revision(0, 1)
         seen[1] = {}
         for revision, group in enumerate(groups, start=2):
             for name, value in group:
@@ -178,10 +178,10 @@ def test_earlier_records_are_exact_or_unknown(
                     now.pop(name, None)
                 else:
                     now[name] = value
-            kept.seal(revision - 1, revision)
+            kept.end_revision(revision - 1, revision)
             seen[revision] = dict(now)
             if revision in turns:
-                kept.turn(revision)
+                kept.rotate(revision)
     for revision, expected in seen.items():
         before = kept.since(str, revision)
         if before is None:
@@ -195,9 +195,9 @@ def test_earlier_records_are_exact_or_unknown(
 
 def test_a_moment_within_changes_that_came_as_one_is_not_told() -> None:
     kept: RecordHistory[int] = RecordHistory()
-    kept.seal(0, 5)
+    kept.end_revision(0, 5)
     kept.note(str, "a", 1)
-    kept.seal(5, 9)
+    kept.end_revision(5, 9)
     assert kept.since(str, 5) == {"a": 1}
     assert kept.since(str, 7) is None
     assert kept.since(str, 9) == kept.since(str, 12) == {}
@@ -207,8 +207,8 @@ def test_a_moment_within_changes_that_came_as_one_is_not_told() -> None:
 
 def test_a_listing_does_not_say_what_came_and_went_before_it() -> None:
     kept: RecordHistory[int] = RecordHistory()
-    kept.seal(0, 5)
-    kept.seal(5, 9, is_whole=False)
+    kept.end_revision(0, 5)
+    kept.end_revision(5, 9, is_whole=False)
     assert kept.since(str, 7) is None
     assert kept.since(str, 5) == kept.since(str, 9) == {}
 

@@ -194,7 +194,7 @@ async def test_a_greeting_that_fails_after_the_node_was_admitted_leaves_no_sessi
         it.writer.writable.set()
 
         assert not it.agent_sessions.trusts(it.node_id)
-        assert it.agent_sessions.silent_for_s(it.node_id) is None
+        assert it.agent_sessions.idle_for_s(it.node_id) is None
         await it.joined()
         await asyncio.sleep(A_WHILE_S)
         assert it.agent_sessions.trusts(it.node_id)
@@ -228,7 +228,7 @@ async def test_after_a_restore_a_node_is_trusted_only_once_it_has_told_what_it_h
         await asyncio.sleep(A_WHILE_S)
         assert it.state.nodes[it.node_id].record.state is NodeState.READY
         assert it.agent_sessions.connected() == (it.node_id,)
-        assert it.agent_sessions.silent_for_s(it.node_id) is not None
+        assert it.agent_sessions.idle_for_s(it.node_id) is not None
         assert not it.agent_sessions.trusts(it.node_id)
 
         query = Query(id="q", kind=QueryKind.SURVEY, vm_id="", domain_name="")
@@ -284,9 +284,9 @@ async def test_heartbeats_are_seen_and_silence_is_counted() -> None:
         await stream.send(Heartbeat(number=7))
         seen = await stream.expect(HeartbeatSeen)
         assert (seen.number, seen.term) == (7, it.applier.term)
-        assert it.agent_sessions.silent_for_s(it.node_id) == 0
+        assert it.agent_sessions.idle_for_s(it.node_id) == 0
         await asyncio.sleep(30)
-        assert it.agent_sessions.silent_for_s(it.node_id) == 30
+        assert it.agent_sessions.idle_for_s(it.node_id) == 30
 
 
 async def test_an_agent_is_heard_while_writes_are_suspended() -> None:
@@ -299,7 +299,7 @@ async def test_an_agent_is_heard_while_writes_are_suspended() -> None:
         await asyncio.sleep(30)
         await stream.send(Heartbeat(number=8))
         assert (await stream.expect(HeartbeatSeen)).number == 8
-        assert it.agent_sessions.silent_for_s(it.node_id) == 0
+        assert it.agent_sessions.idle_for_s(it.node_id) == 0
         await stream.send(a_report(vm_id, ObservedPower.PAUSED))
         it.writer.writable.set()
         await asyncio.sleep(A_WHILE_S)

@@ -103,7 +103,7 @@ async def test_migration_report_is_forgotten_when_the_migration_ends() -> None:
         await source.send(report_of(move.vm_id, _Role.SOURCE, _Stage.FINALIZE, settled=True))
         await asyncio.sleep(A_WHILE_S)
         assert move.reported("n1") is not None
-        await move.finish("finalize", close_claim(None, swept=True))
+        await move.finish("finalize", close_claim(None, cleaned_up=True))
         await asyncio.sleep(A_WHILE_S)
 
         assert move.reported("n1") is None
@@ -113,7 +113,7 @@ async def test_a_leftover_is_swept_by_its_own_nodes_report_only() -> None:
     async with site() as it:
         source, destination, move = await ready(it)
         await move.to_finalize()
-        await move.finish("finalize", close_claim(None, swept=False))
+        await move.finish("finalize", close_claim(None, cleaned_up=False))
         assert len(move.leftovers) == 1
         vm_id = move.vm_id
         swept = report_of(vm_id, _Role.SOURCE, _Stage.FINALIZE, generation=1, settled=True)

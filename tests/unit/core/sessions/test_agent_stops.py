@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from controlplane.reconcilers.node.node_heartbeats import MarkSilentNodes
+from controlplane.reconcilers.node.node_heartbeats import MarkUnreachableNodes
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from shared.errors import Disconnected
 from shared.messages.protocol import InSync, Stopping
@@ -40,7 +40,7 @@ async def test_a_stop_is_recorded_before_the_session_ends_until_the_agent_return
         assert node.left_at is not None
         assert node.state is NodeState.READY, "it may be back within seconds"
 
-        silence = MarkSilentNodes(
+        silence = MarkUnreachableNodes(
             term_parts(applier=it.applier, state=it.state, sessions=it.agent_sessions),
             AgentSessionSettings(),
         )

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from agent.cloud_init import network_config, seed_image
 from controlplane.commands.vm.vms import DeleteVm
-from controlplane.encryption import KEY_BYTES, KeyRing, Sealed
-from controlplane.reconcilers.identity.resealing import ResealSecrets
+from controlplane.encryption import KEY_BYTES, Ciphertext, KeyRing
+from controlplane.reconcilers.identity.resealing import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.sessions.cloud_init import with_seed
 from controlplane.sessions.desired import desired_of
@@ -76,14 +76,15 @@ async def test_a_new_key_takes_over_what_an_older_one_has_sealed() -> None:
     vm_id = await created(world)
     newer = KeyRing([bytes([7]) * KEY_BYTES, bytes(KEY_BYTES)])
 
-    await ResealSecrets(
+    await ReencryptSecrets(
         term_parts(applier=cast(Applier, world), state=world.state, encryptor=newer), SECRETS
     ).reconcile()
     (stored,) = world.state.seeds.values()
     assert stored.record.key_id == newer.key_id != SEALS.key_id
     only_newer = KeyRing([bytes([7]) * KEY_BYTES])
-    opened = only_newer.open(
-        Sealed(stored.record.key_id, stored.record.sealed), owner_of(stored.record.id, "default")
+    opened = only_newer.decrypt(
+        Ciphertext(stored.record.key_id, stored.record.sealed),
+        owner_of(stored.record.id, "default"),
     )
     assert CANARY.encode() in opened
     assert world.state.vms[vm_id].record.seed == stored.record.id

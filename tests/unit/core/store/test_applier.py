@@ -218,13 +218,13 @@ async def test_a_group_that_may_have_been_written_before_the_term_ended_is_unkno
         await asyncio.sleep(1)
         assert it.model.revision == before + 1
         # Somebody else wrote the mark meanwhile, and nobody can say what came before it.
-        mark = await it.world.store.get(keys.MARK)
+        mark = await it.world.store.get(keys.COMMIT_MARKER)
         assert mark is not None
         for switches in it.cluster.switches:
             switches.lose_answers_of = ""
         await it.world.store.commit(
             CommitGuard(it.fence.leader_revision, mark.mod_revision),
-            [Put(keys.MARK, another)],
+            [Put(keys.COMMIT_MARKER, another)],
         )
         with pytest.raises(OutcomeUnknown):
             await lost
@@ -359,6 +359,6 @@ async def test_the_mark_says_where_the_next_term_goes_on() -> None:
     async with writer() as it:
         await it.submit("key-a")
         await it.submit("key-b")
-        mark = await it.world.store.get(keys.MARK)
+        mark = await it.world.store.get(keys.COMMIT_MARKER)
         assert isinstance(mark, KeyValue)
         assert unpack(mark.value, Applied).seq == it.state.last_seq == 2

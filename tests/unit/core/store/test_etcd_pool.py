@@ -35,7 +35,7 @@ Made = tuple[World, ModelCluster]
 async def test_a_lost_answer_is_an_unknown_outcome(world_and_cluster: Made) -> None:
     world, cluster = world_and_cluster
     fence = await world.lead()
-    writes = [Put(keys.MARK, b"1"), Put(VM, b"")]
+    writes = [Put(keys.COMMIT_MARKER, b"1"), Put(VM, b"")]
     _switch_all(cluster, "txn")
 
     with pytest.raises(OutcomeUnknown):
@@ -56,15 +56,15 @@ async def test_a_request_may_be_executed_after_its_deadline(world_and_cluster: M
     await _stop_the_one_in_use(world, cluster)
 
     with pytest.raises(OutcomeUnknown):
-        await world.store.commit(fence, [Put(keys.MARK, b"1")])
+        await world.store.commit(fence, [Put(keys.COMMIT_MARKER, b"1")])
     assert cluster.model.revision == revision
-    done = await world.store.commit(fence, [Put(keys.MARK, b"2")])
+    done = await world.store.commit(fence, [Put(keys.COMMIT_MARKER, b"2")])
     for index in range(3):
         cluster.resume(index)
     await asyncio.sleep(0.05)
 
     assert isinstance(done, Committed)
-    mark = await world.store.get(keys.MARK)
+    mark = await world.store.get(keys.COMMIT_MARKER)
     assert mark is not None
     assert mark.value == b"2"
     assert cluster.model.revision == done.revision
@@ -105,12 +105,12 @@ async def test_with_all_members_down_nothing_happened(world_and_cluster: Made) -
     for index in range(3):
         cluster.kill(index)
     with pytest.raises(StoreUnavailable):
-        await store.commit(fence, [Put(keys.MARK, b"")])
+        await store.commit(fence, [Put(keys.COMMIT_MARKER, b"")])
     with pytest.raises(StoreUnavailable):
         await store.get(VM)
     for index in range(3):
         cluster.restart(index)
-    assert isinstance(await store.commit(fence, [Put(keys.MARK, b"")]), Committed)
+    assert isinstance(await store.commit(fence, [Put(keys.COMMIT_MARKER, b"")]), Committed)
 
 
 async def test_a_campaign_whose_answer_was_lost_is_repeated(world_and_cluster: Made) -> None:
@@ -147,7 +147,7 @@ async def test_a_stale_member_is_not_believed(world_and_cluster: Made) -> None:
     assert item.value == b"new"
     # A store that knows nothing yet must be told how new is new enough.
     fresh = world.new_store()
-    listing = await fresh.list(keys.STATE, revision_min=fence.mark_revision)
+    listing = await fresh.list(keys.STATE, revision_min=fence.marker_revision)
     assert [item.value for item in listing.items] == [b"new"]
 
 
@@ -197,7 +197,7 @@ async def test_a_watch_that_breaks_often_misses_nothing(world_and_cluster: Made)
 async def test_a_watch_that_cannot_go_on_says_so(world_and_cluster: Made) -> None:
     world, cluster = world_and_cluster
     fence = await world.commit(await world.lead(), Put(VM, b""))
-    async with aclosing(world.store.watch(keys.STATE, fence.mark_revision)) as watching:
+    async with aclosing(world.store.watch(keys.STATE, fence.marker_revision)) as watching:
         await anext(watching)
         for index in range(3):
             cluster.kill(index)

@@ -41,7 +41,7 @@ async def test_informer_lists_once_and_then_follows_the_watch() -> None:
         await it.commit(Delete(put("key-a").key), Delete(event(1).key))
         assert await it.seen() == ["key-b"]
         assert list(it.state.history) == [2]
-        assert it.state.revision == it.fence.mark_revision
+        assert it.state.revision == it.fence.marker_revision
         assert it.store.listings == 1
 
 
@@ -55,7 +55,7 @@ async def test_after_a_compaction_it_lists_again_and_finds_what_was_deleted() ->
         # What was missed is gone from etcd's history before the watch comes back.
         await it.commit(Delete(put("key-a").key), put("key-b"), Delete(event(1).key))
         await it.commit(put("key-c"))
-        await it.world.store.compact(it.fence.mark_revision)
+        await it.world.store.compact(it.fence.marker_revision)
         it.store.failures = 2
         assert await it.seen() == ["key-b", "key-c"]
         assert it.state.history == {}
@@ -72,7 +72,7 @@ async def test_key_deleted_in_the_compacted_revision_is_gone_after_a_takeover() 
         for index in range(3):
             it.cluster.restart(index)
         await it.commit(Delete(put("key-a").key))
-        await it.world.store.compact(it.fence.mark_revision)
+        await it.world.store.compact(it.fence.marker_revision)
         assert await it.seen() == ["key-b"]
         it.informer.audit_only()
         await it.informer.load(it.fence.leader_revision)
@@ -91,11 +91,11 @@ async def test_a_leader_whose_watch_is_behind_a_compaction_goes_on_after_it(
             it.cluster.restart(index)
         await it.commit(put("key-b"))
         await it.commit(put("key-b"))
-        await it.world.store.compact(it.fence.mark_revision)
+        await it.world.store.compact(it.fence.marker_revision)
         await asyncio.sleep(A_WHILE_S)
         assert caplog.text.count("the watch fell behind a compaction") == 1
         await it.commit(put("key-a", "other"))
-        it.state.advanced(it.fence.mark_revision + 1)
+        it.state.advanced(it.fence.marker_revision + 1)
         await asyncio.sleep(A_WHILE_S)
         assert it.informer.mismatches == 1
 
@@ -107,12 +107,12 @@ async def test_informer_reads_only_the_values_that_memory_lacks() -> None:
         known, whole = it.state.api_keys["key-b"], it.store.listings
         it.store.reads.clear()
         # As if the watch had lost two changes and a deletion, and brought one twice.
-        it.informer._marks_seen = None
+        it.informer._marker_version = None
         it.state.remove(ApiKey, "key-c")
         it.state.put(known.record, 1)
         it.state.put(replace(known.record, id="key-z"), known.revision)
         it.state.remove_history(2)
-        await it.informer.load(it.fence.mark_revision)
+        await it.informer.load(it.fence.marker_revision)
         assert sorted(it.state.api_keys) == ["key-a", "key-b", "key-c"]
         assert it.state.api_keys["key-b"] == known
         assert sorted(it.state.history) == [1, 2]
@@ -125,9 +125,9 @@ async def test_informer_removes_a_deleted_record_beside_an_unreadable_one() -> N
         await it.commit(Put(put("key-b").key, b"poison"))
         await it.seen()
         # As many as are listed, and one of them is not there any more.
-        it.informer._marks_seen = None
+        it.informer._marker_version = None
         it.state.put(api_key("key-z"), 1)
-        await it.informer.load(it.fence.mark_revision)
+        await it.informer.load(it.fence.marker_revision)
         assert sorted(it.state.api_keys) == ["key-a"]
         assert it.informer.unreadable == {put("key-b").key}
 
@@ -193,7 +193,7 @@ async def test_memory_is_at_a_revision_that_its_leader_comes_to_as_well() -> Non
     """Leadership and registrations are written to etcd without the leader's applier and memory."""
 
     async with following() as it:
-        committed = it.fence.mark_revision
+        committed = it.fence.marker_revision
         lease = await it.world.store.grant_lease(60)
         await it.world.store.register_replica("r1", pack(REPLICA), lease)
         await asyncio.sleep(A_WHILE_S)
@@ -235,7 +235,7 @@ async def test_informer_takes_no_value_newer_than_its_listing() -> None:
             it.store.before_read = nothing
             await it.commit(put("key-a", "other"), put("key-b", "other"))
 
-        listed = it.fence.mark_revision
+        listed = it.fence.marker_revision
         it.store.before_read = change
         await informer.load(0)
         assert state.revision == listed
@@ -244,7 +244,7 @@ async def test_informer_takes_no_value_newer_than_its_listing() -> None:
 
 async def test_a_later_listing_is_never_seen_half_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     """A first one is, by nobody who reads: the revision is 0 until it is whole."""
-    monkeypatch.setattr(informer_module, "TAKEN_AT_ONCE", 1)
+    monkeypatch.setattr(informer_module, "APPLIED_AT_ONCE", 1)
 
     async with following() as it:
         state = ClusterState()
@@ -272,7 +272,7 @@ async def test_watch_only_audits_memory_while_this_replica_leads() -> None:
     async with following() as it:
         it.informer.audit_only()
         await it.commit(put("key-a", "other"))
-        foreign_revision = it.fence.mark_revision
+        foreign_revision = it.fence.marker_revision
         it.state.advanced(foreign_revision + 1)
         await asyncio.sleep(A_WHILE_S)
 
@@ -284,8 +284,8 @@ async def test_commits_of_this_leader_are_no_mismatch() -> None:
     async with following() as it:
         it.informer.audit_only()
         await it.commit(put("key-b"))
-        it.state.put(api_key("key-b"), it.fence.mark_revision)
-        it.state.advanced(it.fence.mark_revision)
+        it.state.put(api_key("key-b"), it.fence.marker_revision)
+        it.state.advanced(it.fence.marker_revision)
         await asyncio.sleep(A_WHILE_S)
 
         assert it.informer.mismatches == 0
@@ -311,13 +311,13 @@ async def test_a_listing_that_comes_late_never_takes_the_leaders_memory_back() -
         await asyncio.sleep(A_WHILE_S)  # the listing has been read, and is on its way
         it.informer.audit_only()
         await it.commit(put("key-a", "newer"))
-        it.state.put(api_key("key-a", "newer"), it.fence.mark_revision)
-        it.state.advanced(it.fence.mark_revision)
+        it.state.put(api_key("key-a", "newer"), it.fence.marker_revision)
+        it.state.advanced(it.fence.marker_revision)
         it.store.answers_pass.set()
         await asyncio.sleep(A_WHILE_S)
 
         assert it.state.api_keys["key-a"].record.role == "newer"
-        assert it.state.api_keys["key-a"].revision == it.fence.mark_revision
+        assert it.state.api_keys["key-a"].revision == it.fence.marker_revision
 
 
 async def test_memory_of_before_a_restore_is_read_again_although_its_revisions_are_the_same() -> (

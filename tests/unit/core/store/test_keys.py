@@ -62,7 +62,7 @@ def test_history_sorts_as_its_numbers_do() -> None:
 
 
 def test_idempotency_keys_lie_where_the_release_before_looks_past_them() -> None:
-    known_to_0_1 = (keys.STATE, keys.HISTORY, keys.REPLICAS, keys.LEADER, keys.MARK)
+    known_to_0_1 = (keys.STATE, keys.HISTORY, keys.REPLICAS, keys.LEADER, keys.COMMIT_MARKER)
 
     assert not keys.IDEMPOTENCY.startswith(known_to_0_1)
     assert not keys.ADMISSION.startswith((*known_to_0_1, keys.IDEMPOTENCY))

@@ -60,7 +60,7 @@ async def assert_whole(it: Following) -> None:
 
 def doubt(it: Following) -> None:
     """Have it not know any more whether it has seen every commit."""
-    it.informer._marks_seen = None
+    it.informer._marker_version = None
     it.store.listed.clear()
     it.store.reads.clear()
 
@@ -69,7 +69,7 @@ async def take_over(it: Following) -> bool:
     """Load as a new leader does; return whether it did without listing everything."""
     before = it.store.listings
     it.informer.audit_only()
-    await it.informer.load(it.fence.mark_revision)
+    await it.informer.load(it.fence.marker_revision)
     listed_all = it.store.listings > before
     await assert_whole(it)
     return not listed_all
@@ -83,7 +83,7 @@ async def test_a_memory_that_has_seen_every_commit_is_proven_by_their_number() -
         it.store.listed.clear()
         it.store.reads.clear()
         assert await take_over(it)
-        assert (it.store.listed, it.store.reads) == ([keys.REPLICAS], [keys.MARK])
+        assert (it.store.listed, it.store.reads) == ([keys.REPLICAS], [keys.COMMIT_MARKER])
 
 
 async def test_takeover_proves_a_doubtful_memory_by_what_has_changed() -> None:
@@ -93,7 +93,7 @@ async def test_takeover_proves_a_doubtful_memory_by_what_has_changed() -> None:
         await asyncio.sleep(A_WHILE_S)
         doubt(it)
         assert await take_over(it)
-        assert it.store.reads == [keys.MARK]
+        assert it.store.reads == [keys.COMMIT_MARKER]
 
 
 def forget_record(it: Following) -> None:
@@ -122,7 +122,7 @@ async def test_takeover_reads_single_records_that_the_watch_has_lost(
         lose(it)
         doubt(it)
         assert await take_over(it)
-        assert len(it.store.reads) == 1 + len([keys.MARK])
+        assert len(it.store.reads) == 1 + len([keys.COMMIT_MARKER])
 
 
 async def test_takeover_lists_values_when_the_watch_has_lost_many_records(
@@ -136,7 +136,7 @@ async def test_takeover_lists_values_when_the_watch_has_lost_many_records(
         doubt(it)
         assert await take_over(it)
         assert it.store.listed == [*keys.COMMITTED, keys.REPLICAS, *keys.COMMITTED]
-        assert it.store.reads == [keys.MARK]
+        assert it.store.reads == [keys.COMMIT_MARKER]
 
 
 @pytest.mark.parametrize(

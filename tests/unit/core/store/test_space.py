@@ -43,11 +43,14 @@ class Looked:
         return self.space.room.value
 
     async def write(self, size_bytes: int, key: str = "a") -> None:
-        writes = [Put(keys.MARK, b"mark"), Put(f"{keys.STATE}vms/{key}", bytes(size_bytes))]
+        writes = [
+            Put(keys.COMMIT_MARKER, b"mark"),
+            Put(f"{keys.STATE}vms/{key}", bytes(size_bytes)),
+        ]
         try:
             done = await self.world.store.commit(self.fence, writes)
         finally:
-            mark = await self.world.store.get(keys.MARK)
+            mark = await self.world.store.get(keys.COMMIT_MARKER)
             assert mark is not None
             self.fence = CommitGuard(self.fence.leader_revision, mark.mod_revision)
         if not isinstance(done, Committed):

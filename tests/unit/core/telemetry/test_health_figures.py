@@ -302,8 +302,8 @@ async def test_nodes_that_send_their_samples_here() -> None:
         for at in (0.0, 5.0):
             world.windows.add(Sample(object=node_id, at=at, memory_pressure_percent=30.0))
     now = world.clock.now().timestamp()
-    world.windows.batch_came(world.node_id, now - 45, now)
-    world.windows.batch_came(world.other_id, now, now - 61)
+    world.windows.record_batch(world.node_id, now - 45, now)
+    world.windows.record_batch(world.other_id, now, now - 61)
     n1 = ("n1", world.node_id)
     assert await world.rows("node_clock_difference_seconds") == {n1: 45}
     assert await world.rows("node_usage_memory_pressure_percent") == {n1: 30}

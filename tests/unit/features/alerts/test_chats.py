@@ -11,7 +11,7 @@ from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.features.alerts.messages import Message, MessageType, chat_line
 from controlplane.features.alerts.route_secret import key_of
 from controlplane.features.alerts.services.alert_routes import NewAlertRoute
-from controlplane.reconcilers.identity.resealing import ResealSecrets
+from controlplane.reconcilers.identity.resealing import ReencryptSecrets
 from controlplane.registry import SECRETS
 from shared.records.alerts import Alert, AlertRoute, Severity
 from shared.records.idempotency import IdempotencyRecord
@@ -101,7 +101,7 @@ async def test_the_url_is_encrypted_again_under_a_new_key():
         created = (await client.post(ROUTES, json=CHAT)).json()
     old, new = bytes(KEY_BYTES), b"n" * KEY_BYTES
     term = term_parts(applier=world, state=world.state, encryptor=KeyRing([new, old]))
-    await ResealSecrets(term, SECRETS).reconcile()
+    await ReencryptSecrets(term, SECRETS).reconcile()
 
     route = world.state.find(AlertRoute, created["id"])
     assert key_of(KeyRing([new]), route).decode() == CHAT["webhook"]

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.features.alerts.route_secret import key_of
-from controlplane.reconcilers.identity.resealing import ResealSecrets
+from controlplane.reconcilers.identity.resealing import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from shared.records.alerts import ROUTES_MAX, AlertRoute
@@ -114,7 +114,7 @@ async def test_secrets_are_encrypted_again_under_a_new_key() -> None:
         body = {"name": "ops", "webhook": "https://hooks.example.com/"}
         created = (await client.post(ROUTES, json=body)).json()
     old, new = bytes(KEY_BYTES), b"n" * KEY_BYTES
-    await ResealSecrets(
+    await ReencryptSecrets(
         term_parts(applier=cast(Applier, world), state=world.state, encryptor=KeyRing([new, old])),
         SECRETS,
     ).reconcile()

@@ -233,4 +233,4 @@ async def test_a_refused_command_leaves_nothing_in_the_note(world):
     transaction.order_note(begins=True)
     transaction.rollback(savepoint)
 
-    assert not transaction.sealed(world.state.last_seq)
+    assert not transaction.prepare(world.state.last_seq)

@@ -43,7 +43,7 @@ async def test_a_provider_names_what_to_register_and_keeps_its_secret_sealed(wor
     stored = [each.record for each in world.state.all_of(IdentityProvider)]
     assert CLIENT_SECRET.encode() not in pack([*stored, *world.state.history.values()])
     (secrets,) = (each for each in SECRETS if each.kind is IdentityProvider)
-    resealed = secrets.reseal(KeyRing([32 * b"n", bytes(32)]), stored[0])
+    resealed = secrets.reencrypt(KeyRing([32 * b"n", bytes(32)]), stored[0])
     assert client_secret(KeyRing([32 * b"n"]), resealed) == CLIENT_SECRET
 
 

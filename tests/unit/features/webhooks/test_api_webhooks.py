@@ -15,7 +15,7 @@ from controlplane.features.webhooks.commands.deliveries import NotePositions
 from controlplane.features.webhooks.commands.webhooks import REPLAYS_MAX
 from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.secrets import secret_of
-from controlplane.reconcilers.identity.resealing import ResealSecrets
+from controlplane.reconcilers.identity.resealing import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from shared.errors import Unavailable
@@ -278,5 +278,5 @@ async def test_secret_is_encrypted_again_with_a_new_key() -> None:
     await cell.create()
     both = KeyRing([new, bytes(KEY_BYTES)])
     term = term_parts(state=cell.state, applier=cast(Applier, cell), encryptor=both)
-    await ResealSecrets(term, SECRETS).reconcile()
+    await ReencryptSecrets(term, SECRETS).reconcile()
     assert secret_of(KeyRing([new]), cell.stored()).url == URL

@@ -73,7 +73,7 @@ async def test_a_password_is_sealed_resealed_and_never_shown(world):
     (secrets,) = (each for each in SECRETS if each.kind is EventSink)
     assert b"s3cret" not in pack(sealed)
     assert list(secrets.keys(sealed)) == [sealed.key_id]
-    assert sink_password(KeyRing([new]), secrets.reseal(KeyRing([new, old]), sealed)) == "s3cret"
+    assert sink_password(KeyRing([new]), secrets.reencrypt(KeyRing([new, old]), sealed)) == "s3cret"
 
 
 @pytest.mark.parametrize(

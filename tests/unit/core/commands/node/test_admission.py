@@ -248,7 +248,7 @@ def test_tokens_are_swept_a_day_after_their_end_and_never_too_many(
     with pytest.raises(Conflict, match="withdraw some"):
         made(world, number=5)
     world.clock.at += timedelta(days=1, seconds=MINUTES_15)
-    monkeypatch.setattr(admission, "SWEPT_AT_ONCE", 3)
+    monkeypatch.setattr(admission, "PRUNED_AT_ONCE", 3)
     made(world, number=5)
     assert set(world.state.join_tokens) == {"join-4", "join-5"}
 

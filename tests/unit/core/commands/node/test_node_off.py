@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.node.node_off import ConfirmOff, LetVmGo
+from controlplane.commands.node.node_off import ConfirmOff, RebindLostVm
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.vm.attempts import EndAttempt
 from shared.errors import StateConflict
@@ -23,8 +23,10 @@ def lost_world() -> tuple[CoreWorld, str, str]:
     return world, vm_id, other
 
 
-def let_go(world: CoreWorld, vm_id: str, other: str) -> LetVmGo:
-    return LetVmGo(vm_id=vm_id, node_id=world.node_id, new_node_id=other, by=LEADER, check=no_check)
+def let_go(world: CoreWorld, vm_id: str, other: str) -> RebindLostVm:
+    return RebindLostVm(
+        vm_id=vm_id, node_id=world.node_id, new_node_id=other, by=LEADER, check=no_check
+    )
 
 
 def test_silence_ends_no_attempt_but_a_persons_word_does() -> None:

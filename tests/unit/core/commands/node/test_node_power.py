@@ -13,7 +13,7 @@ from controlplane.commands.transaction import Author
 from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.power.agents import identity
 from controlplane.power.passwords import password_of
-from controlplane.reconcilers.identity.resealing import ResealSecrets
+from controlplane.reconcilers.identity.resealing import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from shared.model import Cluster, Node
@@ -192,14 +192,14 @@ async def test_an_answer_counts_only_for_the_connection_in_which_it_was_given(
 async def test_passwords_move_to_a_new_key(world: World) -> None:
     await put(world, IPMI, STRIP)
     new = KeyRing([bytes([1]) * KEY_BYTES, bytes(KEY_BYTES)])
-    await ResealSecrets(
+    await ReencryptSecrets(
         term_parts(applier=cast(Applier, world), state=world.state, encryptor=new), SECRETS
     ).reconcile()
     only_new = KeyRing([bytes([1]) * KEY_BYTES])
     assert password_of(only_new, node(world).id, power(world).devices[0]) == "hunter2"
 
     before = world.state.revision
-    await ResealSecrets(
+    await ReencryptSecrets(
         term_parts(applier=cast(Applier, world), state=world.state, encryptor=new), SECRETS
     ).reconcile()
     assert world.state.revision == before

@@ -100,12 +100,12 @@ def test_a_fault_keeps_its_date_while_its_reason_changes_and_is_told_once() -> N
 
     report(ReportedFault(kind=NodeFaultKind.STARTS_NO_GUESTS, why="no memory"))
     (first,) = world.node().faults
-    assert world.node().unheard_since is None
+    assert world.node().unreachable_since is None
     deaf = ReportedFault(kind=NodeFaultKind.LIBVIRT_SILENT, why="silent")
     report(deaf, ReportedFault(kind=NodeFaultKind.STARTS_NO_GUESTS, why="no KVM"))
     silent, again = world.node().faults
     assert (again.since, again.why) == (first.since, "no KVM")
-    assert world.node().unheard_since == silent.since > first.since
+    assert world.node().unreachable_since == silent.since > first.since
     assert world.events()[-1] == "node.cannot_run_guests"
 
     report()

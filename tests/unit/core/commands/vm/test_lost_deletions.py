@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.node.node_off import ConfirmOff, LetVmGo
+from controlplane.commands.node.node_off import ConfirmOff, RebindLostVm
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.vm.attempts import EndAttempt
 from controlplane.commands.vm.lost_deletions import FinishDeletion
@@ -82,7 +82,7 @@ def test_a_vm_that_has_left_a_lost_node_is_deleted_where_it_is_first() -> None:
     world.lose()
     world.apply(EndAttempt(vm_id=vm_id, by=LEADER))
     world.apply(
-        LetVmGo(
+        RebindLostVm(
             vm_id=vm_id, node_id=world.node_id, new_node_id=world.other, by=LEADER, check=no_check
         )
     )

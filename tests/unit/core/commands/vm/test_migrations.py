@@ -360,7 +360,7 @@ def test_a_deleted_vm_is_gone_when_its_last_leftover_is() -> None:
 def test_a_source_that_was_swept_leaves_no_leftover() -> None:
     world = MoveWorld()
     vm_id, operation_id = world.moving("finalize")
-    world.finish(operation_id, "finalize", close_claim(None, swept=True))
+    world.finish(operation_id, "finalize", close_claim(None, cleaned_up=True))
 
     status = world.vm(vm_id).status
     assert (status.migration, status.leftovers) == (None, ())

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.holdings import holding_of
 from controlplane.commands.identity.tenants import ChangeTenant
-from controlplane.commands.node.node_off import ConfirmOff, LetVmGo
+from controlplane.commands.node.node_off import ConfirmOff, RebindLostVm
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.vm.attempts import EndAttempt
 from controlplane.commands.vm.next_size import EARLIER_SIZES_MAX
@@ -269,7 +269,9 @@ async def test_the_vms_of_a_lost_node_get_room_before_one_of_them_grows(
     world.apply(EndAttempt(vm_id=vm_id, by=SYSTEM))
     assert world.sizes() == (1024, 2048)
     check = world.capacity.check_restart
-    world.apply(LetVmGo(vm_id=vm_id, node_id=lost, new_node_id=world.node, by=SYSTEM, check=check))
+    world.apply(
+        RebindLostVm(vm_id=vm_id, node_id=lost, new_node_id=world.node, by=SYSTEM, check=check)
+    )
     cluster = world.state.cluster()
     assert cluster is not None
     lost_at = world.clock.now() - timedelta(minutes=later_min)

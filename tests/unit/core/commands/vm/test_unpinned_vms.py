@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.node.node_off import LetVmGo
+from controlplane.commands.node.node_off import RebindLostVm
 from controlplane.commands.vm.attempts import EndAttempt, PermitStart
 from controlplane.commands.vm.disks import GrowDisk
 from controlplane.commands.vm.migration_requests import RequestMigration
-from controlplane.commands.vm.unpinned_vms import ForgetSilentNode
+from controlplane.commands.vm.unpinned_vms import ForgetUnreachableNode
 from controlplane.reconcilers.placement.unpinned_vms import GIVEN_UP_FOR
 from controlplane.sagas.migrate import MIGRATION
 from shared.derived.problems import problem
@@ -201,7 +201,7 @@ def test_disks_can_change_though_a_node_that_is_away_still_has_the_definition() 
     grow = GrowDisk(vm_id=vm_id, disk="data", size_gib=40, by=USER)
     assert "has left n1, which has yet to clean up" in str(world.refused(grow))
     world.silence()
-    world.apply(ForgetSilentNode(vm_id=vm_id, node_id=world.node_id))
+    world.apply(ForgetUnreachableNode(vm_id=vm_id, node_id=world.node_id))
     world.apply(grow)
     assert world.vm(vm_id).status.leftovers
 
@@ -214,11 +214,11 @@ def test_a_node_that_falls_silent_after_a_departure_holds_up_only_unproven_vms()
     world.fails_to_start(failed)
     for vm_id in (proven, failed):
         world.apply(world.rebind(vm_id))
-        world.apply(ForgetSilentNode(vm_id=vm_id, node_id=world.node_id))
+        world.apply(ForgetUnreachableNode(vm_id=vm_id, node_id=world.node_id))
         assert may_run_elsewhere(world.vm(vm_id))
     world.silence()
     for vm_id in (proven, failed):
-        world.apply(ForgetSilentNode(vm_id=vm_id, node_id=world.node_id))
+        world.apply(ForgetUnreachableNode(vm_id=vm_id, node_id=world.node_id))
     assert not may_run_elsewhere(world.vm(proven))
     assert may_run_elsewhere(world.vm(failed))
 
@@ -234,7 +234,7 @@ def test_no_disk_is_deleted_that_the_new_nodes_guest_may_have(is_off: bool) -> N
     if is_off:
         world.lose()
         world.apply(
-            LetVmGo(
+            RebindLostVm(
                 vm_id=vm_id,
                 node_id=world.node_id,
                 new_node_id=world.other,

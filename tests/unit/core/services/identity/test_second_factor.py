@@ -13,7 +13,7 @@ import pytest
 from controlplane.commands.identity.logins import OpenSession
 from controlplane.commands.identity.second_factor import Proof
 from controlplane.encryption import KEY_BYTES, KeyRing
-from controlplane.reconcilers.identity.resealing import ResealSecrets
+from controlplane.reconcilers.identity.resealing import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.services.identity.second_factor import secret_of
 from controlplane.store.applier import Applier
@@ -152,7 +152,7 @@ async def test_second_factor_secret_is_encrypted_and_moves_to_a_new_key(world: F
     assert world.secret.encode() not in pack(world.user())
     assert not any(code.replace("-", "").encode() in pack(world.user()) for code in world.recovery)
     newer = KeyRing([bytes([7]) * KEY_BYTES, bytes(KEY_BYTES)])
-    await ResealSecrets(
+    await ReencryptSecrets(
         term_parts(applier=cast(Applier, world), state=world.state, encryptor=newer), SECRETS
     ).reconcile()
     totp = world.user().totp
