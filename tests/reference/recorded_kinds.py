@@ -27,7 +27,7 @@ VALUES: dict[tuple[str, str], set[str]] = {
     ("adoption.py", "report.power.value"): {
         *("absent", "running", "paused", "stopped", "shut_off", "crashed", "failed"),
     },
-    ("attempts.py", "report.power.value"): {"running", "paused"},
+    ("reports.py", "report.power.value"): {"running", "paused"},
     ("consoles.py", "self.kind.value"): {"serial", "vnc", "screenshot"},
     ("library.py", "RESOURCES[kind].replace('-', '_')"): {
         word.replace("-", "_") for word in RESOURCES.values()
