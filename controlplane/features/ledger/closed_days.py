@@ -1,7 +1,11 @@
-"""Gets the files of closed days: from this replica's disk, from its history, or from its peers.
+"""Replicates the files of the ledger's closed days.
 
-A replica writes only files whose closing is committed, and each closing in history says how its
-file is made. So a leader that is lost with its disk right after a closing takes nothing with it.
+A replica that needs a day's file tries three sources in order: its own disk, a replay of history,
+and its peers. Each file contains the digest of the previous day's file.
+
+A replica writes a file only after the day's *closing* is committed. The closing is a note in
+history with the file's digest and the inputs that the other notes lack. Any replica can therefore
+rebuild the file, even if the leader and its disk are lost right after the commit.
 """
 
 from __future__ import annotations
@@ -30,12 +34,12 @@ Fits = Callable[[DayFile], bool]
 
 
 class PeerDays(Protocol):
-    """The files of other replicas."""
+    """Access to the day files of other replicas."""
 
     def addresses(self) -> Sequence[str]: ...
 
     async def ledger_file(self, address: str, day: date) -> bytes:
-        """Return a peer's intact file of a day; nothing if it has none. Raises NovacronError."""
+        """Return a peer's intact file of a day, or else empty bytes. Raises NovacronError."""
         ...
 
 
@@ -46,13 +50,13 @@ def first_day(head: LedgerHead) -> date:
 def whole_day(
     head: LedgerHead, before: ReplayedDay, steps: Sequence[Step], seen: Seen, day: date
 ) -> ReplayedDay:
-    """Return a day that is over."""
+    """Replay a finished day up to its end."""
     start_s = start_of(day)
     return replay(before, steps, seen, day, max(start_s, head.begun_s), start_s + DAY_S)
 
 
 class ClosedDays:
-    """``notes_after`` makes a reader of the notes after a ``seq``."""
+    """Finds, rebuilds or fetches day files. ``notes_after(seq)`` creates a reader of notes."""
 
     def __init__(
         self,
@@ -69,9 +73,9 @@ class ClosedDays:
         self._offload = offload
 
     async def obtain(self, head: LedgerHead, day: date, fits: Fits) -> DayFile | None:
-        """Return a day's file, which this replica has then; None if no replica has one that fits.
+        """Return a day's file that ``fits`` accepts, and store it locally; None if there is none.
 
-        Raises Unavailable if one that could not be asked may have it.
+        Raises Unavailable if a source that could not be read may have the file.
         """
         failed: Unavailable | None = None
         for source in (self._own, self._computed, self._fetched):
@@ -90,7 +94,10 @@ class ClosedDays:
         return await self._offload(partial(self._own_files.get, day))
 
     async def _computed(self, head: LedgerHead, day: date, _fits: Fits) -> DayFile | None:
-        """Make the days since the last one that is here as the leader has made them."""
+        """Replay and store each day from the newest earlier local file up to ``day``.
+
+        Returns None if history lacks a closing, or if a digest differs from the committed digest.
+        """
         file = await self._offload(partial(self._last_before, head, day))
         before = unknown_after(head.first_seq) if file is None else await self._offload(file.sheet)
         notes = self._notes_after(before.carry.seq)
@@ -134,13 +141,13 @@ class ClosedDays:
 
 
 def _closings(steps: Sequence[Step]) -> dict[date, Closing]:
-    """Return the last closing of each day; a restored cluster closes some again."""
+    """Return the latest closing of each day; a restored cluster closes some days twice."""
     notes = (unpack(step.note, Note) for step in steps if step.note)
     return {note.closing.day: note.closing for note in notes if note.closing is not None}
 
 
 def _checked(day: date, data: bytes) -> DayFile | None:
-    """Return a file whose content has its digest."""
+    """Decode a peer's file; return None if it is unreadable or does not match its digest."""
     with contextlib.suppress(RecordUnreadable):
         if (file := decoded(day, data)) is not None:
             file.sheet()

@@ -1,4 +1,13 @@
-"""A replica's ledger: the closed days from its files, and the open ones from history."""
+"""Serves reads of the ledger on one replica.
+
+The ledger records, for each day, the resources that every VM and volume held and the capacity of
+the nodes. A *closed* day is final and is stored as a file on every replica. The *head* is the
+record in etcd that names the newest closed day and its file's digest. All later days are *open*:
+each read computes them by replaying the ledger's notes in history on top of the newest closed day.
+
+A file that this replica lacks is rebuilt or fetched on demand (``closed_days.py``). A day that no
+replica has is returned as a gap, so that readers cannot mistake it for a day without usage.
+"""
 
 from __future__ import annotations
 
@@ -51,14 +60,15 @@ DAYS_IN_BACKUP = 30
 
 
 class Peers(PeerHistory, PeerDays, Protocol):
-    """What the ledger asks other replicas for."""
+    """The calls by which the ledger reads the history and day files of other replicas."""
 
 
 class OpenPart(Struct, frozen=True, kw_only=True):
-    """What the days after the ``head``'s are made of: the day ``before``, and steps up to ``seen``.
+    """The input for replaying the open days.
 
-    ``is_partial``: no replica has that day's file, or some of the entries since. ``has_holes``:
-    that, or a restore has left a hole.
+    ``before`` is the newest closed day, and ``steps`` covers history from there up to the sequence
+    number ``seen``. ``is_partial`` means that no replica has the file of ``before``, or that some
+    later history entries are lost. ``has_holes`` is also true if a cluster restore left a hole.
     """
 
     head: LedgerHead
@@ -74,7 +84,7 @@ class OpenPart(Struct, frozen=True, kw_only=True):
         return first_day(self.head) if self.head.day is None else self.head.day + ONE_DAY
 
     def sheets(self, now_s: int) -> Iterator[ReplayedDay]:
-        """Yield the days until now, as far as they are known. It takes long."""
+        """Yield each open day up to ``now_s``. This is slow: iterate off the event loop."""
         sheet = self.before
         for day in days_from(self.day, day_of(now_s)):
             start_s = max(start_of(day), self.head.begun_s)
@@ -84,7 +94,7 @@ class OpenPart(Struct, frozen=True, kw_only=True):
 
 
 class Ledger:
-    """Implements ``LedgerReader``. ``offload`` has one thread, which alone uses the files."""
+    """Implements ``LedgerReader``. All file access runs on the single thread of ``offload``."""
 
     def __init__(
         self,
@@ -106,18 +116,20 @@ class Ledger:
         self.offload = offload
         self.own_files = OwnFiles(files)
         self.closed = ClosedDays(state, self.own_files, self._notes_after, peers, offload)
-        # The closed days that no replica had when it was last asked.
+        # Closed days whose file no replica had at the last attempt to obtain it.
         self.missing: set[date] = set()
 
     def head(self) -> LedgerHead | None:
-        """Return the ledger's record, once it has begun."""
+        """Return the head record, or None if the ledger has not started yet."""
         head = self._state.find(LedgerHead, LEDGER)
         return head if head is not None and head.begun_s else None
 
     def expires_before(self, head: LedgerHead) -> date:
-        """Return the first day whose file may stay; by the newest closed one, not by the clock.
+        """Return the oldest day whose file is retained.
 
-        A backup from before the ledger's begin lets it begin anew, and the earlier files stay.
+        Retention counts back from the newest closed day, not from the clock. The result may precede
+        the ledger's first day: restoring a backup that predates the ledger starts the ledger again,
+        and the earlier files must survive that.
         """
         cluster = self._state.cluster()
         settings = LedgerSettings() if cluster is None else cluster.ledger
@@ -137,7 +149,7 @@ class Ledger:
         try:
             return await self._read(first, last, work)
         except Unavailable as error:
-            # The cause may name a replica or a path, and a tenant's users ask, too.
+            # Tenant users read the ledger too, and must not see the replica or path in the cause.
             log.warning("the ledger cannot be read: %s", error)
             raise Unavailable(
                 "a part of the ledger cannot be read now: try again; the replica's log says why"
@@ -185,7 +197,7 @@ class Ledger:
                 yield day, data
 
     async def encoded(self, day: date) -> bytes:
-        """Return this replica's file of a day; nothing if it has no intact one."""
+        """Return this replica's file of a day, or empty bytes if it is missing or corrupt."""
 
         def read() -> bytes:
             file = self.own_files.get(day)
@@ -194,7 +206,10 @@ class Ledger:
         return await self.offload(read)
 
     async def obtain(self, head: LedgerHead, day: date, digest: bytes | None) -> DayFile | None:
-        """Return a closed day's file, with a digest if that is known; None if no replica has it."""
+        """Return a closed day's file, or None if no replica has it, and update ``missing``.
+
+        If ``digest`` is given, only a file with that digest is accepted.
+        """
         file = await self.closed.obtain(head, day, lambda each: digest in (None, each.digest))
         if file is None:
             self.missing.add(day)
@@ -203,7 +218,7 @@ class Ledger:
         return file
 
     async def newest(self, head: LedgerHead) -> ReplayedDay | None:
-        """Return the day before the open ones; None if no replica has it. Raises Unavailable."""
+        """Return the newest closed day, or None if no replica has it. Raises Unavailable."""
         if head.day is None:
             return unknown_after(head.first_seq)
         if self._newest is None or self._newest[0] != head.digest:
@@ -213,7 +228,7 @@ class Ledger:
         return self._newest[1]
 
     async def open_part(self) -> OpenPart:
-        """Return what the open days are made of, up to this moment. Raises Unavailable."""
+        """Catch up with history and return the input for the open days. Raises Unavailable."""
         async with self._lock:
             head = self.head()
             assert head is not None, "the caller has seen that the ledger has begun"
@@ -236,7 +251,7 @@ class Ledger:
         return {day: await self.rooms.of(day) for day in days_from(first, today)}
 
     async def _gather(self, head: LedgerHead, first: date, last: date) -> dict[date, bool]:
-        """Get the closed days between two to this replica; return of each whether it is there."""
+        """Obtain the retained closed days of a range; return for each whether its file is local."""
         if head.day is None:
             return {}
         days = days_from(max(first, self.retained_since(head)), min(last, head.day))

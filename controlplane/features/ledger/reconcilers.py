@@ -1,4 +1,13 @@
-"""Opens the ledger and closes its days, on the leader."""
+"""The leader's two loops that write the ledger.
+
+``OpenLedger`` records an *opening balance*: notes that list what every VM and volume holds, from
+which replay can start. ``CloseDays`` *closes* each finished day: it replays the day, commits the
+digest of the resulting file, and only then writes the file.
+
+A closed day never changes. Closing therefore waits, for at most ``LedgerTimes.wait_max_s``, while
+the result could still change: while history or the previous day's file is missing, or while a node
+that became unreachable before the day ended may yet be declared lost.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +33,13 @@ from shared.records.ledger_head import LEDGER, LedgerHead
 
 log = logging.getLogger("controlplane.reconcilers.cluster.ledger")
 
-# Returns the newest figures of some nodes, which have the dates of their own clocks.
+# Returns the latest telemetry of the given nodes, timestamped by each node's own clock.
 Latest = Callable[[Iterable[str]], Awaitable[Mapping[str, Rates]]]
 CLOCKS_ASKED_MAX = 25
 
 
 class OpenLedger:
-    """Notes an opening balance after each restore, and once an upgrade changes what is noted."""
+    """Records an opening balance at first start, after a restore, and when notes gain fields."""
 
     name = "ledger's opening"
     period_s = 60.0
@@ -49,7 +58,7 @@ class OpenLedger:
             await self.note_balance()
 
     async def note_balance(self) -> None:
-        """Note what all VMs and volumes hold, if that is known; it changes nothing that is."""
+        """Record all holdings in batches, unless the cluster is recovering. Safe to repeat."""
         term, cluster = self._term, self._term.state.cluster()
         if cluster is None or cluster.schema_level < STORAGE_LEVEL or is_recovering(cluster):
             return
@@ -60,7 +69,7 @@ class OpenLedger:
 
 
 class CloseDays:
-    """Closes the days that are due, and ends a gap that lost history or a lost file has begun."""
+    """Closes the days that are due, and ends gaps caused by lost history or a lost file."""
 
     name = "ledger's closing"
 
@@ -89,7 +98,7 @@ class CloseDays:
             pass
 
     async def _is_unknown(self, part: OpenPart) -> bool:
-        """Return whether nothing is known of the present, in spite of an opening balance."""
+        """Return whether replay ends in a gap although this epoch has had its opening balance."""
         cluster = self._term.state.cluster()
         if cluster is None or cluster.epoch != part.head.epoch:
             return False
@@ -100,7 +109,9 @@ class CloseDays:
         return bool(known) and not known[-1]
 
     async def _close_next(self) -> bool:
-        # Before the notes are read: a node that is no longer in doubt then has its note among them.
+        # Check the nodes before reading the notes. In the other order, a node declared lost in
+        # between would neither delay the closing nor have its note in the replay.
+        """Close the oldest open day if it is due; return whether a day was closed."""
         doubt_s = self._doubt_since()
         part = await self._ledger.open_part()
         end_s = start_of(part.day) + DAY_S
@@ -125,10 +136,11 @@ class CloseDays:
         return True
 
     async def _check_date(self, end_s: int, age_s: int) -> None:
-        """Raise Unavailable unless a day is over by the clocks of the nodes, too.
+        """Raise Unavailable unless the day is also over by the median of the nodes' clocks.
 
-        A leader whose date is years ahead would close these years for good, and let all earlier
-        files expire. Without any node's date, it may close what a week's wait explains.
+        A leader whose clock is years ahead would close those years irrevocably, and all earlier
+        files would expire. If no node reports its time, a day may be closed only if the longest
+        regular wait (a week) explains its age.
         """
         nodes = [stored.record for stored in self._term.state.nodes.values()]
         ready = [node.id for node in nodes if node.state is NodeState.READY][:CLOCKS_ASKED_MAX]
@@ -139,7 +151,7 @@ class CloseDays:
             raise Unavailable("no node confirms this replica's date, which is long after the day")
 
     def _is_just_restored(self) -> bool:
-        """Return whether replicas may still be started whose disks know more than the backup."""
+        """Return whether a restore is so recent that replicas with newer files may still start."""
         cluster = self._term.state.cluster()
         if cluster is None or cluster.restored is None:
             return False
@@ -147,7 +159,7 @@ class CloseDays:
         return age_s < self._times.close_after_s
 
     def _doubt_since(self) -> int | None:
-        """Return since when a node with VMs has been neither connected nor proven off."""
+        """Return the earliest time since which a node with VMs is unreachable but not fenced."""
         state = self._term.state
         nodes = (stored.record for stored in state.nodes.values())
         silent = (node for node in nodes if node.state is NodeState.SILENT and not node.is_off)
@@ -155,7 +167,10 @@ class CloseDays:
         return min(times, default=None)
 
     async def _closed_before_restore(self, part: OpenPart) -> DayFile | None:
-        """Return the file of a day that was closed after the backup: its totals must stay."""
+        """Return the day's file if the day was already closed before a cluster restore.
+
+        The restored records predate that closing. Reusing the file keeps the day's totals intact.
+        """
         cluster, head = self._term.state.cluster(), part.head
         if cluster is None or cluster.restored is None or part.day >= cluster.restored.at.date():
             return None

@@ -1,14 +1,19 @@
-"""Makes a day of the ledger from the day before and the notes since. Pure.
+"""Computes a day of the ledger from the previous day and the notes since, without side effects.
 
-Every replica must come to the same result, so these rules are part of the files' format:
+A *holding* is the set of resources that one VM or volume occupies. A *note* in a history entry
+records changed holdings, and nodes that were lost or came back. An *opening balance* is a series of
+notes that lists all holdings. Replay produces one *line* per holding, with its seconds held,
+running and lost to a node outage, and a *gap* for each period whose holdings are unknown.
 
-- A note counts from the second of its commit, and never before the one before it: a new leader's
-  clock may be behind. A date that is still far ahead when the note is read counts as none, or all
-  later notes would wait for it.
-- A lost node's outage lasts from the moment it fell silent until it is back. That is known only
-  later, so the notes after the day's end are read, too.
-- Where history has a hole, as after a restore, nothing is known until an opening balance that began
-  after it is complete.
+Every replica must compute the same bytes, so these rules are part of the file format:
+
+- A note takes effect in the second of its commit, but never before the preceding note, because a
+  new leader's clock may be behind. A timestamp that is still far in the future when the note is
+  read is ignored; otherwise it would delay all later notes.
+- A lost node's outage lasts from the moment it became unreachable until it is back. The loss is
+  recorded only later, so replay also reads the notes after the end of the day.
+- A hole in history, such as a cluster restore leaves, starts a gap. The gap ends when an opening
+  balance that began after the hole is complete.
 """
 
 from __future__ import annotations
@@ -22,14 +27,15 @@ from msgspec import Struct
 from shared.records.ledger import DAY_S, Day, Gap, Holding, Line, Note, Seen, start_of
 from shared.runtime.codec import unpack
 
-# No clock that is merely inexact is so far ahead.
+# Timestamps further in the future are ignored: ordinary clock skew cannot explain them.
 AHEAD_MAX_S = DAY_S
 
 
 class Step(Struct, frozen=True, kw_only=True, gc=False):
-    """The entries of history in (``after``, ``seq``]: one with a packed ``note``, or a hole.
+    """The history entries in (``after``, ``seq``]: one entry with a packed ``note``, or a hole.
 
-    ``backup_s`` is set for the hole before a restore: all is known until its backup was made.
+    For a hole that a cluster restore left, ``backup_s`` is the time of the restored backup.
+    Holdings are known up to that time.
     """
 
     after: int
@@ -39,9 +45,10 @@ class Step(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Carry(Struct, frozen=True, kw_only=True):
-    """What the next day needs beside the lines that last. It begins after ``seq``.
+    """The replay state that carries over to the next day, apart from the holdings themselves.
 
-    ``is_opening``: an opening balance has begun. ``out`` are the nodes that are lost.
+    The next day starts after history entry ``seq``. ``is_known`` is false during a gap,
+    ``is_opening`` is true while an opening balance is incomplete, and ``out`` lists the lost nodes.
     """
 
     seq: int
@@ -51,20 +58,20 @@ class Carry(Struct, frozen=True, kw_only=True):
 
 
 class ReplayedDay(Struct, frozen=True, kw_only=True):
-    """A day, made of the notes that were ``seen``."""
+    """The result of a replay. ``seen`` says how far history had been read, and when."""
 
     day: Day
     carry: Carry
     seen: Seen
 
 
-# A step with the time from which it counts; the note of a hole is None.
+# A step with the time at which it takes effect, and its unpacked note (None for a hole).
 _Timed = tuple[int, Step, Note | None]
 _Outages = dict[str, list[tuple[int, float]]]
 
 
 def unknown_after(seq: int) -> ReplayedDay:
-    """Return what stands in for the day before where there is none."""
+    """Return a placeholder for a missing previous day, so that replay starts in a gap."""
     return ReplayedDay(
         day=Day(day=date.min, start_s=0, end_s=0), carry=Carry(seq=seq), seen=Seen(seq, 0)
     )
@@ -73,7 +80,7 @@ def unknown_after(seq: int) -> ReplayedDay:
 def replay(
     before: ReplayedDay, steps: Iterable[Step], seen: Seen, day: date, start_s: int, end_s: int
 ) -> ReplayedDay:
-    """Return a day from ``start_s`` to ``end_s``, which lie within it; it has no room yet."""
+    """Replay the part of ``day`` from ``start_s`` to ``end_s``. The caller adds node capacity."""
     wanted = (step for step in steps if before.carry.seq < step.seq <= seen.seq)
     timed = list(_timed(wanted, start_s, seen.at_s + AHEAD_MAX_S))
     tally = _Tally(before, start_s, _outages(timed, before.carry.out, start_s))
@@ -96,6 +103,7 @@ def replay(
 
 
 def _timed(steps: Iterable[Step], clock_s: int, latest_s: int) -> Iterator[_Timed]:
+    """Give each step a time that never decreases, ignoring timestamps after ``latest_s``."""
     for step in steps:
         note = unpack(step.note, Note) if step.note else None
         dated_s = (step.backup_s or 0) if note is None else note.at_s
@@ -105,7 +113,7 @@ def _timed(steps: Iterable[Step], clock_s: int, latest_s: int) -> Iterator[_Time
 
 
 def _outages(timed: Sequence[_Timed], out: Iterable[str], start_s: int) -> _Outages:
-    """Return the times in which each node was lost; they do not overlap."""
+    """Return each node's outages as disjoint intervals. A hole in history ends all outages."""
     found: _Outages = {}
     since = dict.fromkeys(out, start_s)
     back_at: dict[str, int] = {}
@@ -123,7 +131,7 @@ def _outages(timed: Sequence[_Timed], out: Iterable[str], start_s: int) -> _Outa
 
 
 class _Count(Struct, gc=False):
-    """A line while it grows; its time since ``since_s`` is not counted yet."""
+    """The running totals of one line. The time after ``since_s`` has not been added yet."""
 
     holding: Holding
     since_s: int = 0
@@ -169,7 +177,7 @@ class _Tally:
             self._unknown_since = None
 
     def forget(self, at_s: int) -> None:
-        """Begin a gap."""
+        """End all holdings at a hole in history; nothing is counted until the gap ends."""
         for each in tuple(self._present):
             self._end(each, at_s)
         self._out.clear()
@@ -220,6 +228,7 @@ class _Tally:
             self._count(count, at_s)
 
     def _count(self, count: _Count, until_s: int) -> None:
+        """Add the time up to ``until_s`` to a line's totals, unless that time lies in a gap."""
         since_s, count.since_s = count.since_s, until_s
         if self._unknown_since is not None:
             return

@@ -1,8 +1,13 @@
-"""Backs up a VM's disks: its node opens them to a vault, which reads what has changed.
+"""The saga that backs up a VM's disks to a vault (a backup server).
 
-The vault alone knows whether it has all data. Only then the backup is recorded, and only after that
-the checkpoint of the one before goes. So whatever dies in between, the next backup reads more, and
-none is wrong.
+The saga claims the VM and starts two jobs: the node exports the disks, and the vault reads them. An
+incremental backup reads only the blocks that changed since its *base*, the previous backup; a
+libvirt checkpoint tracks those blocks in dirty bitmaps. The requests that start the jobs are
+idempotent, so the steps poll by repeating them, and a new leader does the same.
+
+Only the vault knows whether it has all data. The backup is recorded after the vault confirms that,
+and the base's checkpoint is deleted after the backup is recorded. A crash in between can make the
+next backup read more, but cannot make any backup incorrect.
 """
 
 from __future__ import annotations
@@ -57,19 +62,21 @@ from shared.text.units import GIB
 
 # Parameters.
 
-# A node that reboots is back by then.
+# How long to wait for an unreachable node: long enough for a reboot.
 SILENT_LIMIT = timedelta(minutes=5)
-# A busy libvirtd takes a minute; guests are frozen for less than a second of it.
+# A busy libvirtd needs a minute to export the disks; the guest is frozen for less than a second.
 OPEN_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
-# Of a vault or an agent that does not answer when the backup begins. The next try comes soon.
+# How long vault or agent may fail to answer at the start. Short, because the next try comes soon.
 ANSWER_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
-# A deletion in a large repository goes on for minutes after its answer.
+# How long to queue at the vault. In a large repository, a deletion continues for minutes after the
+# vault has acknowledged it.
 QUEUE_LIMIT = timedelta(minutes=20)
-# A vault reports that it reads within moments after the node has opened the disks to it.
+# The vault starts reading moments after the export. A job that waits longer means a vault restart.
 READ_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
-# The data needs no replica: it goes on while only these cannot reach the vault.
+# How long the vault may be unreachable during the transfer. The data bypasses the control plane, so
+# the transfer may well be continuing.
 AWAY_LIMIT = timedelta(minutes=15)
-# What cannot be ended now ends by itself when the connections between vault and node do.
+# How long to attempt cleanup. Leftover jobs end when the connections between vault and node close.
 CLEAN_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 
 # Actions and undos, in the order of the steps.
@@ -82,7 +89,7 @@ async def _admit(context: StepContext) -> Outcome:
     if why := backup_blocker(vm):
         raise StepFailed(problem("backup_blocked", f"cannot back up {vm.name!r}: {why}"))
     waits = reason_to_wait(vm)
-    # A change of disks does not end while its node is lost.
+    # A pending disk change cannot finish on a lost node, so waiting for it would never end.
     if (not waits or disks_change(vm)) and (why := _lost_node(context, vm)):
         raise StepFailed(problem("node_lost", why, retryable=True))
     if waits:
@@ -97,7 +104,7 @@ async def _undo_admit(context: StepContext) -> Outcome:
 
 
 async def _prepare(context: StepContext) -> Outcome:
-    """Wait until the vault expects the disks."""
+    """Start the vault's job, and wait until the vault is ready for the disks."""
     vm, journal = _claimed(context)
     vault = vault_of(context, journal.target)
     state = await _vault_work(context, vault, _save(context, vm, journal))
@@ -127,7 +134,7 @@ async def _undo_prepare(context: StepContext) -> Outcome:
 
 
 async def _open(context: StepContext) -> Outcome:
-    """Wait until the node has opened the disks to the vault."""
+    """Start the node's job, and wait until the disks are exported to the vault."""
     vm, journal = _claimed(context)
     vault = vault_of(context, journal.target)
     state = await _vault_work(context, vault, _save(context, vm, journal))
@@ -139,7 +146,7 @@ async def _open(context: StepContext) -> Outcome:
         raise StepFailed(_fault(state))
     work = await _sent(context, vm, journal, vault, state)
     if work is not None and work.stage is Stage.FAILED and state.stage is not Stage.DONE:
-        # The node's work also ends when everything was read.
+        # The node's job also ends when the vault has read everything, so ask the vault again.
         state = await _vault_work(context, vault, _save(context, vm, journal))
         if isinstance(state, NovacronError) or state.stage is not Stage.DONE:
             raise StepFailed(_fault(work))
@@ -156,7 +163,7 @@ async def _open(context: StepContext) -> Outcome:
 
 
 async def _undo_open(context: StepContext) -> Outcome:
-    """Have the node close the disks, and keep the checkpoints of earlier backups."""
+    """Have the node end the export, retaining the checkpoints of earlier backups."""
     over = context.is_over_limit(CLEAN_LIMIT)
     if over or await _ended_on_node(context, journal_of(context.operation)):
         return Done(unchanged)
@@ -164,7 +171,7 @@ async def _undo_open(context: StepContext) -> Outcome:
 
 
 async def _transfer(context: StepContext) -> Outcome:
-    """Wait until the vault has all data."""
+    """Wait until the vault has all data, then record the backup."""
     vm, journal = _claimed(context)
     vault = vault_of(context, journal.target)
     state = await _vault_work(context, vault, _save(context, vm, journal))
@@ -188,7 +195,7 @@ async def _transfer(context: StepContext) -> Outcome:
 
 
 async def _undo_transfer(context: StepContext) -> Outcome:
-    """Keep a backup that was complete after all."""
+    """Record the backup instead of rolling back if the vault has completed it meanwhile."""
     vm, journal = _vm(context), journal_of(context.operation)
     try:
         vault = vault_of(context, journal.target)
@@ -205,7 +212,7 @@ async def _undo_transfer(context: StepContext) -> Outcome:
 
 
 async def _finish(context: StepContext) -> Outcome:
-    """Have the node close the disks and drop the checkpoint of the backup before."""
+    """Have the node end the export and delete the base's checkpoint, then release the VM."""
     journal = journal_of(context.operation)
     if context.is_over_limit(CLEAN_LIMIT) or await _ended_on_node(context, journal):
         return Done(free_vm)
@@ -217,17 +224,19 @@ async def _finish(context: StepContext) -> Outcome:
 BACKING_UP = Saga(
     kind=BACKUP,
     steps=(
-        # Guards against migrations and changes of disks: the transaction checks the VM again, and
-        # from then on each of them finds the claim.
+        # Guards against a concurrent migration or disk change: the transaction checks the VM again,
+        # and the claim locks both out afterwards.
         Step(name="admit", action=_admit, undo=_undo_admit),
-        # Guards against a vault that has lost the base: then everything is read.
+        # Guards against a vault that has lost the base: the saga falls back to a full backup.
         Step(name="prepare", action=_prepare, undo=_undo_prepare),
-        # Guards against disks whose changes are not marked: the node says so, and they are read
-        # whole.
+        # Guards against missing dirty bitmaps: the node reports the affected disks, and the vault
+        # reads them in full.
         Step(name="open", action=_open, undo=_undo_open),
-        # Guards against a backup that completes while it fails or is cancelled: the vault decides.
+        # Guards against completion racing with a failure or cancellation: the undo asks the vault,
+        # and a complete backup is recorded.
         Step(name="transfer", action=_transfer, undo=_undo_transfer, no_return=True),
-        # Guards against a node that is away: its next backup drops the checkpoints that are left.
+        # Guards against an unreachable node: the step gives up after CLEAN_LIMIT, and the VM's next
+        # backup deletes the leftover checkpoints.
         Step(name="finish", action=_finish, why="the backup is complete"),
     ),
 )
@@ -236,7 +245,7 @@ BACKING_UP = Saga(
 
 
 def _vm(context: StepContext) -> Vm:
-    """Return the VM. Raises StepFailed if it was deleted: its operation has ended with it."""
+    """Return the VM. Raises StepFailed if the VM was deleted."""
     vm = context.state.find(Vm, context.operation.target)
     if vm is None:
         raise StepFailed(problem("not_found", "the VM was deleted"))
@@ -253,7 +262,7 @@ def _claimed(context: StepContext) -> tuple[Vm, BackupJournal]:
 
 
 def _lost_node(context: StepContext, vm: Vm) -> str:
-    """Return why a VM's node will not be back soon; empty if it is there, or may be."""
+    """Return why the VM's node counts as lost; empty if it is online or may return soon."""
     node = context.state.find(Node, vm.status.node or "")
     if node is None or node.is_off:
         return "the VM's node is off: back the VM up once it runs again"
@@ -272,7 +281,7 @@ def _check_node(context: StepContext, journal: BackupJournal) -> None:
 
 
 def _no_place(context: StepContext, vm: Vm, vault: Vault) -> str:
-    """Return why the VM's node, or the vault, cannot begin now; empty if both can."""
+    """Return why the backup must wait for its node or for a slot; empty if it can start."""
     node_id = vm.status.node
     assert node_id is not None, "its node is settled"
     if not context.nodes.trusts(node_id):
@@ -312,7 +321,7 @@ def _save(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveDisks:
 async def _sent(
     context: StepContext, vm: Vm, journal: BackupJournal, vault: Vault, state: WorkState
 ) -> BackupWork | None:
-    """Return the state of the node's work, which this begins once."""
+    """Start or poll the node's export job. Returns None if the node does not answer."""
     base = checkpoint_name(journal.base) if journal.base else ""
     attempt = vm.status.attempt
     runs = attempt is not None and attempt.state is AttemptState.RUNNING
@@ -335,7 +344,7 @@ async def _sent(
 async def _vault_work(
     context: StepContext, vault: Vault, request: SaveDisks
 ) -> WorkState | NovacronError:
-    """Return the state of the vault's work, or why it cannot tell now. Raises StepFailed."""
+    """Start or poll the vault's job; return a transient error as a value. Raises StepFailed."""
     try:
         return await ask_vault(context, vault, request, WorkState)
     except StepFailed:
@@ -345,7 +354,7 @@ async def _vault_work(
 
 
 async def _node_work(context: StepContext, node_id: str, order: BackupOrder) -> BackupWork | None:
-    """Return the state of the node's work; None while it does not answer. Raises StepFailed."""
+    """Send an order; return the job's state, or None without an answer. Raises StepFailed."""
     try:
         return await ask_node(context, node_id, order)
     except StepFailed:
@@ -355,14 +364,14 @@ async def _node_work(context: StepContext, node_id: str, order: BackupOrder) -> 
 
 
 def _checkpoints(context: StepContext, vm: Vm) -> tuple[str, ...]:
-    """Return the checkpoints that the next backups of a VM need, to whichever target."""
+    """Return the checkpoints that the VM's next incremental backups need, across all targets."""
     targets = (stored.record.id for stored in context.state.all_of(BackupTarget))
     found = (context.state.find(BackupSeries, series_id(vm.id, target)) for target in targets)
     return retained_checkpoints([series for series in found if series is not None], vm)
 
 
 async def _await_vault(context: StepContext, vault: Vault, error: NovacronError) -> Outcome:
-    """Wait for a vault that was reading; the operation says since when."""
+    """Wait for a vault that became unreachable. The limit runs from when the delay was noted."""
     why = f"vault {vault.name!r} does not answer; the backup goes on if it still reads"
     if why not in context.operation.notes:
         return Writes(note_delay(why))
@@ -375,7 +384,10 @@ async def _await_vault(context: StepContext, vault: Vault, error: NovacronError)
 async def _complete_after_all(
     context: StepContext, vm: Vm, journal: BackupJournal, vault: Vault, fault: Problem
 ) -> Outcome:
-    """Look at the vault again: the node's work also ends when everything was read."""
+    """Fail with the node's ``fault`` unless the vault has completed the backup.
+
+    The node's job also ends when the vault has read everything, which can look like a failure.
+    """
     state = await _vault_work(context, vault, _save(context, vm, journal))
     if isinstance(state, NovacronError) or state.stage is not Stage.DONE or state.backup is None:
         raise StepFailed(fault)
@@ -383,7 +395,7 @@ async def _complete_after_all(
 
 
 async def _ended_at_vault(context: StepContext, journal: BackupJournal) -> bool:
-    """Return whether the vault has ended the work, or can have none."""
+    """Ask the vault to end its job; return False if the request must be repeated."""
     try:
         vault = vault_of(context, journal.target)
         await ask_vault(context, vault, EndWork(work=journal.backup), Accepted)
@@ -395,7 +407,7 @@ async def _ended_at_vault(context: StepContext, journal: BackupJournal) -> bool:
 
 
 async def _ended_on_node(context: StepContext, journal: BackupJournal) -> bool:
-    """Return whether the node has closed the disks, or cannot have any open."""
+    """Ask the node to end the export; return False if the request must be repeated."""
     if context.is_off(journal.node) or journal.node not in context.state.nodes:
         return True
     vm = _vm(context)

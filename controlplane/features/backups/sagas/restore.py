@@ -1,8 +1,11 @@
-"""Brings disks back from a backup: as a new VM, over a stopped one, or as a volume.
+"""The saga that restores a backup as a new VM, over a stopped VM, or as a volume.
 
-The node fetches the disks into files that nothing uses yet. Only when all of them are whole, one
-transaction makes them the VM's or the volume's. Whatever dies before that, the old state stays, and
-the request can be repeated.
+The vault *offers* (exports) the backup's disks, and the node fetches them into files that nothing
+uses yet. When all files are ready, one transaction assigns them to the VM or volume. A failure
+before that transaction leaves the old state intact, and the request can be repeated.
+
+In a live restore (``journal.follows``), the guest starts before the data is copied, and reads
+missing blocks from the vault. The last step copies the data while the guest runs.
 """
 
 from __future__ import annotations
@@ -58,13 +61,13 @@ log = logging.getLogger("controlplane.sagas.restore")
 
 # Parameters.
 
-# Vault and node answer within seconds; one that takes this long is away.
+# How long the fetch may take to start. A healthy vault and node answer within seconds.
 BEGIN_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
-# A node that rebooted is back by then; its fetch fails as soon as it says so.
+# Long enough for a node to reboot. The fetch then fails as soon as the node reports on it.
 SILENT_LIMIT = timedelta(minutes=10)
-# A node that is away deletes the files later.
+# How long to attempt cleanup. An unreachable node deletes the fetched files later.
 CLEAN_LIMIT = timedelta(minutes=1) * TIMEOUT_FACTOR
-# Most guests run within seconds. The disks are restored, whatever keeps this one from running.
+# Most guests run within seconds. After this limit the restore still succeeds, with a note.
 START_LIMIT = timedelta(minutes=5) * TIMEOUT_FACTOR
 ATTACH_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
 
@@ -72,7 +75,7 @@ ATTACH_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
 
 
 async def _place(context: StepContext) -> Outcome:
-    """Wait for a node, and until it has a slot."""
+    """Wait until a node is chosen and has a free restore slot."""
     journal = journal_of(context.operation)
     node_id = journal.node or _vm_or_volume_home(context, journal)
     if node_id is None:
@@ -88,7 +91,7 @@ async def _forget(context: StepContext) -> Outcome:
 
 
 async def _fetch(context: StepContext) -> Outcome:
-    """Have the vault offer the disks, and the node fetch them, until all are there."""
+    """Have the vault export the disks and the node fetch them; poll until the node is done."""
     journal = journal_of(context.operation)
     check_place(context, journal)
     try:
@@ -118,7 +121,7 @@ async def _fetch(context: StepContext) -> Outcome:
 
 
 async def _stop_fetching(context: StepContext) -> Outcome:
-    """Have the node delete what it has fetched; one that is away does so later."""
+    """End the export and have the node delete the fetched files, later if it is unreachable."""
     journal = journal_of(context.operation)
     await _end_at_vault(context, journal)
     if context.is_off(journal.node) or journal.node not in context.state.nodes:
@@ -137,7 +140,10 @@ async def _stop_fetching(context: StepContext) -> Outcome:
 
 
 async def _use(context: StepContext) -> Outcome:
-    """Make the fetched disks those of the VM or the volume."""
+    """Assign the fetched disks to the VM or volume.
+
+    Restoring over an existing VM is a disk change, which the node must confirm and may refuse.
+    """
     operation, journal = context.operation, journal_of(context.operation)
     if operation.kind == RESTORE_VOLUME:
         return Done(release_volume)
@@ -155,7 +161,7 @@ async def _use(context: StepContext) -> Outcome:
 
 
 async def _use_no_more(context: StepContext) -> Outcome:
-    """A change of disks that is under way ends first; once it is made, the restore goes on."""
+    """Wait for a pending disk change. If the node applied it, the restore rolls forward."""
     journal = journal_of(context.operation)
     vm = context.state.find(Vm, context.operation.target)
     if vm is None or not _is_over_old(context, journal) or vm.disks.change < journal.change:
@@ -183,7 +189,10 @@ async def _run(context: StepContext) -> Outcome:
 
 
 async def _follow(context: StepContext) -> Outcome:
-    """Have the disks of a guest that runs from its backup copied, for as long as that takes."""
+    """In a live restore, copy the disks while the guest runs. This step has no time limit.
+
+    The trial VM of a verification (a child operation) only stays connected until it is deleted.
+    """
     operation, journal = context.operation, journal_of(context.operation)
     if not journal.follows:
         return Done(unchanged)
@@ -202,16 +211,16 @@ async def _follow(context: StepContext) -> Outcome:
 # The workflow.
 
 _STEPS = (
-    # Guards against more fetches on a node than its disks and links bear. A new VM has no other way
-    # to a node than any VM has: the scheduler's.
+    # Guards against overloading a node's disks and network: each fetch needs a slot. The scheduler
+    # places a new VM like any other.
     Step(name=PLACE, action=_place, undo=_forget),
-    # Guards against a start from disks that are not whole: the claim lasts until the next step.
+    # Guards against a start from incomplete disks: the VM stays claimed until the next step.
     Step(name=FETCH, action=_fetch, undo=_stop_fetching),
-    # Guards against a VM that moved or a node that refuses: the transaction, and the node's report
-    # on the change of disks, decide whether the old disks or the restored ones are the VM's.
+    # Guards against a VM that moved and a node that refuses the disks: the transaction and the
+    # node's report on the disk change decide whether the VM has its old or its restored disks.
     Step(name="use", action=_use, undo=_use_no_more, no_return=True),
     Step(name="run", action=_run, why="the disks are restored, whether the guest runs or not"),
-    # Guards against a vault that goes away: the guest waits for it, and the copying, too.
+    # Guards against a vault outage: the guest and the copy wait, and each poll reconnects them.
     Step(name=FOLLOW, action=_follow, why="the guest writes to these disks"),
 )
 RESTORING = Saga(kind=RESTORE, steps=_STEPS)
@@ -221,7 +230,7 @@ RESTORING_VOLUME = Saga(kind=RESTORE_VOLUME, steps=_STEPS)
 
 
 def _vm_or_volume_home(context: StepContext, journal: RestoreJournal) -> str | None:
-    """Return the node of a new VM or volume. Raises StepFailed if no node has room for a volume."""
+    """Return the node of a new VM or volume, if known. Raises StepFailed if no pool has space."""
     if context.operation.kind != RESTORE_VOLUME:
         return _vm(context).status.node
     (disk,) = journal.disks
@@ -233,7 +242,7 @@ def _vm_or_volume_home(context: StepContext, journal: RestoreJournal) -> str | N
 
 
 def _vm(context: StepContext) -> Vm:
-    """Return the VM that the restore holds. Raises StepFailed if it does not any more."""
+    """Return the VM. Raises StepFailed if it is gone or no longer claimed by this restore."""
     vm = context.state.find(Vm, context.operation.target)
     claim = None if vm is None else vm.status.backup
     if vm is None or claim is None or claim.operation != context.operation.id:
@@ -242,7 +251,7 @@ def _vm(context: StepContext) -> Vm:
 
 
 def check_place(context: StepContext, journal: RestoreJournal) -> None:
-    """Raise StepFailed if what gets the data, or the node, is gone."""
+    """Raise StepFailed if the destination VM or volume is gone, or its node is lost."""
     if context.operation.kind == RESTORE_VOLUME:
         if context.state.find(Volume, context.operation.target) is None:
             raise StepFailed(problem("not_found", "the volume was deleted"))
@@ -261,9 +270,10 @@ def check_place(context: StepContext, journal: RestoreJournal) -> None:
 async def _offer(
     context: StepContext, journal: RestoreJournal
 ) -> tuple[VaultPlace, dict[str, str]]:
-    """Return the vault's place and its tokens, by disk.
+    """Have the vault export the disks; return its address and an access token for each disk.
 
-    Without the vault, a node that has begun only tells what became of its work. Raises Unavailable.
+    An unreachable vault raises Unavailable only before the fetch has started. Afterwards the result
+    has no tokens, so that the caller can still poll the node's job.
     """
     vault = vault_of(context, journal.target)
     place = VaultPlace(name=vault.name, address=vault.address)
@@ -285,7 +295,7 @@ async def _offer(
 
 
 async def _damage(context: StepContext, journal: RestoreJournal) -> Problem | None:
-    """Return the damage that a node met as it read: its own error names no disk."""
+    """Ask the vault whether a failed fetch hit damaged data; the node's error names no disk."""
     try:
         vault = vault_of(context, journal.target)
         offered = await ask_vault(context, vault, _request(context, journal), WorkState)
@@ -307,9 +317,9 @@ def _request(context: StepContext, journal: RestoreJournal) -> OfferDisks:
 
 
 async def _keep_open(context: StepContext, vm: Vm) -> str:
-    """Keep the disks of a guest connected to its vault, also after one of them has restarted.
+    """Keep a live restore's disks connected to the vault, across restarts of either side.
 
-    Returns why they do not follow at the moment; empty if they do.
+    Returns what currently blocks the connection or the copy; empty if nothing does.
     """
     journal = journal_of(context.operation)
     try:
@@ -330,7 +340,7 @@ async def _keep_open(context: StepContext, vm: Vm) -> str:
 
 
 async def _end_at_vault(context: StepContext, journal: RestoreJournal) -> None:
-    """End the vault's offer; one that nobody asks for any more ends by itself."""
+    """End the vault's export, best effort: an export that nobody polls expires."""
     try:
         vault = vault_of(context, journal.target)
         await ask_vault(context, vault, EndWork(work=context.operation.id), Accepted)
@@ -349,7 +359,7 @@ def _has_restored(vm: Vm, journal: RestoreJournal) -> bool:
 
 
 def _attach(context: StepContext) -> Outcome:
-    """Attach the volume to the VM that the user named; it is there and whole in any case."""
+    """Attach the volume to the requested VM. On a timeout the restore succeeds with a note."""
     wanted = journal_of(context.operation).attach_to
     volume = context.state.find(Volume, context.operation.target)
     if not wanted or volume is None or volume.vm is not None:

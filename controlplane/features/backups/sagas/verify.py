@@ -1,8 +1,11 @@
-"""Checks a backup: reads all of it, and starts a VM of it that has no network.
+"""The saga that verifies a backup.
 
-A backup is damaged only if the vault has found data that is wrong, or missing in a target that is
-there. That is a result, which is recorded. Whatever else keeps a check from its end says nothing
-about the backup: the check has failed. Whatever happens, the VM is deleted.
+The vault compares all data with its checksums. If a boot test was requested, the saga then
+live-restores the backup as a *trial* VM without NICs, waits for a sign of life, and stores a
+screenshot. The trial VM is deleted after success and failure alike.
+
+A backup is recorded as damaged only if the vault finds corrupt data, or misses data in a target
+that it can reach. Any other error fails the verification and says nothing about the backup.
 """
 
 from __future__ import annotations
@@ -69,15 +72,16 @@ log = logging.getLogger("controlplane.sagas.verify")
 # Parameters.
 
 AWAY_LIMIT = timedelta(minutes=10)
-# Other restores come first, and a full cluster has no room for a trial.
+# The trial VM may wait long for a node: other restores come first, and the cluster may be full.
 PLACE_LIMIT = timedelta(minutes=30)
 # Without KVM, a guest with many services takes several minutes.
 BOOT_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
-# What a guest writes to its serial port once its services run, or for a login.
+# Serial console output that shows that the guest has started its services or a login prompt.
 SIGNS_OF_LIFE = re.compile(rb"login:|Reached target|Startup finished")
 CONSOLE_BYTES = 65536
 PICTURES, SCREENSHOTS_RETAINED = "screenshots", 100
-# Of the trial's name: the VM's own, and characters that no other one has. Names have at most 63.
+# A trial VM's name has this many characters of the original name and of the operation's id, to stay
+# within the limit of 63.
 NAME_PART, UNIQUE = 40, 8
 
 # Actions and undos, in the order of the steps.
@@ -112,7 +116,7 @@ async def _stop_reading(context: StepContext) -> Outcome:
 
 
 async def _boot(context: StepContext) -> Outcome:
-    """Start a VM without NICs from the backup; what it does not read is never copied."""
+    """Live-restore the backup as the trial VM. Blocks that it does not read are never copied."""
     journal = journal_of(context.operation)
     if not journal.boots or journal.problem:
         return Done(unchanged)
@@ -132,7 +136,7 @@ async def _boot(context: StepContext) -> Outcome:
 
 
 async def _delete_trial(context: StepContext) -> Outcome:
-    """Delete the VM, or what there is of it."""
+    """Delete the trial VM, even if it is only partly restored."""
     journal = journal_of(context.operation)
     vm = context.state.find(Vm, journal.trial)
     if vm is None or (vm.deleting and vm.status.node is None):
@@ -141,7 +145,7 @@ async def _delete_trial(context: StepContext) -> Outcome:
 
 
 async def _poll(context: StepContext) -> Outcome:
-    """Wait for a sign of life, and keep a picture of the screen."""
+    """Wait for a sign of life from the trial VM, and store a screenshot."""
     journal = journal_of(context.operation)
     if not journal.boots or journal.problem:
         return Done(unchanged)
@@ -155,7 +159,8 @@ async def _poll(context: StepContext) -> Outcome:
     if not context.is_over_limit(BOOT_LIMIT):
         return await poll_again("the guest has not answered yet")
     if runs:
-        # Many guests have neither an agent nor a serial console. People see more in the picture.
+        # Not a failure: many guests have neither a guest agent nor a serial console. The user can
+        # judge by the screenshot.
         return Done(guest_was_silent(await _store_screenshot(context, journal, vm)))
     fault = vm.status.fault
     why = "" if fault is None else f": {fault.detail}"
@@ -166,7 +171,7 @@ async def _poll(context: StepContext) -> Outcome:
 
 
 async def _judge(context: StepContext) -> Outcome:
-    """Record the result; the operation of a damaged backup fails, so that nobody overlooks it."""
+    """Record the result. A damaged backup also fails the operation, so that it gets noticed."""
     journal = journal_of(context.operation)
     if not journal.noted:
         return Writes(note_result)
@@ -183,8 +188,8 @@ VERIFYING = Saga(
     kind=VERIFY,
     steps=(
         Step(name="read", action=_read, undo=_stop_reading),
-        # Guards against a guest that does its work twice: it has no NIC. The restore's claim keeps
-        # backups and migrations away from it.
+        # Guards against the trial guest acting as a second original: it has no NIC. The restore's
+        # claim locks out backups and migrations of the trial VM.
         Step(name="boot", action=_boot, undo=_delete_trial),
         Step(name="look", action=_poll, why="it only reads"),
         Step(name="clean", action=_delete_trial, why="the undo of boot does the same"),
@@ -196,7 +201,7 @@ VERIFYING = Saga(
 
 
 def _unchecked(fault: Problem | None) -> Problem:
-    """Return the problem of a check that could not be made."""
+    """Return the retryable problem for a verification that could not be carried out."""
     if fault is None:
         return problem("check_failed", "the vault gives no reason", retryable=True)
     return replace(fault, detail=f"the backup could not be checked: {fault.detail}", retryable=True)
@@ -212,7 +217,7 @@ async def _end_work(context: StepContext) -> None:
 
 
 async def _trial(context: StepContext, journal: VerifyJournal) -> RestoreAsVm:
-    """Return the command for a VM like the backed-up one, but alone in the world."""
+    """Return the command that live-restores an isolated copy of the backed-up VM."""
     request = ReadRecord(target=journal.target, vm=journal.vm, backup=journal.backup)
     answer = await ask_vault(context, vault_of(context, journal.target), request, RecordRead)
     archived = msgspec.json.decode(answer.record, type=ArchivedVm).vm
@@ -234,7 +239,7 @@ async def _trial(context: StepContext, journal: VerifyJournal) -> RestoreAsVm:
 
 
 def lonely(spec: VmSpec) -> VmSpec:
-    """Return the spec of a VM that reaches nothing, and that others do not reckon with."""
+    """Return the spec without NICs, CD-ROMs, devices, volume links, affinity and HA restart."""
     return replace(
         spec,
         disks=tuple(replace(each, source=None, volume=None) for each in spec.disks),
@@ -258,7 +263,7 @@ def _why_no_trial(context: StepContext, journal: VerifyJournal) -> str:
 
 
 async def _answers(context: StepContext, vm: Vm) -> bool:
-    """Return whether the guest's agent answers, or its console shows that it has started."""
+    """Return whether the guest agent answers, or the serial console shows a finished boot."""
     if vm.status.node is None:
         return False
     try:
@@ -269,7 +274,7 @@ async def _answers(context: StepContext, vm: Vm) -> bool:
             vm.status.node, _query(context, vm, QueryKind.CONSOLE_LOG)
         )
     except NovacronError:
-        return False  # It is asked again.
+        return False  # The next poll asks again.
     return SIGNS_OF_LIFE.search(console) is not None
 
 
@@ -285,7 +290,7 @@ def _query(context: StepContext, vm: Vm, kind: QueryKind) -> Query:
 
 
 async def _store_screenshot(context: StepContext, journal: VerifyJournal, vm: Vm) -> str:
-    """Return the name of the picture in the target; empty if there is none, which is no fault."""
+    """Store a screenshot in the target, best effort; return its name, or empty on failure."""
     name = f"{journal.backup}.png"
     try:
         picture = await context.parts.picture(vm)

@@ -1,6 +1,9 @@
-"""Begins the way back of an import, and hands the right to run back to its old guest.
+"""The transactions that roll an import back to the old guest at its source.
 
-The functions below ``GoBack`` are effects of the steps in ``sagas/import_back.py``.
+``GoBack`` creates the operation; the effects below it are committed by the steps of
+``sagas/rollback.py``. ``Import.runs`` says which guest may run. It becomes ``NEITHER`` when the
+imported VM is proven to have stopped, and ``OLD`` when the old VM has been released, so the two
+guests are never permitted to run together.
 """
 
 from __future__ import annotations
@@ -40,7 +43,10 @@ BACK_DEADLINE = timedelta(hours=3)
 
 
 class GoBack(Struct, frozen=True, kw_only=True, tag="import_back"):
-    """Returns the operation's id, also that of one under way. Raises NotFound, StateConflict."""
+    """Starts a rollback, or joins one in progress, and returns the operation's id.
+
+    Raises NotFound, StateConflict.
+    """
 
     import_id: str
     shutdown_s: int
@@ -96,7 +102,7 @@ def journal_of(operation: Operation) -> WayBackJournal:
 
 
 def why_not_ended(records: Records, vm: Vm | None, now: datetime) -> str:
-    """Return why a VM's guest may still run, or start late; empty if it is proven to have ended."""
+    """Return why a VM's guest may still run or start late; empty if it is proven stopped."""
     if vm is None:
         return ""
     attempt, status = vm.status.attempt, vm.status
@@ -115,7 +121,7 @@ def why_not_ended(records: Records, vm: Vm | None, now: datetime) -> str:
 
 
 def stop_here(transaction: Transaction, operation: Operation) -> Operation:
-    """Have the VM here shut down, as ``vm shutdown`` does. Raises StateConflict."""
+    """Request the imported VM's shutdown, as ``vm shutdown`` does. Raises StateConflict."""
     journal, vm = journal_of(operation), _vm(transaction, operation)
     is_to_run = vm is not None and not vm.deleting and vm.spec.power is not Power.STOPPED
     if vm is not None and is_to_run and not (vm.status.backup and vm.status.backup.restores):
@@ -130,10 +136,10 @@ def stop_here(transaction: Transaction, operation: Operation) -> Operation:
 
 
 def run_here_again(transaction: Transaction, operation: Operation) -> Operation:
-    """Have the VM here run again, if the way back has stopped it."""
+    """Restart the imported VM if the rollback stopped it."""
     vm = _vm(transaction, operation)
     if vm is not None and journal_of(operation).was_running and vm.spec.power is Power.STOPPED:
-        # Its room may have been given away.
+        # Have the scheduler check the VM again: its capacity may have gone to another VM.
         status = without_condition(vm.status, PLACED)
         spec = replace(vm.spec, power=Power.RUNNING)
         put_vm(transaction, replace(vm, spec=spec, request=None, status=status))
@@ -141,21 +147,21 @@ def run_here_again(transaction: Transaction, operation: Operation) -> Operation:
 
 
 def hand_back(transaction: Transaction, operation: Operation) -> Operation:
-    """Take the right to start from the VM here, for good. Raises StateConflict while it may run."""
+    """Bar the imported VM from starting, permanently. Raises StateConflict while it may run."""
     record, vm = transaction.resource(Import, operation.target), _vm(transaction, operation)
     if why := why_not_ended(transaction, vm, transaction.now):
         raise StateConflict(why)
     if vm is not None:
         held = with_hold(vm, Hold.BACK)
         put_vm(transaction, replace(held, spec=replace(vm.spec, power=Power.STOPPED)))
-    # The old guest is to run from now on: also a later start that fails owes it that.
+    # The old guest should run from now on, so a later cutover that fails must restart it too.
     record = replace(record, runs=Runs.NEITHER, was_running=True)
     transaction.put(replace(record, rest="", old_runs_since=None))
     return replace(operation, notes=())
 
 
 def is_back(note: str) -> Effect:
-    """Record that the old VM has no lock any more."""
+    """Record that the old VM is unlocked and may run."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         record = transaction.resource(Import, operation.target)
@@ -167,7 +173,7 @@ def is_back(note: str) -> Effect:
 
 
 def leave_to_a_person(why: str) -> Effect:
-    """End the operation as failed: it cannot be undone any more, nor reach the source."""
+    """Fail a rollback that is past its point of no return, with instructions for the user."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         record = transaction.resource(Import, operation.target)

@@ -1,7 +1,11 @@
-"""Takes an imported VM back: stops its guest here, and starts the old one.
+"""The saga that rolls an import back: it stops the imported VM and starts the old guest.
 
-One transaction, that of ``stop``, takes the right to start from the VM here, once its guest is
-proven to have ended. Whatever fails before that starts it here again; nothing does afterwards.
+The *old guest* is the original at the source hypervisor. No data is copied back to it.
+
+The two guests must never run together. One transaction, in the step ``stop``, bars the imported VM
+from starting, once its guest is proven to have stopped. A failure before this transaction restarts
+the imported VM if it was running. After it, a failure leaves the imported VM stopped, and the error
+tells the user how to start the old guest manually.
 """
 
 from __future__ import annotations
@@ -40,16 +44,16 @@ from shared.messages.source_calls import ListVms
 from shared.model import Power, Vm, VmPhase
 from shared.records.imports import SourceKind
 
-# The guest runs here meanwhile, and somebody waits for the answer.
+# How long to wait for the source at first. Short: nothing is stopped yet, and a user is waiting.
 ASK_LIMIT = timedelta(seconds=30)
-# Beyond the time that the guest has: for a start that may still come late, and for its node.
+# Added to the guest's shutdown timeout, to outlast a delayed start and the node's report.
 STOP_LIMIT = LATE_START_MAX + timedelta(minutes=1)
-# A source that reboots is back by then.
+# How long to try to start the old guest: long enough for the source to reboot.
 RELEASE_LIMIT = timedelta(minutes=10)
 
 
 async def _ask(context: StepContext) -> Outcome:
-    """Make sure that the source answers, and could start the old VM."""
+    """Check that the source is reachable and could start the old VM."""
     visit = SourceCalls(context)
     if visit.source.kind is SourceKind.FILES:
         return Done(note_delay(""))
@@ -69,7 +73,7 @@ async def _give_up(context: StepContext) -> Outcome:
 
 
 async def _stop(context: StepContext) -> Outcome:
-    """Shut the guest here down, and hand back once it is proven to have ended."""
+    """Shut the imported VM down, and bar it from starting once it is proven to have stopped."""
     journal, vm = (
         journal_of(context.operation),
         context.state.find(Vm, SourceCalls(context).record.vm),
@@ -93,7 +97,7 @@ async def _stop(context: StepContext) -> Outcome:
             "node back, or confirm that it is off (novacron node confirm-off)"
         )
         raise StepFailed(problem("node_unreachable", detail, retryable=True))
-    # No guest runs during this wait, which can take minutes: the operation says why.
+    # Neither guest runs during this wait, which can take minutes, so show the reason to the user.
     has_ended = vm is not None and vm_phase(vm) is VmPhase.STOPPED
     if has_ended and why not in context.operation.notes:
         return Writes(note_delay(why))
@@ -122,10 +126,10 @@ async def _start_old(context: StepContext) -> Outcome:
 ROLLING_BACK = Saga(
     kind=BACK,
     steps=(
-        # Guards against a guest that is stopped for nothing.
+        # Guards against needless downtime: the source is checked before the imported VM is stopped.
         Step(name="ask", action=_ask, undo=_give_up),
-        # Guards against both guests: the transaction checks the proof again, and every later start
-        # here finds the hold.
+        # Guards against both guests running: the transaction checks the proof again, and sets a
+        # hold on the imported VM that refuses every later start.
         Step(name="stop", action=_stop, undo=_run_here, no_return=True),
         Step(name="start", action=_start_old, why="the old guest may have been started"),
     ),

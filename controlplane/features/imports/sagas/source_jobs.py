@@ -1,4 +1,9 @@
-"""Asks an import's source, through its vault, and waits for one that is away."""
+"""Calls from the import sagas to a source hypervisor, and the wait for an unreachable source.
+
+All calls go through a vault. A request about the old guest's power or lock carries ``decided``, a
+fencing token made of the cluster's epoch and the revision of the operation's record. The token lets
+the vault reject a delayed request that a later decision has superseded.
+"""
 
 from __future__ import annotations
 
@@ -35,14 +40,15 @@ from shared.runtime.codec import to_json
 
 A = TypeVar("A", bound=VaultAnswer)
 
-# A vault that is asked to end its work does so at once; one that is away has none afterwards.
+# A reachable vault ends a job at once, and a vault that is down has no job when it returns.
 END_LIMIT = timedelta(seconds=30)
 
 
 class SourceCalls:
-    """The calls of one look of a step. Make it before the step awaits anything.
+    """The calls to the source during one poll of a saga step.
 
-    Its calls raise Unavailable without an answer, and StepFailed for a refusal.
+    Create the instance before the step awaits anything, so that the fencing token matches the state
+    on which the step decides. Calls raise Unavailable without an answer, and StepFailed if refused.
     """
 
     def __init__(self, context: StepContext) -> None:
@@ -61,14 +67,14 @@ class SourceCalls:
         return await ask_vault(self._context, vault, request, kind)
 
     async def look(self) -> OldGuest:
-        """Return the old guest, once no earlier order for it is under way."""
+        """Return the old guest's state, once no earlier request for the guest is in progress."""
         request = LookAtGuests(
             place=self.source.place, keys=(self.record.key,), decided=self.decided
         )
         return self.guest_in(await self.ask(request, GuestsSeen))
 
     async def release(self, *, start: bool) -> OldGuest:
-        """Unlock the old VM, and ``start`` it if it is off."""
+        """Unlock the old VM; with ``start``, also start its guest if it is off."""
         request = ReleaseGuest(
             place=self.source.place,
             key=self.record.key,
@@ -83,7 +89,7 @@ class SourceCalls:
         return guest
 
     async def vm(self, request: ListVms | LockGuest) -> FoundVm:
-        """Return the old VM as the answer to a request describes it."""
+        """Send a request, and return the old VM's description from the answer."""
         vms = (await self.ask(request, VmsFound)).vms
         found = next((each for each in vms if each.key == self.record.key), None)
         if found is None:
@@ -101,7 +107,7 @@ class SourceCalls:
         return StepFailed(problem("not_found", why))
 
     async def copy(self, backup: str, *, at_rest: bool) -> WorkState:
-        """Return the state of a copy, which this begins once, and report how far it is."""
+        """Start or poll a copy job, and report its progress. ``at_rest``: the guest is off."""
         request = CopyDisks(
             place=self.source.place,
             key=self.record.key,
@@ -120,7 +126,7 @@ class SourceCalls:
         return state
 
     async def has_ended(self, backup: str) -> bool:
-        """End a copy; return whether that is done, or not worth waiting for any longer."""
+        """Ask the vault to end a copy job; return False if the request should be repeated."""
         try:
             await self.ask(EndWork(work=backup), Accepted)
         except StepFailed:
@@ -133,12 +139,13 @@ class SourceCalls:
 async def waited_for(
     context: StepContext, error: NovacronError, limit: timedelta, advice: str = ""
 ) -> Outcome | None:
-    """Wait for a source or vault that does not answer; None once that has taken ``limit``.
+    """Return the outcome that waits for an unreachable source or vault; None after ``limit``.
 
-    The operation's note says why it waits, and the record's time since when.
+    The first call stores the reason as a note on the operation. The limit runs from the operation's
+    last update or the start of the leader's term, whichever is later.
     """
     operation = context.operation
-    # An undo finds the note of the step that has failed, which lacks its advice.
+    # Compare the advice too: an undo inherits the failed step's note, and must replace it.
     if not any(note.startswith(NO_ANSWER) and note.endswith(advice) for note in operation.notes):
         return Writes(note_delay("; ".join(filter(None, (f"{NO_ANSWER}: {error}", advice)))))
     if context.parts.clock.now() - max(operation.updated_at, context.parts.since) > limit:
@@ -147,7 +154,7 @@ async def waited_for(
 
 
 def is_waiting(context: StepContext) -> bool:
-    """Return whether the operation says that it waits for an answer."""
+    """Return whether the operation has a note about an unreachable source or vault."""
     return any(note.startswith(NO_ANSWER) for note in context.operation.notes)
 
 

@@ -1,8 +1,13 @@
-"""Starts an imported VM: stops its old guest, copies the rest, and restores that copy.
+"""The saga that cuts an imported VM over from its source hypervisor to this cluster.
 
-One transaction, that of ``use``, gives the new guest the right to start, right after the source has
-said that the old one is off. Whatever fails before that starts the old one again; nothing does
-afterwards. docs/decisions/0047-imports.md has the reasons.
+The *old guest* is the original at the source. The saga places the new VM, shuts down and locks the
+old guest, copies the final changes to a vault, and restores that copy with the steps of the restore
+saga. The old guest's *stamp* changes when it runs, which reveals an outdated copy.
+
+The two guests must never run together. One transaction, in the step ``use``, permits the new guest
+to start, right after the source has confirmed that the old guest is off. For plain files or a dead
+source, the user confirms that instead. A failure before this transaction restarts the old guest if
+it was running; a later failure never does. See docs/decisions/0047-imports.md.
 """
 
 from __future__ import annotations
@@ -48,24 +53,27 @@ from shared.records.imports import Import, SourceKind
 
 # Parameters.
 
-# The plan has found room a moment ago; a VM that has no node by now has lost it to another.
+# The plan has just found capacity. If the VM has no node by then, another VM has used it up.
 PLACE_LIMIT = timedelta(minutes=2)
-# For a vault or source that does not answer. Meanwhile no guest runs, but the undo needs both, too.
+# How long to wait for an unreachable vault or source. Neither guest runs meanwhile, but failing
+# sooner would not help: the undo needs vault and source too.
 AWAY_LIMIT = timedelta(minutes=2)
-# A guest that boots does not hear its power button, and Windows only wakes its screen at first.
+# The shutdown request is repeated: a booting guest ignores the power button, and Windows only wakes
+# its screen at the first press.
 ASK_AGAIN = timedelta(seconds=20)
-# With the disks on the node, a person gets time to say that a silent source is off.
+# Once the disks are on the node, the user has this long to confirm that an unreachable source is
+# off.
 ASK_LIMIT = timedelta(minutes=10)
-# A guest that was asked to shut down may still do so for this long, and is started again then.
+# A guest may obey a shutdown request late. The undo watches for this long, to restart the guest.
 WATCH_LIMIT = timedelta(minutes=10)
-# A source that reboots is back by then.
+# How long the undo tries to unlock the old VM: long enough for the source to reboot.
 RELEASE_LIMIT = timedelta(minutes=10)
 
 # Actions and undos, in the order of the steps.
 
 
 async def _place(context: StepContext) -> Outcome:
-    """Wait until the VM has a node, and that is connected."""
+    """Wait until the VM is placed on a connected node."""
     vm = context.state.find(Vm, context.operation.target)
     if vm is None or (vm.status.node is not None and context.nodes.trusts(vm.status.node)):
         return await RESTORING.step(PLACE).action(context)
@@ -102,13 +110,13 @@ async def _stop(context: StepContext) -> Outcome:
 
 
 async def _start_old(context: StepContext) -> Outcome:
-    """Unlock the old VM, and start its guest if it ran; also one that goes off only now."""
+    """Unlock the old VM and restart its guest if it was running, even if it shuts down late."""
     handover, visit = handover_of(context.operation), SourceCalls(context)
     record, source = visit.record, visit.source
     if not handover.touched:
         return Done(note_delay(""))
     if source.kind is SourceKind.FILES:
-        # Its copy stays the one at rest, unless the failure says that the files were in use.
+        # The final copy stays valid, unless the failure shows that the files were in use.
         fault = context.operation.error
         has_run = fault is not None and fault.code == "old_guest_runs"
         return Done(old_is_free(f"nothing runs here: {to_start(source, record)}", has_run=has_run))
@@ -116,7 +124,7 @@ async def _start_old(context: StepContext) -> Outcome:
         guest = await visit.release(start=record.was_running)
     except (Unavailable, StepFailed) as error:
         advice = f"to start the old guest by hand, {to_start(source, record)}"
-        # A person who says that it is off does not wait for this source.
+        # Do not wait for a source that the user has confirmed to be off.
         limit = timedelta() if handover.confirmed else RELEASE_LIMIT
         return await waited_for(context, error, limit, advice) or Done(old_is_left(str(error)))
     if not record.was_running:
@@ -132,7 +140,7 @@ async def _start_old(context: StepContext) -> Outcome:
 
 
 async def _rest(context: StepContext) -> Outcome:
-    """Copy what has changed since the last copy."""
+    """Copy what has changed since the last copy, now that the old guest is off."""
     if handover_of(context.operation).without_source:
         return Done(unchanged)
     journal = journal_of(context.operation)
@@ -145,7 +153,7 @@ async def _end_rest(context: StepContext) -> Outcome:
 
 
 async def _use(context: StepContext) -> Outcome:
-    """Hand over, if the old guest is still off and has not run since it was copied."""
+    """Permit the new guest to start, if the old guest is off and has not run since the copy."""
     handover, visit = handover_of(context.operation), SourceCalls(context)
     check_place(context, journal_of(context.operation))
     try:
@@ -180,15 +188,16 @@ async def _use_not(context: StepContext) -> Outcome:
 STARTING = Saga(
     kind=START,
     steps=(
-        # Guards against a guest that is stopped for nothing: name, addresses and room are taken.
+        # Guards against needless downtime: name, addresses and capacity are reserved before the old
+        # guest is stopped.
         Step(name=PLACE, action=_place, undo=_forget),
-        # Guards against a start by somebody who has not heard of the move: the lock.
+        # Guards against someone at the source restarting the old guest: the step locks the old VM.
         Step(name="stop", action=_stop, undo=_start_old),
-        # Guards against whatever happened to earlier copies: each part is compared with the disk.
+        # Guards against stale or damaged earlier copies: every part is compared with the disk.
         Step(name="rest", action=_rest, undo=_end_rest),
         RESTORING.step(FETCH),
-        # Guards against both guests: question and transaction are one step, so that a new leader
-        # asks again instead of acting on an old answer.
+        # Guards against both guests running: the check at the source and the commit are one step,
+        # so a new leader checks again instead of acting on a stale answer.
         Step(name="use", action=_use, undo=_use_not, no_return=True),
         RESTORING.step("run"),
         RESTORING.step(FOLLOW),
@@ -199,14 +208,14 @@ STARTING = Saga(
 
 
 def _is_off(visit: SourceCalls, handover: Handover, guest: OldGuest) -> bool:
-    """Return whether an old guest is off and locked. For files, a person's word stands for both."""
+    """Return whether the old guest is off and locked. For files, the user must confirm it."""
     if visit.source.kind is SourceKind.FILES:
         return handover.confirmed and guest.power in (OldPower.OFF, OldPower.UNKNOWN)
     return guest.power is OldPower.OFF and guest.locked
 
 
 def _check_untouched(visit: SourceCalls, handover: Handover, guest: OldGuest) -> None:
-    """Raise StepFailed for an old guest that must be left alone."""
+    """Raise StepFailed if the saga must not stop the old guest."""
     if why := why_unstoppable(visit.source, visit.record, guest, confirmed=handover.confirmed):
         raise StepFailed(problem("old_guest_runs", why))
 
@@ -217,13 +226,14 @@ async def _ask_to_shut_down(visit: SourceCalls) -> Outcome:
 
 
 async def _locked(context: StepContext, visit: SourceCalls, handover: Handover) -> Outcome:
+    """Try to lock the old VM; until its guest is off, repeat the shutdown request and poll."""
     request = LockGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
     found = await visit.vm(request)
     if _is_off(visit, handover, found.guest):
         _check_unchanged(visit.record, found)
         return Done(went_off(found.guest, found.uefi_variables))
     if found.guest.power is OldPower.OFF and found.obstacles:
-        # Its host does not let it be locked.
+        # The guest is off, but the source refuses the lock: fail with the reported obstacles.
         _check_unchanged(visit.record, found)
     if is_waiting(context):
         return Writes(note_delay(""))
@@ -241,7 +251,7 @@ async def _locked(context: StepContext, visit: SourceCalls, handover: Handover) 
 
 
 def _check_unchanged(record: Import, found: FoundVm) -> None:
-    """Raise StepFailed for a VM that is not the planned one any more, now that it is off."""
+    """Raise StepFailed if the stopped VM has obstacles, or other or larger disks than planned."""
     if found.obstacles:
         raise StepFailed(problem("source_failed", "; ".join(o.message for o in found.obstacles)))
     sizes = {disk.ref: disk.size_bytes for disk in record.blueprint.disks}

@@ -1,8 +1,12 @@
-"""Rebalances the cluster: plans once, then migrates VM after VM, each checked again at its turn.
+"""The saga that rebalances the cluster by a series of migrations.
 
-The journal has the plan and the state of each move, so a new leader goes on where the last one
-stopped. A move and its migration begin in one transaction and end in one. Each migration belongs
-to itself: whatever becomes of the run, it ends with its guest on one node. No undo moves a VM back.
+A *run* plans its *moves* once, and checks each move against the current cluster before starting it
+as a child migration. A run with ``order.for_vm`` frees capacity for that VM on one node
+(``journal.room_on``), and reserves the capacity until the VM is placed.
+
+The journal stores the plan and each move's state, so a new leader resumes the run. A move and its
+migration start in one transaction and end in one. Each migration is an independent saga that leaves
+its guest on one node, whatever happens to the run. No undo moves a VM back.
 """
 
 from __future__ import annotations
@@ -51,10 +55,10 @@ from shared.model import Node, Operation, Problem, Vm
 
 # Parameters.
 
-# An agent or libvirtd that is restarted is back within this time, and its migrations go on.
+# Long enough for an agent or libvirtd to restart, after which the node's migrations continue.
 AWAY_LIMIT = timedelta(seconds=60)
-# The scheduler places a VM within seconds once it fits, and a source deletes the copied disks
-# within minutes. After this the room is not kept from other VMs any longer.
+# How long freed capacity stays reserved. The scheduler places a VM within seconds once it fits, and
+# a source node deletes the migrated disks within minutes.
 PLACE_LIMIT = timedelta(minutes=10)
 
 # Actions and undos, in the order of the steps.
@@ -99,7 +103,7 @@ async def _move(context: StepContext) -> Outcome:
 
 
 async def _let_finish(context: StepContext) -> Outcome:
-    """Drop the moves that wait, and wait for those under way."""
+    """Drop the moves that have not started, and wait for the running migrations."""
     journal, error = journal_of(context.operation), context.operation.error
     if waiting := dict(_in_state(journal, MoveState.WAITING)):
         why = f"the run has ended early ({'' if error is None else error.title.lower()})"
@@ -117,8 +121,8 @@ REBALANCING = Saga(
     kind=REBALANCE,
     steps=(
         Step(name="plan", action=_plan, why="a plan changes nothing"),
-        # Guards against all that has changed since the plan: each move is checked against the
-        # cluster as it is, then in the transaction that requests it, and then by its migration.
+        # Guards against a stale plan: each move is checked against the current cluster, again in
+        # the transaction that requests its migration, and finally by the migration itself.
         Step(name="move", action=_move, undo=_let_finish),
     ),
 )
@@ -127,7 +131,7 @@ REBALANCING = Saga(
 
 
 def _held(context: StepContext) -> Outcome | None:
-    """Return what to do while nothing may be planned or begun; None if it may."""
+    """Return the outcome that waits during a pause or for reconnecting nodes; otherwise None."""
     why = why_paused(context.state.cluster(), _now(context))
     if context.operation.notes != ((why,) if why else ()):
         return Writes(note_pause(why))
@@ -138,7 +142,7 @@ def _held(context: StepContext) -> Outcome | None:
 
 
 async def _begin_next(context: StepContext) -> Outcome:
-    """Check the first move that has a slot and waits for no earlier one."""
+    """Start, defer or drop the first due move for which a migration slot is free."""
     moves, parts = journal_of(context.operation).moves, context.parts
     if any(_is_unsettled(context, move, child) for _, move, child in _migrations(context)):
         return Waits("a migration has yet to book its room, or to end")
@@ -152,7 +156,7 @@ async def _begin_next(context: StepContext) -> Outcome:
             steps, check = (MIGRATION.names, MIGRATION.no_return), parts.capacity.check_move
             return Writes(begin_move(position, *steps, parts.limits, check))
         if context.unconnected():
-            break  # The check has taken such a node for silent.
+            break  # The check counted a node as unreachable that may still connect.
         return Writes(defer_move(position, waits_for) if waits_for else drop_moves({position: why}))
     return Waits("its moves wait for slots, or for earlier moves")
 
@@ -168,11 +172,14 @@ async def _situation(context: StepContext) -> Situation:
     return situation_of(context.state, parts.capacity.planner(), order, _now(context), *figures)
 
 
-# Migrations under way.
+# Migrations in progress.
 
 
 def _tend_migrations(context: StepContext) -> Outcome | None:
-    """Let go of a migration that hangs on a node, or that waits in the queue with its VM locked."""
+    """Abandon a migration stuck on an unreachable node, or withdraw one that is queued.
+
+    A queued migration would keep its VM locked for as long as it waits.
+    """
     for position, move, child in _migrations(context):
         if _hangs(context, move):
             return Writes(abandon_move(position, why_away(context.state, move)))
@@ -194,9 +201,10 @@ def _is_long_away(context: StepContext, node: Node) -> bool:
 
 
 def _is_unsettled(context: StepContext, move: PlannedMove, child: Operation) -> bool:
-    """Return whether the next move would be judged without what a migration is about to record.
+    """Return whether a migration is about to record something that affects the next move.
 
-    That is its VM's room on the destination, or its failure: an undo frees the slot before it ends.
+    That is either its reservation on the destination or its failure: an undo frees the migration
+    slot before the operation ends. The run waits at most AWAY_LIMIT for the record.
     """
     vm = context.state.find(Vm, move.vm)
     claim = None if vm is None else vm.status.migration
@@ -212,13 +220,13 @@ def _migrations(context: StepContext) -> Iterator[tuple[int, PlannedMove, Operat
             yield position, move, child
 
 
-# The ends of a run.
+# Ending a run.
 
 
 def _why_finished(context: StepContext) -> str:
-    """Return why a run needs no further move; empty while it does.
+    """Return why the run needs no further move; empty if it should continue.
 
-    Raises StepFailed when the VM that it makes room for no longer wants any.
+    Raises StepFailed if the VM of ``order.for_vm`` was deleted or no longer needs capacity.
     """
     order = journal_of(context.operation).order
     if not order.for_vm:
@@ -232,7 +240,7 @@ def _why_finished(context: StepContext) -> str:
 
 
 def _why_capacity_stays_used(context: StepContext) -> str:
-    """Return why the planned room will not be free; further moves would be in vain."""
+    """Return why further moves cannot free the planned capacity; empty if they still can."""
     journal = journal_of(context.operation)
     if not journal.room_on:
         return ""
@@ -248,7 +256,7 @@ def _why_capacity_stays_used(context: StepContext) -> str:
 
 
 def _await_place(context: StepContext) -> Waits:
-    """Keep the room until the scheduler has given it to the order's VM. Raises StepFailed."""
+    """Hold the freed capacity until the scheduler places the order's VM. Raises StepFailed."""
     if _now(context) - max(context.operation.updated_at, context.parts.since) > PLACE_LIMIT:
         raise StepFailed(_no_capacity(context, "it still does not fit after the moves"))
     return Waits(f"{_wanting(context)} has yet to get its place")

@@ -1,8 +1,12 @@
-"""Brings one copy of a VM's disks to its standby's node, and has that node tidy its files.
+"""Runs one replication transfer, which adds a copy of a VM's disks on the standby node.
 
-Nothing is written before the copy is whole, and then one record. Whatever dies before that, the
-earlier copies and the marks of what has changed since the last one stay, and the next transfer has
-all. The leader's memory alone knows of a transfer: both agents clean up what a dead leader leaves.
+The VM's node *captures* the blocks that changed since the *base* (the previous copy) into files.
+The standby node fetches these files, the leader records the new copy, and the VM's node deletes the
+capture. Orders to agents are idempotent, so the leader polls by repeating them.
+
+The only commit happens after the copy is complete. A crash before it leaves the earlier copies and
+the base's dirty bitmaps intact, so the next transfer includes all changes. A transfer in progress
+has no record in etcd; if the leader dies, both agents clean up by themselves.
 """
 
 from __future__ import annotations
@@ -40,18 +44,18 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger("controlplane.reconcilers.standby.transfer")
 
-# Most transfers take a second or two, so nodes are asked often at first.
+# Most transfers take a second or two, so polling starts fast and backs off.
 POLL_FIRST_S = 0.05
 POLL_MAX_S = 1.0
 POLL_GROWTH = 1.3
-# Work that tells no progress for so long hangs in a pool or a link; a flush may take minutes.
+# A job without progress for this long is stuck on storage or network. A flush may take minutes.
 STALL_LIMIT_S = 300.0 * TIMEOUT_FACTOR
-# An agent that restarts has lost its work, but one that was only cut off for a moment has not.
+# Rides out a brief disconnection. A longer wait gains little: a restarted agent has lost its job.
 AWAY_LIMIT_S = 20.0 * TIMEOUT_FACTOR
 
 
 class WorkFailed(HypervisorError):
-    """A node has given its part of a transfer up."""
+    """A node reported that its part of a transfer failed."""
 
     def __init__(self, problem: Problem) -> None:
         super().__init__(problem.detail)
@@ -63,8 +67,10 @@ class Interrupted(StateConflict):
 
 
 class Transfer(Struct, frozen=True, kw_only=True):
-    """The records as they were when the transfer was decided. ``base`` is the copy that it goes on
-    from; without one, ``why_whole`` has the reason. ``keep`` copies count afterwards.
+    """The parameters of a transfer, with the records as they were when it was scheduled.
+
+    ``base`` is the copy on which an incremental transfer builds. Without a base, ``why_whole`` says
+    why a full copy is needed. ``keep`` is the number of copies to retain afterwards.
     """
 
     vm: Vm
@@ -78,7 +84,7 @@ class Transfer(Struct, frozen=True, kw_only=True):
 
 
 def starts_from_copy(state: ClusterState, vm_id: str) -> bool:
-    """Return whether a VM's start from a copy is in progress, which needs the copies unchanged."""
+    """Return whether the VM is failing over to a copy; its copies must not change meanwhile."""
     sagas = (state.operations[each].record.saga for each in state.operation_ids_on(vm_id))
     return any(isinstance(saga, StandbyJournal) for saga in sagas)
 
@@ -87,7 +93,7 @@ async def send_copy(term: TermParts, transfer: Transfer) -> None:
     """Make a copy and record it. Raises NovacronError."""
     vm, base = transfer.vm, transfer.base
     copy_id = term.ids.new("copy")
-    # Until the new copy counts, the next one has to go on from the last.
+    # Retain the base's dirty bitmaps until the new copy is recorded: a retry needs them.
     marks = () if base is None else (base.id,)
     try:
         copy = await _copy(term, transfer, copy_id)
@@ -102,7 +108,10 @@ async def send_copy(term: TermParts, transfer: Transfer) -> None:
 
 
 async def end_capture(term: TermParts, vm: Vm, marks: tuple[str, ...]) -> None:
-    """Have a VM's node delete what it has captured; one that misses this does so by itself."""
+    """Have the VM's node delete its capture, retaining the dirty bitmaps named in ``bitmaps``.
+
+    This is best effort: a node that misses the order deletes the capture by itself.
+    """
     order = EndCapture(vm=vm.id, domain_name=vm.domain_name, keep=marks)
     try:
         await finish(term, vm.status.node or "", order)
@@ -113,7 +122,7 @@ async def end_capture(term: TermParts, vm: Vm, marks: tuple[str, ...]) -> None:
 async def finish(
     term: TermParts, node_id: str, order: StandbyOrder, is_wanted: Callable[[], bool] = lambda: True
 ) -> StandbyWork:
-    """Repeat an order until it is done. Raises WorkFailed, Interrupted, NodeUnreachable."""
+    """Poll an order until its job is done. Raises JobFailed, Interrupted, NodeUnreachable."""
     loop = asyncio.get_running_loop()
     pause_s, work = POLL_FIRST_S, StandbyWork(stage=Stage.WAITING)
     heard_s = moved_s = loop.time()
@@ -137,7 +146,7 @@ async def finish(
 
 
 async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCopy:
-    """Have the VM's node capture its disks, and the other one fetch them."""
+    """Have the VM's node capture the disks, and the standby node fetch the captured files."""
     vm, series, base = transfer.vm, transfer.series, transfer.base
     attempt = vm.status.attempt
     generation = attempt.generation if attempt and attempt.state is AttemptState.RUNNING else 0
@@ -197,7 +206,7 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCop
 
 
 async def _keep_offered(term: TermParts, node_id: str, capture: CaptureDisks) -> None:
-    """Repeat a capture's order until cancelled: its node ends one that no leader asks for."""
+    """Repeat the capture order as a keepalive: a node ends a capture that no leader polls."""
     while True:
         await asyncio.sleep(AWAY_LIMIT_S / 4)
         try:
@@ -207,7 +216,7 @@ async def _keep_offered(term: TermParts, node_id: str, capture: CaptureDisks) ->
 
 
 async def _record(term: TermParts, command: RecordCopy) -> None:
-    """Commit until the outcome is known: only then may a node delete anything."""
+    """Retry the commit until its outcome is known, which decides the bitmaps to retain."""
     while True:
         try:
             return await term.applier.submit(command)

@@ -1,4 +1,12 @@
-"""Starts a VM from a copy of its standby: the node confirms the copy, then one commit binds it."""
+"""The saga that fails a VM over to a standby copy, after the VM's node is proven off.
+
+The standby node first confirms that it has all files of the copy. One transaction then binds the VM
+to that node, with the copy as its disks. The VM is unchanged until that commit, so a failure needs
+no undo, and a new leader simply asks the node again.
+
+The copy lacks whatever the guest wrote after it was made. The VM's old disks are therefore
+*salvaged*: they become volumes, which the user can attach to recover newer data.
+"""
 
 from __future__ import annotations
 
@@ -36,13 +44,14 @@ from shared.records.standbys import StandbySeries
 from shared.records.volumes import Volume
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
-# An agent that restarts is back by then.
+# How long to retry transient errors: long enough for an agent to restart.
 BEGIN_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
-# The leader ends the attempts and migrations of a node within moments of the proof that it is off.
+# How long to retry other errors. Once a node is proven off, the leader needs a moment to end the
+# node's attempts and migrations, which block the commit.
 SETTLE_LIMIT = timedelta(seconds=5)
-# Most guests run within seconds. The VM has its new disks, whatever keeps this one from running.
+# Most guests run within seconds. After this limit the operation still succeeds, with a note.
 START_LIMIT = timedelta(minutes=5) * TIMEOUT_FACTOR
-# Any node that shares the pool salvages a disk within seconds, but there may be none.
+# Any node that shares the pool salvages a disk within seconds, but there may be no such node.
 SALVAGE_LIMIT = timedelta(seconds=15) * TIMEOUT_FACTOR
 
 
@@ -77,7 +86,8 @@ async def _switch(context: StepContext) -> Outcome:
         if work.stage is Stage.DONE:
             confirmed = Confirmed(series, work.chains, work.other_files)
             effect = start_from(confirmed, context.parts.capacity.check_standby)
-            # The engine would repeat a refused commit until the deadline, and tell no reason.
+            # Dry-run the commit: the engine would retry a refused commit until the deadline,
+            # without reporting the reason.
             effect(Transaction(context.state, _DraftIds(), context.parts.clock.now()), operation)
             return Done(effect)
     except NovacronError as error:
@@ -126,7 +136,8 @@ def _awaits_salvage(context: StepContext, vm: Vm) -> bool:
 STARTING_FROM_STANDBY = Saga(
     kind=STANDBY_START,
     steps=(
-        # Guards against a node that returns and a copy that changes: the transaction checks both.
+        # Guards against the VM's node returning, or the copy changing, after the confirmation: the
+        # transaction checks both again.
         Step(name="switch", action=_switch, undo=_nothing, no_return=True),
         Step(name="run", action=_run, why="the VM has its new disks in any case"),
     ),
@@ -134,7 +145,7 @@ STARTING_FROM_STANDBY = Saga(
 
 
 class _DraftIds:
-    """Makes the ids of a transaction that is never committed."""
+    """Generates placeholder ids for a dry-run transaction."""
 
     def __init__(self) -> None:
         self._numbers = itertools.count()
