@@ -20,8 +20,8 @@ from msgspec.structs import replace
 
 from controlplane.features.costs.schemas import CostExportQuery, CostQuery
 from controlplane.features.costs.services.reports import export_costs, get_costs
-from controlplane.features.ledger.closed_days import whole_day
-from controlplane.features.ledger.day_file import file_of, packed_room
+from controlplane.features.ledger.closed_days import replay_whole_day
+from controlplane.features.ledger.day_file import file_of, pack_capacity
 from controlplane.features.ledger.files import LedgerFolder, OwnFiles
 from controlplane.features.ledger.ledger import Ledger
 from controlplane.features.ledger.replay import Step, unknown_after
@@ -134,7 +134,9 @@ async def _timed(ask: Callable[[], Awaitable[Any]]) -> tuple[Any, float, float]:
 def _bare_loop(own_files: OwnFiles) -> int:
     """Return the month's seconds of vCPUs."""
     files = filter(None, map(own_files.get, DAYS))
-    return sum(line.holding.vcpus * line.run_s for file in files for line in file.sheet().day.lines)
+    return sum(
+        line.holding.vcpus * line.run_s for file in files for line in file.replayed_day().day.lines
+    )
 
 
 def _context(files: LedgerFolder, head: LedgerHead, thread: ThreadOffload) -> Context:
@@ -173,11 +175,13 @@ def _write_month(own_files: OwnFiles) -> LedgerHead:
             for seq, note in enumerate(notes, sheet.seen.seq)
         ]
         sheet, notes = (
-            whole_day(head, sheet, steps, Seen(steps[-1].seq, start_of(day) + 2 * DAY_S), day),
+            replay_whole_day(
+                head, sheet, steps, Seen(steps[-1].seq, start_of(day) + 2 * DAY_S), day
+            ),
             [],
         )
         room = tuple(_node(rng, number, node) for number, node in enumerate(nodes))
-        file = file_of(sheet, packed_room(room), digest)
+        file = file_of(sheet, pack_capacity(room), digest)
         own_files.put(file)
         digest = file.digest
     return replace(head, day=DAYS[-1], digest=digest, seq=sheet.carry.seq)

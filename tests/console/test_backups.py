@@ -8,7 +8,7 @@ import re
 from msgspec.structs import replace
 from playwright.sync_api import expect
 
-from controlplane.features.backups.sagas.verify import PICTURES
+from controlplane.features.backups.sagas.verify import SCREENSHOTS
 from controlplane.features.backups.simulated import SimulatedVaults
 from shared.model import Vm
 from shared.records.backups import BackupPlan, BackupSeries, Verification
@@ -144,7 +144,7 @@ def check_first_backup(cell: ServedWorld) -> None:
     vaults = cell.world.context.vaults
     assert isinstance(vaults, SimulatedVaults)
     vault = vaults.reached(VAULT.address)
-    vault.files[TARGET.id, PICTURES] = {"web-1.png": base64.b64decode(DOT)}
+    vault.files[TARGET.id, SCREENSHOTS] = {"web-1.png": base64.b64decode(DOT)}
 
 
 def test_vms_of_a_new_plan_have_no_backup_yet(cell: ServedWorld, open_page: Open) -> None:

@@ -117,7 +117,7 @@ async def test_nodes_lose_a_replica_whose_event_loop_stands_still(ovn: RealWorld
         ):
             assert node.recv(1) == b""  # blocks the loop
 
-        assert 1 < time.monotonic() - began_s < 3 * parent.SILENCE_LIMIT_S
+        assert 1 < time.monotonic() - began_s < 3 * parent.HEARTBEAT_TIMEOUT_S
         with pytest.raises(Unavailable, match="the replica did not respond for 3 s"):
             await central.write(Rewiring())
 

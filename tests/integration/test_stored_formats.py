@@ -277,7 +277,7 @@ def test_the_ledger_in_files_and_in_the_backup_ends_at_the_recorded_digest(store
 
 @since_0_6
 def test_the_ledger_has_the_seconds_of_a_vm(stored) -> None:
-    days = [file.sheet().day for file in chained_days(stored / "ledger-days")]
+    days = [file.replayed_day().day for file in chained_days(stored / "ledger-days")]
     lines = [line for day in days for line in day.lines]
     assert {(line.holding.name, *line.holding.disk_gib.items()) for line in lines} == {
         ("web-1", ("default", 10))
@@ -295,7 +295,7 @@ def chained_days(path):
     folder, files = LedgerFolder(path), []
     for day in sorted(folder.days()):
         file = decoded(day, folder.read(day))
-        assert file.sheet().day.day == day
+        assert file.replayed_day().day.day == day
         assert file.previous == (files[-1].digest if files else b"")
         files.append(file)
     return files

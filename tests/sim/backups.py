@@ -95,7 +95,7 @@ class Backups:
             for task in tasks:
                 task.cancel()
             vault.is_away, vault.problem = False, ""
-            vault.transfer_s, vault.turn_s = 1.0, 0.0
+            vault.transfer_s, vault.queue_s = 1.0, 0.0
 
     async def _write(self, vault: SimulatedVault) -> None:
         """Have guests write, and tell of backups that differ from the disks at their moment."""
@@ -141,7 +141,7 @@ class Backups:
             else:
                 vault.problem = "the target is full"
             vault.transfer_s = self._rng.uniform(0.5, 20.0)
-            vault.turn_s = self._rng.choice((0.0, 0.0, 15.0))
+            vault.queue_s = self._rng.choice((0.0, 0.0, 15.0))
             await asyncio.sleep(self._rng.uniform(*AWAY_S))
             vault.is_away, vault.problem = False, ""
 

@@ -22,7 +22,7 @@ from controlplane.features.imports.services.imports import (
     IMPORTS,
     confirm_off,
     copy_vm,
-    go_back,
+    roll_back,
     start_import,
 )
 from controlplane.features.imports.services.sources import create_import_source
@@ -208,7 +208,7 @@ class Imports:
         for _ in range(self._rng.choice((0, 1, 1, 2))):
             tasks.create_task(self._disturb(old, BACK_PHASES))
         order = ImportBack(shutdown_timeout_s=SHUTDOWN_LIMIT_S)
-        await self.client.request("import back", use(go_back, old.name, order))
+        await self.client.request("import back", use(roll_back, old.name, order))
 
     async def _confirm(self, old: OldMachine) -> None:
         async def confirm(context: Context, who: Principal) -> None:

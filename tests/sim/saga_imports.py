@@ -10,7 +10,7 @@ from controlplane.features.imports.schemas import (
     NewImport,
     NewImportSource,
 )
-from controlplane.features.imports.services.imports import copy_vm, go_back, start_import
+from controlplane.features.imports.services.imports import copy_vm, roll_back, start_import
 from controlplane.features.imports.services.sources import create_import_source
 from tests.sim.backups import TARGETS, add_vault
 from tests.sim.cluster import ADMIN
@@ -54,4 +54,4 @@ async def started_vm(world: SagaWorld) -> str:
 
 
 async def take_back(world: SagaWorld, name: str) -> None:
-    await go_back(world.cluster.context(), ADMIN, name, ImportBack())
+    await roll_back(world.cluster.context(), ADMIN, name, ImportBack())

@@ -20,7 +20,7 @@ from controlplane.features.imports.schemas import (
 from controlplane.features.imports.services.imports import (
     confirm_off,
     copy_vm,
-    go_back,
+    roll_back,
     start_import,
 )
 from controlplane.features.imports.services.sources import create_import_source
@@ -97,7 +97,9 @@ class ImportBench(Bench):
         return operation
 
     async def begin_back(self) -> OperationView:
-        return await go_back(self.cluster.context(), ADMIN, NAME, ImportBack(shutdown_timeout_s=10))
+        return await roll_back(
+            self.cluster.context(), ADMIN, NAME, ImportBack(shutdown_timeout_s=10)
+        )
 
     async def until_phase(self, phase: str) -> None:
         def has_come() -> bool:

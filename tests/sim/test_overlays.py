@@ -288,7 +288,7 @@ def test_node_that_has_left_loses_its_tunnels_as_often_as_it_returns(how: str) -
                 await asyncio.sleep(2)
                 assert sorted(peer.flows.tunnels) == [bench.first.name, bench.second.name]
                 left.ovn.mend()
-                await bench.until(lambda: left.name in bench.leader.ovn.south.taken, 5, 0.01)
+                await bench.until(lambda: left.name in bench.leader.ovn.south.acked, 5, 0.01)
 
     run(story)
 

@@ -234,7 +234,7 @@ def _times(schedule: Schedule) -> str:
     return f"{days} at {', '.join(schedule.at)} {schedule.timezone}"
 
 
-def _kept(keep: Keep) -> str:
+def _retention_text(keep: Keep) -> str:
     parts = (
         (keep.last, "last"),
         (keep.daily, "daily"),
@@ -259,7 +259,7 @@ def _table(plans: Sequence[BackupPlanView], _: datetime) -> Table:
             _selector(each),
             _times(each.schedule),
             ", ".join(each.target_names),
-            _kept(each.keep),
+            _retention_text(each.keep),
         )
         for each in plans
     )
@@ -279,19 +279,19 @@ def _fields(seen: BackupPlanView) -> list[tuple[str, str]]:
         ("Next", out.stamp(seen.next_at)),
         ("Begins until", f"{seen.schedule.window_min} minutes after its time"),
         ("Targets", ", ".join(seen.target_names)),
-        ("Keeps", _kept(seen.keep)),
+        ("Keeps", _retention_text(seen.keep)),
         ("Alarm after", f"{seen.alarm_h} hours without a good backup"),
         ("Checks backups", checks),
         ("Created", out.stamp(seen.created_at)),
     ]
 
 
-for _verb, _past, _line, _paused in (
+for _verb, _past_tense, _line, _paused in (
     ("pause", "paused", "Pause plans: they make and delete no backups until they go on.", True),
     ("resume", "resumed", "Let paused plans go on.", False),
 ):
     backup_plan.add_command(
-        patch_command(_verb, _past, _line, "backup-plans", "PLAN", {"paused": _paused})
+        patch_command(_verb, _past_tense, _line, "backup-plans", "PLAN", {"paused": _paused})
     )
 add_resource_commands(
     backup_plan,

@@ -148,7 +148,7 @@ def restore(
     """Restore a VM as a new one, over a stopped one, or one disk as a volume. --over keeps the VM's
     present disks as a snapshot until the guest was seen running.
     """
-    body, past = _order(options)
+    body, past_tense = _order(options)
     if (over := options["over"]) is not None:
         _check_owner(invocation, backup, over)
 
@@ -162,7 +162,7 @@ def restore(
             return
         if over is not None:
             confirm(invocation, f"Replace the disks of {over} by those of {backup}?", yes=yes)
-        change(invocation, (backup,), form, submit, past, no_wait, timeout)
+        change(invocation, (backup,), form, submit, past_tense, no_wait, timeout)
     except ApiProblem as error:
         error.hint = error.hint or option_hint(error, _OPTION_OF_POINTER)
         raise

@@ -6,13 +6,13 @@ from controlplane.cli.answers.capacity import LargestVmView, PoolRoom, RoomView
 from controlplane.cli.core import output as out
 
 
-def capacity_fields(room: RoomView, largest: LargestVmView | None) -> list[tuple[str, str]]:
-    memory, cpus = room.memory_mib, room.vcpus
-    promised = f"{out.mebibytes(memory.allocated)} of {out.mebibytes(memory.capacity)}"
+def capacity_fields(capacity: RoomView, largest: LargestVmView | None) -> list[tuple[str, str]]:
+    memory, cpus = capacity.memory_mib, capacity.vcpus
+    allocated = f"{out.mebibytes(memory.allocated)} of {out.mebibytes(memory.capacity)}"
     return [
         ("CPU", f"{cpus.allocated} of {cpus.capacity} vCPUs promised to VMs"),
-        ("Memory", f"{promised} promised to VMs"),
-        ("Storage", "\n".join(map(_pool, room.pools)) or out.NOTHING),
+        ("Memory", f"{allocated} promised to VMs"),
+        ("Storage", "\n".join(map(_pool, capacity.pools)) or out.NOTHING),
         ("Largest VM that fits", _largest(largest)),
     ]
 

@@ -201,8 +201,8 @@ def _overlay_networks(seen: ClusterView) -> list[tuple[str, str]]:
         why = ovn.state.replace("_", " ")
         return [("Overlay networks", f"changes wait ({why}): see novacron doctor")]
     copies = [r.name for r in seen.replicas if r.has_ovn_copy and r.name != ovn.replica]
-    kept = f"copies on {', '.join(copies)}" if copies else "no copy"
-    return [("Overlay networks", f"served by {ovn.replica} (OVN {ovn.release}), {kept}")]
+    copies_text = f"copies on {', '.join(copies)}" if copies else "no copy"
+    return [("Overlay networks", f"served by {ovn.replica} (OVN {ovn.release}), {copies_text}")]
 
 
 def _not_switched_off(seen: ClusterView) -> list[tuple[str, str]]:

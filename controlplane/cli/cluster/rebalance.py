@@ -214,14 +214,14 @@ def _gibibytes(amount: float) -> str:
 def _print_reasons(output: Output, plan: RebalancePlanView) -> None:
     """Print the plan's notes, the rules that stay broken, and why VMs stay."""
     lines = [f"{note[:1].upper()}{note[1:].rstrip('.')}." for note in plan.notes]
-    if kept := [each for each in plan.broken if each.kept_by]:
+    if blocked := [each for each in plan.broken if each.kept_by]:
         lines += ["", "Rules that stay broken:"]
         lines += [
             f"  {each.name} on {each.node_name}: {each.reason}; {each.kept_by}"
-            for each in kept[:ROWS_MAX]
+            for each in blocked[:ROWS_MAX]
         ]
-        if len(kept) > ROWS_MAX:
-            lines.append(f"  and {len(kept) - ROWS_MAX} more; -o json lists all")
+        if len(blocked) > ROWS_MAX:
+            lines.append(f"  and {len(blocked) - ROWS_MAX} more; -o json lists all")
     if plan.staying:
         lines += ["", "Why the other VMs stay:" if plan.moves else "Why the VMs stay:"]
         width = max(len(str(each.count)) for each in plan.staying)

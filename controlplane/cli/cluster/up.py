@@ -78,9 +78,9 @@ def up(
     elif how == "uninstall":
         uninstall(invocation.terminal)
     else:
-        wishes = CellOptions(address=address, api_port=api_port or 0)
+        cell_options = CellOptions(address=address, api_port=api_port or 0)
         start = install if how == "install" else run
-        start(invocation.terminal, invocation.environ, wishes)
+        start(invocation.terminal, invocation.environ, cell_options)
 
 
 def _check_cpu() -> None:

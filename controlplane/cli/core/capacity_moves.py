@@ -6,11 +6,11 @@ from controlplane.cli.answers.plan import RoomMovesView
 from controlplane.cli.core import output as out
 
 
-def describe_capacity_moves(name: str, room: RoomMovesView, reference: str) -> str:
+def describe_capacity_moves(name: str, plan: RoomMovesView, reference: str) -> str:
     """Return a line about a VM; ``reference`` is what finds it in a command."""
-    if room.under_way:
-        return f"{name} gets room on {room.node_name}: a rebalancing makes it (novacron op ls)"
-    moves = "1 move" if room.moves == 1 else f"{room.moves} moves"
-    copied = out.mebibytes((room.copy_gib or 0) * 1024)
-    command = f"novacron cluster rebalance --for {reference}{' --copy-disks' * room.copy_disks}"
-    return f"{name} fits after {moves} ({copied}), on {room.node_name}: {command}"
+    if plan.under_way:
+        return f"{name} gets room on {plan.node_name}: a rebalancing makes it (novacron op ls)"
+    moves = "1 move" if plan.moves == 1 else f"{plan.moves} moves"
+    copied = out.mebibytes((plan.copy_gib or 0) * 1024)
+    command = f"novacron cluster rebalance --for {reference}{' --copy-disks' * plan.copy_disks}"
+    return f"{name} fits after {moves} ({copied}), on {plan.node_name}: {command}"

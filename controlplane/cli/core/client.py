@@ -59,7 +59,7 @@ EVENT_STREAM = "text/event-stream"
 BYTES = "application/octet-stream"
 PIECE_BYTES = 256 * 1024
 # The API sends a keep-alive every 15 s.
-STREAM_SILENCE_S = 45.0
+STREAM_IDLE_TIMEOUT_S = 45.0
 # An event is below 10 kB.
 LINE_BYTES_MAX = 1024 * 1024
 PAGE_LIMIT = 500
@@ -241,7 +241,7 @@ class Client:
             self.close()
             connection = self._connected()
             assert connection.sock is not None, "a connected connection has a socket"
-            connection.sock.settimeout(STREAM_SILENCE_S)
+            connection.sock.settimeout(STREAM_IDLE_TIMEOUT_S)
             try:
                 connection.request("GET", target, None, self._headers(None) | more_headers)
                 response = connection.getresponse()

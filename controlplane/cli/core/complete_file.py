@@ -16,7 +16,7 @@ from shared.runtime.durable_files import sync_directory
 def check_free(file: Path, *, force: bool) -> None:
     """Raise CliError if the file exists and ``force`` is not set."""
     if not force and os.path.lexists(file):
-        raise _taken(file)
+        raise _exists_error(file)
 
 
 @contextlib.contextmanager
@@ -37,12 +37,12 @@ def complete_file(file: Path, *, force: bool) -> Iterator[BinaryIO]:
         else:
             file.hardlink_to(draft)  # unlike a rename, a link never replaces a file
     except FileExistsError as error:
-        raise _taken(file) from error
+        raise _exists_error(file) from error
     finally:
         with contextlib.suppress(FileNotFoundError):
             draft.unlink()
     sync_directory(file.parent)
 
 
-def _taken(file: Path) -> CliError:
+def _exists_error(file: Path) -> CliError:
     return CliError(f"{file} exists already", "choose another name, or replace it with --force")

@@ -61,7 +61,7 @@ def _collection(group: click.Group) -> str:
 
 
 def patch_command(
-    verb: str, past: str, line: str, collection: str, metavar: str, changes: dict[str, object]
+    verb: str, past_tense: str, line: str, collection: str, metavar: str, changes: dict[str, object]
 ) -> click.Command:
     """Return a command that makes the same change to each object that is named."""
 
@@ -71,7 +71,7 @@ def patch_command(
     def command(invocation: Invocation, names: tuple[str, ...]) -> None:
         def change(name: str) -> None:
             invocation.client.patch(path_of(collection, name), changes)
-            invocation.terminal.print(f"{name} {past}")
+            invocation.terminal.print(f"{name} {past_tense}")
 
         for_each(names, change)
 

@@ -35,7 +35,9 @@ _COLOURS = {
     "red": ("crashed", "failed", "silent", "no", "unreachable"),
 }
 _COLOUR_OF = {word: colour for colour, words in _COLOURS.items() for word in words}
-_DOUBTS = frozenset({"node silent", "node off", "libvirt silent", "starts no guests", "cordoned"})
+_WARNING_STATES = frozenset(
+    {"node silent", "node off", "libvirt silent", "starts no guests", "cordoned"}
+)
 
 
 class Format(enum.StrEnum):
@@ -117,7 +119,7 @@ def tint(text: str) -> str:
     """
     state, *notes = text.lower().split(", ")
     colour = _COLOUR_OF.get(state.split(",")[0].split(" ")[0])
-    if colour == "green" and not _DOUBTS.isdisjoint(notes):
+    if colour == "green" and not _WARNING_STATES.isdisjoint(notes):
         colour = "yellow"
     return click.style(text, fg=colour) if colour else text
 

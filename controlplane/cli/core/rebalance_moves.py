@@ -27,6 +27,6 @@ def summary_of(moves: Sequence[MoveView]) -> str:
 
 
 def line_of(move: MoveView) -> str:
-    way = f"{move.source_name} -> {move.destination_name}"
+    route = f"{move.source_name} -> {move.destination_name}"
     why = f": {move.outcome}" if move.outcome else ""
-    return f"{move.name} {way}: {_WORDS.get(move.state, move.state)}{why}"
+    return f"{move.name} {route}: {_WORDS.get(move.state, move.state)}{why}"

@@ -85,8 +85,10 @@ class RenewedLogin:
             if error.problem.status != HTTPStatus.UNAUTHORIZED:
                 raise
             # The file does not say how the login began: commands of 0.5 refuse a further field.
-            ways = (*provider_logins(client), f"novacron login --user {login.user}")
-            raise NotLoggedIn(f"the login of {login.user} has ended", ", or ".join(ways)) from error
+            login_commands = (*provider_logins(client), f"novacron login --user {login.user}")
+            raise NotLoggedIn(
+                f"the login of {login.user} has ended", ", or ".join(login_commands)
+            ) from error
         finally:
             client.close()
         return login_of(answer, self._terminal.now())

@@ -112,7 +112,7 @@ class Terminal:
             self._prints_to_stderr = False
 
     @contextlib.contextmanager
-    def picture(self) -> Iterator[None]:
+    def frame(self) -> Iterator[None]:
         """Collect the output of the block and write it in one piece; a terminal is cleared first.
 
         The screen is therefore never empty while the CLI waits for the API.

@@ -25,7 +25,7 @@ def show(terminal: Terminal, view: Callable[[], None], *, watch: bool, interval_
 
 def _show_once(terminal: Terminal, view: Callable[[], None]) -> None:
     try:
-        with terminal.picture():
+        with terminal.frame():
             view()
     except (Unreachable, ApiProblem) as error:
         if error.exit_with() is not Exit.UNREACHABLE:

@@ -183,8 +183,8 @@ def _lines(seen: CostsView) -> Table:
 
 def _name(line: CostLineView) -> str:
     is_volume = bool(line.tenant) and line.key.startswith("volume-")
-    marks = [word for word, holds in (("volume", is_volume), ("deleted", line.is_deleted)) if holds]
-    return f"{line.name} ({', '.join(marks)})" if marks else line.name or "(without)"
+    tags = [word for word, holds in (("volume", is_volume), ("deleted", line.is_deleted)) if holds]
+    return f"{line.name} ({', '.join(tags)})" if tags else line.name or "(without)"
 
 
 def _items(title: str, items: Sequence[CostItemView], total: str | None) -> Table:

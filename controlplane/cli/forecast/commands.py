@@ -102,11 +102,11 @@ def _amount(each: ForecastView, amount: int) -> str:
 
 
 def _dates(each: ForecastView, made_on: date | None) -> Row:
-    promised = _amount(each, each.promised)
+    allocated = _amount(each, each.promised)
     if each.added:
-        promised += f" + {_amount(each, each.added)}"
+        allocated += f" + {_amount(each, each.added)}"
     if each.used is not None and (each.fills_by_use or each.used > each.promised):
-        promised += f", {_amount(each, each.used)} used"
+        allocated += f", {_amount(each, each.used)} used"
     later = f"not within {each.horizon_days} days" if each.horizon_days else "too few days"
     probable, earliest = (
         "full now" if each.is_full else str(day or later)
@@ -115,7 +115,7 @@ def _dates(each: ForecastView, made_on: date | None) -> Row:
     order_by = str(each.order_by or out.NOTHING)
     if each.order_by is not None and made_on is not None and each.order_by < made_on:
         order_by += " (past)"
-    return _name(each), promised, _amount(each, each.limit), probable, earliest, order_by
+    return _name(each), allocated, _amount(each, each.limit), probable, earliest, order_by
 
 
 def _accuracy(each: ForecastView) -> Iterator[Row]:

@@ -54,7 +54,7 @@ _OPTION_OF_POINTER = {
 }
 
 
-class Way(Struct, frozen=True, kw_only=True):
+class LoginMethod(Struct, frozen=True, kw_only=True):
     """The options that say how to log in."""
 
     token_file: Path | None
@@ -70,8 +70,8 @@ class Way(Struct, frozen=True, kw_only=True):
     def check(self) -> None:
         """Raise UsageError unless the options are those of one way."""
         person = self.user if self.provider is None else self.provider
-        ways = (self.token_file, person, self.terminal_code, self.service_account)
-        if sum(each is not None for each in ways) != 1:
+        methods = (self.token_file, person, self.terminal_code, self.service_account)
+        if sum(each is not None for each in methods) != 1:
             raise click.UsageError(
                 "give either --token-file or --user, --provider, --terminal-code or "
                 "--service-account"
@@ -133,9 +133,9 @@ def login(
     the tenant of --tenant. A login with a password lasts for a month, or a week without use; one at
     a provider for 12 hours, unless the cluster has another limit; that of a program for an hour.
     """
-    way = Way(**options)
-    way.check()
-    if way.print_token and name is not None:
+    method = LoginMethod(**options)
+    method.check()
+    if method.print_token and name is not None:
         raise click.UsageError("--print-token saves no login: leave out --name")
     path = config_path(invocation.environ)
     config = load_config(path)
@@ -151,21 +151,21 @@ def login(
         # Another login at the same cell.
         known = replace(config.contexts[config.current], tenant="")
     place = _place(invocation, endpoints, ca, known)
-    if way.terminal_code is not None and not place.ca:
+    if method.terminal_code is not None and not place.ca:
         place = replace(place, ca=_saved_ca(config, place))
-    if way.token_file is not None:
-        context = replace(place, token=_read_token(way.token_file))
+    if method.token_file is not None:
+        context = replace(place, token=_read_token(method.token_file))
         message = _check(invocation, context, context.token)
-    elif way.service_account is not None:
-        session = _log_in(invocation, place, way).decode(SessionTokens)
+    elif method.service_account is not None:
+        session = _log_in(invocation, place, method).decode(SessionTokens)
         context = replace(place, token=check_token(session.access_token or "", "the response"))
         message = f"logged in as {session.user_name} until {out.stamp(session.access_expires_at)},"
     else:
-        opened = _log_in(invocation, place, way)
+        opened = _log_in(invocation, place, method)
         saved = login_of(opened, invocation.terminal.now())
         context = replace(place, login=saved)
         message = _greet(invocation, context, saved.access_token, opened)
-    if way.print_token:
+    if method.print_token:
         invocation.terminal.print_bytes(f"{context.token}\n".encode())
         return
     remember(path, chosen, context)
@@ -219,24 +219,24 @@ def _check(invocation: Invocation, context: ClientContext, token: str) -> str:
     return f"logged in to cell {cluster.cell}"
 
 
-def _log_in(invocation: Invocation, place: ClientContext, way: Way) -> Response:
+def _log_in(invocation: Invocation, place: ClientContext, method: LoginMethod) -> Response:
     """Open a session. Raises UsageError, and what a client raises."""
     terminal = invocation.terminal
     client = invocation.client_with(replace(place, tenant=""), None)
     body: dict[str, object]
     with closing(client), naming_options(_OPTION_OF_POINTER):
-        if way.provider is not None:
-            given = Credentials(way.user, way.password_file, way.code)
-            begun = _begin_sign_on(client, way.provider)
-            return finish_sign_on(terminal, client, way.provider, begun, given)
-        if way.user is not None:
-            body = {"user": way.user, "password": read_password(terminal, way.password_file)}
-            return open_with_password(terminal, client, body, way.code)
-        if way.id_token_file is None:
-            return post_login(client, path_of("sessions"), {"terminal_code": way.terminal_code})
+        if method.provider is not None:
+            given = Credentials(method.user, method.password_file, method.code)
+            pending = _begin_sign_on(client, method.provider)
+            return finish_sign_on(terminal, client, method.provider, pending, given)
+        if method.user is not None:
+            body = {"user": method.user, "password": read_password(terminal, method.password_file)}
+            return open_with_password(terminal, client, body, method.code)
+        if method.id_token_file is None:
+            return post_login(client, path_of("sessions"), {"terminal_code": method.terminal_code})
         body = {
-            "service_account": way.service_account,
-            "id_token": read_line(way.id_token_file, "the ID token"),
+            "service_account": method.service_account,
+            "id_token": read_line(method.id_token_file, "the ID token"),
             "tenant": invocation.tenant or invocation.environ.get("NOVACRON_TENANT") or None,
         }
         return post_login(client, path_of("sessions"), body)

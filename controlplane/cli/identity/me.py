@@ -98,8 +98,8 @@ def add_login(
     anonymous = invocation.client_with(replace(context, tenant=""), None)
     options = {"/provider": "PROVIDER", "/user": "--user", "/code": "--code"}
     with closing(anonymous), naming_options(options):
-        begun = post_login(client, path_of("me", "actions", "add-login"), body).decode(SignOnView)
-        answer = finish_sign_on(terminal, anonymous, provider, begun, given)
+        pending = post_login(client, path_of("me", "actions", "add-login"), body).decode(SignOnView)
+        answer = finish_sign_on(terminal, anonymous, provider, pending, given)
     login = login_of(answer, terminal.now())
     _save_login(invocation, login)
     invocation.result = {"name": login.user, "provider": provider}
@@ -108,7 +108,7 @@ def add_login(
         with closing(invocation.client_of(replace(context, login=login))) as new:
             new.continue_after(answer)
             has_password = new.get_as(MeView, path_of("me")).has_password
-        terminal.print(_password_note(has_password=has_password, is_kept=keep_password))
+        terminal.print(_password_note(has_password=has_password, keeps_password=keep_password))
 
 
 def _save_login(invocation: Invocation, login: SavedLogin) -> None:
@@ -120,10 +120,10 @@ def _save_login(invocation: Invocation, login: SavedLogin) -> None:
         save_config(path, with_context(config, name, context))
 
 
-def _password_note(*, has_password: bool, is_kept: bool) -> str:
+def _password_note(*, has_password: bool, keeps_password: bool) -> str:
     if not has_password:
         return "your password has ended, and so have its sessions"
-    if is_kept:
+    if keeps_password:
         return "your password goes on working"
     return (
         "your password goes on working: you are the last administrator of the cluster who can log "
@@ -139,8 +139,10 @@ def enable_second_factor(invocation: Invocation) -> None:
     Recovery codes, which are shown once, replace the app if it is lost.
     """
     terminal, client = invocation.terminal, invocation.client
-    begun = client.post(path_of("me", "actions", "begin-second-factor")).decode(SecondFactorSecret)
-    terminal.tell(f"add this to your app:\n  secret: {begun.secret}\n  or open: {begun.uri}")
+    pending = client.post(path_of("me", "actions", "begin-second-factor")).decode(
+        SecondFactorSecret
+    )
+    terminal.tell(f"add this to your app:\n  secret: {pending.secret}\n  or open: {pending.uri}")
     code = ask(terminal, "The app's present code", "run this command on a terminal")
     answer = client.post(path_of("me", "actions", "confirm-second-factor"), {"code": code})
     terminal.tell("from now on a login needs a code. Keep these recovery codes; each works once:")

@@ -61,11 +61,11 @@ def open_with_password(
 
 
 def finish_sign_on(
-    terminal: Terminal, client: Client, provider: str, begun: SignOnView, given: Credentials
+    terminal: Terminal, client: Client, provider: str, pending: SignOnView, given: Credentials
 ) -> Response:
     """Return the session of a sign-on. Raises UsageError, and what a client raises."""
-    body: dict[str, object] = {"sign_on": {"handle": begun.handle}}
-    if begun.kind == "directory":
+    body: dict[str, object] = {"sign_on": {"handle": pending.handle}}
+    if pending.kind == "directory":
         user = given.user or ask(terminal, f"Your name at {provider}", "give it with --user")
         question = f"Password of {user} at {provider}"
         password = read_password(terminal, given.password_file, question, given.password_option)
@@ -76,10 +76,10 @@ def finish_sign_on(
             f"{provider} is no directory, and asks for your name and password itself: leave out "
             f"--user, {given.password_option} and --code"
         )
-    terminal.tell(f"open this page in a browser: {printable(begun.url or '')}")
-    terminal.tell(f"and confirm this code there: {printable(begun.user_code or '')}")
+    terminal.tell(f"open this page in a browser: {printable(pending.url or '')}")
+    terminal.tell(f"and confirm this code there: {printable(pending.user_code or '')}")
     terminal.tell(f"waiting for {provider}; Ctrl-C gives up")
-    return _await_confirmation(terminal, client, body, begun.interval_s or INTERVAL_S)
+    return _await_confirmation(terminal, client, body, pending.interval_s or INTERVAL_S)
 
 
 def _await_confirmation(

@@ -149,10 +149,10 @@ def _table(users: Sequence[UserView], now: datetime) -> Table:
 def _login(seen: UserView) -> str:
     if seen.disabled:
         return "disabled"
-    ways = [each.provider_name for each in seen.logins if each.provider_name]
+    methods = [each.provider_name for each in seen.logins if each.provider_name]
     if seen.has_password:
-        ways.insert(0, "password and code" if seen.second_factor else "password")
-    return ", ".join(ways) or "no password"
+        methods.insert(0, "password and code" if seen.second_factor else "password")
+    return ", ".join(methods) or "no password"
 
 
 def _roles(seen: UserView) -> str:

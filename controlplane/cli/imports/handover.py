@@ -121,7 +121,7 @@ def _hand_over(
     timeout: float | None,
 ) -> None:
     output, path = invocation.output(form), path_of("imports", name, "actions", action)
-    past, refusal = (f"{name} {words}" for words in _WORDS[action])
+    past_tense, refusal = (f"{name} {words}" for words in _WORDS[action])
     if dry_run:
         answer = post_order(invocation, path, body, refusal, DRY_RUN)
         print_plans(output, (answer,), single=True)
@@ -130,7 +130,7 @@ def _hand_over(
         return
 
     def done(_: str, operation: OperationView) -> None:
-        output.line(name if output.form is Format.NAME else past)
+        output.line(name if output.form is Format.NAME else past_tense)
 
     waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
     run_operations(

@@ -58,7 +58,7 @@ def _print_plan(output: Output, plan: ImportPlanView) -> None:
 def _fields(plan: ImportPlanView) -> Iterator[tuple[str, Sequence[str]]]:
     yield "Lost", [f"{loss.what}: {loss.means}" for loss in plan.losses]
     if plan.size_gib and plan.action != BACK:
-        yield "Room", _room(plan)
+        yield "Room", _space_needed(plan)
     if plan.down_s:
         yield "Time", _times(plan)
     yield "At the source", _at_source(plan)
@@ -66,7 +66,7 @@ def _fields(plan: ImportPlanView) -> Iterator[tuple[str, Sequence[str]]]:
     yield "Faults", [describe_fault(fault) for fault in plan.faults]
 
 
-def _room(plan: ImportPlanView) -> list[str]:
+def _space_needed(plan: ImportPlanView) -> list[str]:
     free = "" if plan.free_bytes is None else f", which has {out.size(plan.free_bytes)} free"
     copy = f"up to {out.size(plan.copy_bytes)} in the backup target{free}"
     node = f"node {plan.node_name}, as of now" if plan.node_name else "a node"

@@ -210,7 +210,7 @@ def _power(each: NodeView) -> str:
 
 def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
     has = seen.inventory or _NO_INVENTORY
-    taken = seen.allocated
+    allocated = seen.allocated
     hugepages = [f"{p.size_mib} MiB: {p.free} of {p.total} free" for p in has.hugepages]
     devices = [line for each in has.devices for line in _device(each)]
     pools = [f"{p.name}: {p.free_gib:.1f} of {p.capacity_gib:.1f} GiB free" for p in has.pools]
@@ -226,9 +226,12 @@ def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
         ("Can be fenced", fencing_detail(seen.power)),
         *_since_restore(seen),
         ("Address", seen.address or out.NOTHING),
-        ("VMs", str(taken.vms)),
-        ("CPUs", f"{has.cpus}, {taken.vcpus:g} vCPUs allocated"),
-        ("Memory", f"{out.mebibytes(has.memory_mib)}, {out.mebibytes(taken.memory_mib)} allocated"),
+        ("VMs", str(allocated.vms)),
+        ("CPUs", f"{has.cpus}, {allocated.vcpus:g} vCPUs allocated"),
+        (
+            "Memory",
+            f"{out.mebibytes(has.memory_mib)}, {out.mebibytes(allocated.memory_mib)} allocated",
+        ),
         *_foreign_domains(seen.foreign_domains, has),
         ("Huge pages", "\n".join(hugepages) or out.NOTHING),
         ("CPU model", has.cpu.model or out.NOTHING),

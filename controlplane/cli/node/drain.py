@@ -56,7 +56,7 @@ def drain(
 
     if dry_run:
         show_dry_runs(invocation, form, (name,), submit)
-        _tell_unmanaged(invocation, name)
+        _warn_of_unmanaged(invocation, name)
         return
     output = invocation.output(form)
 
@@ -67,9 +67,9 @@ def drain(
     try:
         run_operations(invocation, output, (name,), submit, done, waiting)
     except OperationFailed:
-        _tell_unmanaged(invocation, name)
+        _warn_of_unmanaged(invocation, name)
         raise
-    _tell_unmanaged(invocation, name)
+    _warn_of_unmanaged(invocation, name)
 
 
 def _unmanaged_guests(node: NodeView) -> list[str]:
@@ -79,7 +79,7 @@ def _unmanaged_guests(node: NodeView) -> list[str]:
     return [name for name in node.foreign_domains if name in running]
 
 
-def _tell_unmanaged(invocation: Invocation, name: str) -> None:
+def _warn_of_unmanaged(invocation: Invocation, name: str) -> None:
     """Name the guests that a drain leaves running, since switching the machine off ends them."""
     try:
         node = invocation.client.get_as(NodeView, path_of("nodes", name))

@@ -18,7 +18,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format
 from controlplane.cli.core.wait import Waiting, run_operations
-from controlplane.cli.vm.standby_copies import tell_losses
+from controlplane.cli.vm.standby_copies import warn_of_losses
 
 
 @click.command()
@@ -44,7 +44,7 @@ def fence(
     which VMs would start from the copies of standbys, and how much each would lose.
     """
     for node in nodes:
-        tell_losses(invocation, node, "fence")
+        warn_of_losses(invocation, node, "fence")
     names = ", ".join(nodes)
     confirm(invocation, f"Switch {names} off, with all VMs that still run there?", yes=yes)
     output = invocation.output(form)

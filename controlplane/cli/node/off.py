@@ -14,7 +14,7 @@ from controlplane.cli.core.invocation import (
     yes_option,
 )
 from controlplane.cli.core.output import Format
-from controlplane.cli.vm.standby_copies import tell_losses
+from controlplane.cli.vm.standby_copies import warn_of_losses
 
 
 def _command(name: str, summary: str, detail: str) -> click.Command:
@@ -35,7 +35,7 @@ def _confirm_off(invocation: Invocation, node: str, form: str | None, *, yes: bo
         "and both write to the same disks.",
         err=True,
     )
-    tell_losses(invocation, node, "confirm-off")
+    warn_of_losses(invocation, node, "confirm-off")
     confirm(invocation, f"Have you made sure that {node} is switched off?", yes=yes)
     output = invocation.output(form)
     answer = invocation.client.post(path_of("nodes", node, "actions", "confirm-off"))

@@ -157,13 +157,16 @@ def _summary(whole: RecommendationList, name: str | None, *, dismissed: bool) ->
     return f"\nTogether they free {_freed(whole.frees)}{saves}, {as_of}."
 
 
-def _freed(room: FreedRoom) -> str:
-    memory = f"{'-' * (room.memory_mib < 0)}{out.mebibytes(abs(room.memory_mib))}"
+def _freed(capacity: FreedRoom) -> str:
+    memory = f"{'-' * (capacity.memory_mib < 0)}{out.mebibytes(abs(capacity.memory_mib))}"
     parts = (
-        (room.vcpus, f"{room.vcpus} vCPU{'' if abs(room.vcpus) == 1 else 's'}"),
-        (room.memory_mib, f"{memory} of memory"),
-        (room.disk_gib, f"{room.disk_gib} GiB of disks"),
-        (room.snapshot_gib, f"{'up to ' * room.at_most}{room.snapshot_gib} GiB of snapshots"),
+        (capacity.vcpus, f"{capacity.vcpus} vCPU{'' if abs(capacity.vcpus) == 1 else 's'}"),
+        (capacity.memory_mib, f"{memory} of memory"),
+        (capacity.disk_gib, f"{capacity.disk_gib} GiB of disks"),
+        (
+            capacity.snapshot_gib,
+            f"{'up to ' * capacity.at_most}{capacity.snapshot_gib} GiB of snapshots",
+        ),
     )
     return ", ".join(words for amount, words in parts if amount) or out.NOTHING
 

@@ -100,7 +100,7 @@ def _submit_and_wait(
     name: str,
     form: str | None,
     submit: Callable[[str], Response],
-    past: str,
+    past_tense: str,
     no_wait: bool,
     timeout: float | None,
 ) -> None:
@@ -108,7 +108,7 @@ def _submit_and_wait(
     waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
 
     def done(_: str, operation: OperationView) -> None:
-        output.line(name if output.form is Format.NAME else f"{name} {past}")
+        output.line(name if output.form is Format.NAME else f"{name} {past_tense}")
 
     run_operations(invocation, output, (name,), submit, done, waiting)
 

@@ -41,7 +41,7 @@ _PLAIN_ACTIONS = {
 }
 
 
-def _action_command(name: str, line: str, past: str) -> click.Command:
+def _action_command(name: str, line: str, past_tense: str) -> click.Command:
     @click.command(name, help=line)
     @click.argument("vms", metavar="VM...", nargs=-1, required=True)
     @output_option
@@ -63,7 +63,7 @@ def _action_command(name: str, line: str, past: str) -> click.Command:
             show_dry_runs(invocation, form, distinct(vms), submit)
         else:
             order = {"action": name}
-            change(invocation, vms, form, submit, past, no_wait, timeout, order=order)
+            change(invocation, vms, form, submit, past_tense, no_wait, timeout, order=order)
 
     return dry_run_option(command) if name in _WITH_DRY_RUN else command
 
@@ -195,7 +195,10 @@ def remove(
 
 
 ACTIONS: tuple[click.Command, ...] = (
-    *(_action_command(name, line, past) for name, (line, past) in _PLAIN_ACTIONS.items()),
+    *(
+        _action_command(name, line, past_tense)
+        for name, (line, past_tense) in _PLAIN_ACTIONS.items()
+    ),
     shutdown,
     migrate,
 )
@@ -206,7 +209,7 @@ def change(
     vms: tuple[str, ...],
     form: str | None,
     submit: Callable[[str], Response],
-    past: str | Callable[[OperationView], str],
+    past_tense: str | Callable[[OperationView], str],
     no_wait: bool,
     timeout: float | None,
     *,
@@ -220,7 +223,7 @@ def change(
     waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
 
     def done(vm: str, operation: OperationView) -> None:
-        words = past if isinstance(past, str) else past(operation)
+        words = past_tense if isinstance(past_tense, str) else past_tense(operation)
         output.line(vm if output.form is Format.NAME else f"{vm} {words}")
 
     names = distinct(vms)

@@ -177,7 +177,7 @@ def set_fields(
     else:
         output.line(f"{seen.name} changed")
     if "placement" in spec and seen.status.node is not None:
-        _tell_at_odds(invocation, seen)
+        _warn_of_violated_rules(invocation, seen)
 
 
 def _patch(invocation: Invocation, vm: str, body: Document, query: Query = ()) -> Response:
@@ -188,7 +188,7 @@ def _patch(invocation: Invocation, vm: str, body: Document, query: Query = ()) -
         raise
 
 
-def _tell_at_odds(invocation: Invocation, vm: VmView) -> None:
+def _warn_of_violated_rules(invocation: Invocation, vm: VmView) -> None:
     """Say if a VM would not get its present place by its new rules: it is not moved."""
     with contextlib.suppress(CliError):  # The change is made, whatever this finds.
         plan = invocation.client.get_as(PlacementView, path_of("vms", vm.id, "placement"))

@@ -94,7 +94,7 @@ def explain_copies(output: Output, vm: VmView, seen: VmCopiesView) -> None:
         output.line(f"From an earlier one: novacron standby start {vm.name} --copy {rows[-2][0]}")
 
 
-def tell_losses(invocation: Invocation, node: str, action: str) -> None:
+def warn_of_losses(invocation: Invocation, node: str, action: str) -> None:
     """Say which VMs would start from copies, or could, after an action that proves a node off."""
     try:
         answer = invocation.client.post(path_of("nodes", node, "actions", action), query=DRY_RUN)

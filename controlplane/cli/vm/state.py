@@ -19,11 +19,11 @@ def state_of(vm: VmView) -> str:
     """Return the phase, with notes on a migration, a silent node and an adoption."""
     status, adoption = vm.status, vm.adoption
     waits = status.node_off_since is not None and status.phase == "Starting"
-    silent = "node silent" if status.node_silent_since else ""
+    unreachable = "node silent" if status.node_silent_since else ""
     notes = (
         "Waiting" if waits else status.phase,
         "moving" if status.migration else "",
-        "node off" if status.node_off_since else silent,
+        "node off" if status.node_off_since else unreachable,
         "" if adoption is None or adoption.stage == "managed" else "watched",
     )
     return ", ".join(filter(None, notes))

@@ -27,17 +27,17 @@ def surplus(series: BackupSeries, plans: Mapping[str, BackupPlan]) -> tuple[str,
     of_plan: dict[str, list[Backup]] = defaultdict(list)
     for backup in series.backups:
         of_plan[backup.plan].append(backup)
-    kept = {series.base}
+    retained = {series.base}
     for plan_id, backups in of_plan.items():
         plan = plans.get(plan_id)
         if plan is None or plan.paused:
-            kept |= {each.id for each in backups if not each.many_moments}
+            retained |= {each.id for each in backups if not each.many_moments}
         else:
-            kept |= retained_backups(backups, plan.keep, plan.schedule.timezone)
+            retained |= retained_backups(backups, plan.keep, plan.schedule.timezone)
             complete = [each for each in backups if not each.missing_disks]
             if len(complete) < len(backups):
-                kept |= retained_backups(complete, plan.keep, plan.schedule.timezone)
-    return tuple(each.id for each in series.backups if each.id not in kept)
+                retained |= retained_backups(complete, plan.keep, plan.schedule.timezone)
+    return tuple(each.id for each in series.backups if each.id not in retained)
 
 
 def retained_backups(backups: Collection[Backup], keep: Keep, timezone: str) -> set[str]:
@@ -53,7 +53,7 @@ def retained_backups(backups: Collection[Backup], keep: Keep, timezone: str) -> 
     bad = [each for each in newest_first if is_bad(each)]
     if not good:
         return {each.id for each in backups}
-    kept = {each.id for each in newest_first if each.at >= good[0].at}
+    retained = {each.id for each in newest_first if each.at >= good[0].at}
     zone = zone_of(timezone)
     periods: tuple[tuple[int, _Period], ...] = (
         (keep.last, lambda at: at),
@@ -67,9 +67,9 @@ def retained_backups(backups: Collection[Backup], keep: Keep, timezone: str) -> 
             last: dict[Any, str] = {}
             for each in alike:
                 last.setdefault(period(each.at.astimezone(zone)), each.id)
-            kept |= {
+            retained |= {
                 backup
                 for when, backup in last.items()
                 if len(with_good) - bisect_right(with_good, when) < count
             }
-    return kept
+    return retained

@@ -89,7 +89,7 @@ class _Archive(Struct):
     disks: dict[str, dict[int, int]]
 
 
-class _Work:
+class _Job:
     """``request`` has made it; ``tokens`` are by disk, ``links`` by token."""
 
     def __init__(self, request: SaveDisks | OfferDisks | VerifyBackup, tokens: dict[str, str]):
@@ -122,7 +122,7 @@ class SimulatedVault:
         self.problem = ""
         self.transfer_s = 2.0
         # Earlier work on a VM's backups keeps a new one waiting for so long.
-        self.turn_s = 0.0
+        self.queue_s = 0.0
         self.targets: dict[str, str] = {}
         # Of all targets that were ever made here: forgetting one leaves its files.
         self.urls: dict[str, str] = {}
@@ -130,41 +130,41 @@ class SimulatedVault:
         self.files: dict[tuple[str, str], dict[str, bytes]] = {}
         self.wrong: list[str] = []
         self.sources = SimulatedSources()
-        self._jobs: dict[str, _Work] = {}
+        self._jobs: dict[str, _Job] = {}
         self._copies: dict[str, _Copy] = {}
         self._tokens = 0
 
     def restart(self) -> None:
         """Lose the work under way, as a process does; what is complete stays, and so do offers."""
-        for work in self._jobs.values():
-            for link in work.links.values():
+        for job in self._jobs.values():
+            for link in job.links.values():
                 link.close()
         for copy in self._copies.values():
             fault = problem("disconnected", "the vault was restarted during this copy")
             copy.state = WorkState(stage=Stage.FAILED, problem=fault)
         self._jobs = {
-            name: work for name, work in self._jobs.items() if isinstance(work.request, OfferDisks)
+            name: job for name, job in self._jobs.items() if isinstance(job.request, OfferDisks)
         }
 
     def save(self, token: str, blocks: Blocks, marked: frozenset[int] | None) -> SimulatedLink:
         """Take a node's disk. Raises Unauthenticated for a token that admits nobody any more."""
-        work = self._admitted(token)
-        assert isinstance(work.request, SaveDisks), "the token is for sending"
-        link = work.links[token] = SimulatedLink(blocks, marked)
-        work.at = work.at or self.clock.now()
-        if len(work.links) == len(work.tokens):
-            work.due_s = asyncio.get_running_loop().time() + self.transfer_s
-            work.state = replace(work.state, stage=Stage.WORKING)
+        job = self._admitted(token)
+        assert isinstance(job.request, SaveDisks), "the token is for sending"
+        link = job.links[token] = SimulatedLink(blocks, marked)
+        job.at = job.at or self.clock.now()
+        if len(job.links) == len(job.tokens):
+            job.due_s = asyncio.get_running_loop().time() + self.transfer_s
+            job.state = replace(job.state, stage=Stage.WORKING)
         return link
 
     def fetch(self, token: str) -> Blocks:
         """Return the content of an offered disk. Raises Unauthenticated."""
-        work = self._admitted(token)
-        assert isinstance(work.request, OfferDisks), "the token is for fetching"
-        disk = next(name for name, each in work.tokens.items() if each == token)
-        work.links[token] = SimulatedLink({}, None)
-        work.state = replace(work.state, stage=Stage.WORKING)
-        return dict(self._archive(work.request).disks[disk])
+        job = self._admitted(token)
+        assert isinstance(job.request, OfferDisks), "the token is for fetching"
+        disk = next(name for name, each in job.tokens.items() if each == token)
+        job.links[token] = SimulatedLink({}, None)
+        job.state = replace(job.state, stage=Stage.WORKING)
+        return dict(self._archive(job.request).disks[disk])
 
     def answer(self, request: VaultRequest) -> VaultAnswer:
         """Raises NotFound, StateConflict."""
@@ -195,10 +195,10 @@ class SimulatedVault:
             case DeleteBackups():
                 return self._delete(request)
             case KeepFile():
-                kept = self.files.setdefault((request.target, request.kind), {})
-                kept[request.name] = request.data
-                for name in list(kept)[: -request.keep]:
-                    del kept[name]
+                stored = self.files.setdefault((request.target, request.kind), {})
+                stored[request.name] = request.data
+                for name in list(stored)[: -request.keep]:
+                    del stored[name]
             case ReadFile():
                 return self._read_file(request)
         return Accepted()
@@ -242,47 +242,47 @@ class SimulatedVault:
             return WorkState(stage=Stage.DONE, backup=archives[request.backup].backup)
         if request.base and request.base not in archives:
             return WorkState(stage=Stage.FAILED, base_missing=True)
-        work = self._jobs.get(request.backup)
-        if work is None:
-            work = self._begin(request.backup, request, tuple(request.sizes_bytes))
-            work.ready_s = asyncio.get_running_loop().time() + self.turn_s
-        if asyncio.get_running_loop().time() < work.ready_s:
+        job = self._jobs.get(request.backup)
+        if job is None:
+            job = self._begin(request.backup, request, tuple(request.sizes_bytes))
+            job.ready_s = asyncio.get_running_loop().time() + self.queue_s
+        if asyncio.get_running_loop().time() < job.ready_s:
             return WorkState(stage=Stage.WAITING)
-        is_read = len(work.links) == len(work.tokens)
-        ends_s = [link.ended_s for link in work.links.values() if link.ended_s is not None]
-        if work.state.stage is Stage.FAILED:
-            return work.state
-        if ends_s and not (is_read and min(ends_s) >= work.due_s):
+        is_read = len(job.links) == len(job.tokens)
+        ends_s = [link.ended_s for link in job.links.values() if link.ended_s is not None]
+        if job.state.stage is Stage.FAILED:
+            return job.state
+        if ends_s and not (is_read and min(ends_s) >= job.due_s):
             fault = problem("connection_lost", "the node's connection broke", retryable=True)
-            work.state = WorkState(stage=Stage.FAILED, problem=fault)
-        elif is_read and asyncio.get_running_loop().time() >= work.due_s:
-            self._finish(work, request, archives)
-        return work.state
+            job.state = WorkState(stage=Stage.FAILED, problem=fault)
+        elif is_read and asyncio.get_running_loop().time() >= job.due_s:
+            self._finish(job, request, archives)
+        return job.state
 
-    def _finish(self, work: _Work, request: SaveDisks, archives: dict[str, _Archive]) -> None:
+    def _finish(self, job: _Job, request: SaveDisks, archives: dict[str, _Archive]) -> None:
         """Put the backup together: what is not marked as changed comes from the base."""
         earlier = archives[request.base].disks if request.base else {}
         disks: dict[str, dict[int, int]] = {}
         read = whole = 0
-        for disk, token in work.tokens.items():
-            link = work.links[token]
+        for disk, token in job.tokens.items():
+            link = job.links[token]
             marked = link.marked if disk in earlier else None
             if marked is None:
                 disks[disk] = dict(link.blocks)
                 read += request.sizes_bytes[disk]
                 whole += 1
             else:
-                kept = {n: data for n, data in earlier[disk].items() if n not in marked}
+                stored = {n: data for n, data in earlier[disk].items() if n not in marked}
                 changed = {n: link.blocks[n] for n in marked if n in link.blocks}
-                disks[disk] = kept | changed
+                disks[disk] = stored | changed
                 read += len(marked) * BLOCK_BYTES
             if disks[disk] != link.blocks:
                 self.wrong.append(f"{request.backup} of {request.vm}: disk {disk} differs")
             link.close()
-        assert work.at is not None, "a node has connected"
+        assert job.at is not None, "a node has connected"
         backup = Backup(
             id=request.backup,
-            at=work.at,
+            at=job.at,
             mode=BackupMode.FULL if whole == len(disks) else BackupMode.INCREMENTAL,
             disks=tuple(disks),
             size_gib=sum(request.sizes_bytes.values()) // GIB,
@@ -293,7 +293,7 @@ class SimulatedVault:
         )
         archives[request.backup] = _Archive(backup, request.record, disks)
         del self._jobs[request.backup]
-        work.state = WorkState(stage=Stage.DONE, backup=backup)
+        job.state = WorkState(stage=Stage.DONE, backup=backup)
 
     def _copy(self, request: CopyDisks) -> WorkState:
         self._check_target(request.target)
@@ -319,8 +319,8 @@ class SimulatedVault:
         now_s, size = asyncio.get_running_loop().time(), sum(d.size_bytes for d in request.disks)
         disks = {disk.name: dict(vm.disks[disk.ref]) for disk in request.disks}
         state = WorkState(stage=Stage.WORKING, bytes_done=size // 2, bytes_total=size)
-        begun = _Copy(now_s + self.transfer_s, self.clock.now(), vm.starts, vm.runs, disks, state)
-        copy = self._copies.setdefault(request.backup, begun)
+        started = _Copy(now_s + self.transfer_s, self.clock.now(), vm.starts, vm.runs, disks, state)
+        copy = self._copies.setdefault(request.backup, started)
         many_moments = copy.ran or vm.starts != copy.starts
         if request.at_rest and many_moments:
             raise SourceFailed(f"the guest of {request.key} has run during the copy")
@@ -342,23 +342,23 @@ class SimulatedVault:
 
     def _read(self, request: OfferDisks | VerifyBackup) -> WorkState:
         self._archive(request)
-        work = self._jobs.get(request.work)
-        if work is None:
+        job = self._jobs.get(request.work)
+        if job is None:
             disks = request.disks if isinstance(request, OfferDisks) else ()
-            work = self._begin(request.work, request, disks)
-            work.due_s = asyncio.get_running_loop().time() + self.transfer_s
+            job = self._begin(request.work, request, disks)
+            job.due_s = asyncio.get_running_loop().time() + self.transfer_s
         if isinstance(request, VerifyBackup):
-            done = asyncio.get_running_loop().time() >= work.due_s
-            work.state = WorkState(stage=Stage.DONE if done else Stage.WORKING)
-        return work.state
+            done = asyncio.get_running_loop().time() >= job.due_s
+            job.state = WorkState(stage=Stage.DONE if done else Stage.WORKING)
+        return job.state
 
     def _begin(
         self, name: str, request: SaveDisks | OfferDisks | VerifyBackup, disks: tuple[str, ...]
-    ) -> _Work:
+    ) -> _Job:
         self._tokens += 1
         tokens = {disk: f"{self._tokens:032x}{number:032x}" for number, disk in enumerate(disks)}
-        work = self._jobs[name] = _Work(request, tokens)
-        return work
+        job = self._jobs[name] = _Job(request, tokens)
+        return job
 
     def _read_file(self, request: ReadFile) -> FileRead:
         data = self.files.get((request.target, request.kind), {}).get(request.name)
@@ -369,15 +369,15 @@ class SimulatedVault:
     def _delete(self, request: DeleteBackups) -> BackupsDeleted:
         archives = self.archives.get((request.target, request.vm), {})
         oldest = self.clock.now() - timedelta(days=self.min_age_days)
-        kept = {
+        stored = {
             name: f"it is younger than {self.min_age_days:g} days, the vault's least age"
             for name in request.backups
             if name in archives and archives[name].backup.at > oldest
         }
-        deleted = tuple(name for name in request.backups if name not in kept)
+        deleted = tuple(name for name in request.backups if name not in stored)
         for name in deleted:
             archives.pop(name, None)
-        return BackupsDeleted(deleted=deleted, kept=kept)
+        return BackupsDeleted(deleted=deleted, kept=stored)
 
     def _check_target(self, target: str) -> None:
         if target not in self.targets:
@@ -390,11 +390,11 @@ class SimulatedVault:
             raise NotFound(f"target {request.target} has no backup {request.backup}")
         return archive
 
-    def _admitted(self, token: str) -> _Work:
-        for work in self._jobs.values():
-            is_used = token in work.links and not isinstance(work.request, OfferDisks)
-            if token in work.tokens.values() and not is_used:
-                return work
+    def _admitted(self, token: str) -> _Job:
+        for job in self._jobs.values():
+            is_used = token in job.links and not isinstance(job.request, OfferDisks)
+            if token in job.tokens.values() and not is_used:
+                return job
         raise Unauthenticated("the token admits no connection, or has admitted one already")
 
 

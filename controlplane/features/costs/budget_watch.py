@@ -72,13 +72,15 @@ class BudgetWatch:
 
     def uses(self) -> list[BudgetUse] | None:
         """Return each present budget with its use; None if the ledger has not been read yet."""
-        budgets, look = self._budgets(), self._result
-        if look is None:
+        budgets, result = self._budgets(), self._result
+        if result is None:
             return None if budgets else []
-        if look.tariff.price_list is None:
+        if result.tariff.price_list is None:
             return []
         return [
-            budget_use(tenant, name, budget, look.by_tenant.get(tenant, Spending()), look.tariff)
+            budget_use(
+                tenant, name, budget, result.by_tenant.get(tenant, Spending()), result.tariff
+            )
             for tenant, name, budget in budgets
         ]
 

@@ -78,7 +78,7 @@ class MonthCosts(Struct, frozen=True, kw_only=True):
     lines: tuple[CostLine, ...]
     charges: tuple[ItemCost, ...]
     unused: tuple[ItemCost, ...] | None
-    days_without_room: int
+    days_without_capacity: int
 
 
 def month_costs(
@@ -97,12 +97,12 @@ def month_costs(
     share of it if nothing has cost anything.
     """
     coverage, sums = Coverage(first, now_s), _Sums(tariff, by, tenant)
-    room = UnusedCapacity() if tenant is None else None
+    unused_capacity = UnusedCapacity() if tenant is None else None
     for day in days:
         coverage.add(day)
         sums.add(day)
-        if room is not None:
-            room.add(day)
+        if unused_capacity is not None:
+            unused_capacity.add(day)
     lines = sums.lines()
     by_tenant = defaultdict[str, list[CostLine]](list)
     for line in lines:
@@ -112,7 +112,7 @@ def month_costs(
     shares = share_out(bill if any(exact) else 0, exact)
     for (each, own), share in zip(by_tenant.items(), shares, strict=True):
         _share_among(own, totals[each], share)
-    unused = None if room is None else room.less(sums.holdings())
+    unused = None if unused_capacity is None else unused_capacity.less(sums.holdings())
     return MonthCosts(
         start_s=coverage.start_s,
         end_s=coverage.end_s,
@@ -122,7 +122,7 @@ def month_costs(
         lines=tuple(lines),
         charges=_charges(tariff, sums.holdings(), totals),
         unused=None if unused is None else tuple(_priced(tariff, unused)),
-        days_without_room=0 if room is None else room.days_unknown,
+        days_without_capacity=0 if unused_capacity is None else unused_capacity.days_unknown,
     )
 
 

@@ -75,8 +75,8 @@ _VCPU, _MEMORY, _ADDRESS = Item(ItemKind.VCPU), Item(ItemKind.MEMORY), Item(Item
 def list_in(price_lists: Iterable[PriceList], day: date) -> PriceList | None:
     """Return the list that counts in the month of a day: the last one that has begun by then."""
     month = month_of(day)
-    begun = (each for each in price_lists if each.first_month <= month)
-    return max(begun, key=lambda each: each.first_month, default=None)
+    in_effect = (each for each in price_lists if each.first_month <= month)
+    return max(in_effect, key=lambda each: each.first_month, default=None)
 
 
 def seconds_in_month(day: date) -> int:

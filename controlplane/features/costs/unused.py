@@ -23,19 +23,25 @@ class UnusedCapacity:
         known_s = day.end_s - day.start_s - sum(gap.end_s - gap.start_s for gap in day.gaps)
         if not day.room:
             self.days_unknown += known_s > 0 and not day.is_missing
-            self._left_out += _taken((line.holding, line.held_s, line.run_s) for line in day.lines)
+            self._left_out += _allocated(
+                (line.holding, line.held_s, line.run_s) for line in day.lines
+            )
         for item, count in _capacity(day.room).items():
             self._offered[item] += count * known_s
 
     def less(self, holdings: Iterable[tuple[Holding, int, int]]) -> dict[Item, int]:
         """Return the room less the holdings of all days, each with its ``held_s`` and ``run_s``."""
-        taken = _taken(holdings) - self._left_out
-        return {item: max(0, room - taken[item]) for item, room in self._offered.items() if room}
+        allocated = _allocated(holdings) - self._left_out
+        return {
+            item: max(0, offered - allocated[item])
+            for item, offered in self._offered.items()
+            if offered
+        }
 
 
-def _capacity(room: Room) -> Counter[Item]:
+def _capacity(nodes: Room) -> Counter[Item]:
     capacity, shared = Counter[Item](), Counter[Item]()
-    for node in room:
+    for node in nodes:
         capacity[_VCPU] += node.vcpus
         capacity[_MEMORY] += node.memory_mib
         for name, parts in node.devices.items():
@@ -49,7 +55,7 @@ def _capacity(room: Room) -> Counter[Item]:
     return capacity + shared
 
 
-def _taken(holdings: Iterable[tuple[Holding, int, int]]) -> Counter[Item]:
+def _allocated(holdings: Iterable[tuple[Holding, int, int]]) -> Counter[Item]:
     """Return the room that holdings take; snapshots take that of their pool's disks."""
     vcpu_s = memory_mib_s = 0
     devices, pools = Counter[str](), Counter[str]()
@@ -60,7 +66,7 @@ def _taken(holdings: Iterable[tuple[Holding, int, int]]) -> Counter[Item]:
             devices[name] += parts * run_s
         for name, gib in (*holding.disk_gib.items(), *holding.snapshot_gib.items()):
             pools[name] += gib * held_s
-    taken = Counter({_VCPU: vcpu_s, _MEMORY: memory_mib_s})
-    taken.update({Item(ItemKind.DEVICE, name): used for name, used in devices.items()})
-    taken.update({Item(ItemKind.DISK, name): used for name, used in pools.items()})
-    return taken
+    allocated = Counter({_VCPU: vcpu_s, _MEMORY: memory_mib_s})
+    allocated.update({Item(ItemKind.DEVICE, name): used for name, used in devices.items()})
+    allocated.update({Item(ItemKind.DISK, name): used for name, used in pools.items()})
+    return allocated

@@ -37,7 +37,7 @@ class Subject(Struct, frozen=True, order=True):
 class Amount(Struct, frozen=True):
     """``limit`` lacks the ``spare`` room for a lost node. Only a pool has ``used``."""
 
-    promised: int
+    allocated: int
     limit: int
     spare: int = 0
     used: int | None = None
@@ -46,7 +46,7 @@ class Amount(Struct, frozen=True):
 class DemandHistory(Struct, frozen=True):
     """The days of a subject in the ledger."""
 
-    promised: Series
+    allocated: Series
     used: Series
 
 
@@ -57,14 +57,14 @@ def group_of(labels: Mapping[str, str], by: str) -> str:
     return f"{by}={labels[by]}" if by in labels else f"without {by}"
 
 
-def amounts_of(room: Room, by: str, *, keeps_spare: bool = False) -> dict[Subject, Amount]:
+def amounts_of(capacity: Room, by: str, *, keeps_spare: bool = False) -> dict[Subject, Amount]:
     """Return the amounts of each group, as if it were a cluster. Shared pools are in no group.
 
     A node that is away counts: an outage is no reason to buy another.
     """
     groups: dict[str, list[NodeCapacity]] = defaultdict(list)
     pools: dict[tuple[str, str, bool], list[PoolRoom]] = defaultdict(list)
-    for node in room:
+    for node in capacity:
         group = group_of(node.labels, by)
         groups[group].append(node)
         for name, pool in node.pools.items():
@@ -73,7 +73,7 @@ def amounts_of(room: Room, by: str, *, keeps_spare: bool = False) -> dict[Subjec
     for (group, name, shared), parts in pools.items():
         total = max if shared else sum
         found[Subject(group, ForecastResource.POOL, name, shared)] = Amount(
-            promised=sum(each.promised_gib for each in parts),
+            allocated=sum(each.promised_gib for each in parts),
             limit=total([each.capacity_gib for each in parts]),
             used=total([each.used_gib for each in parts]),
         )
@@ -91,21 +91,21 @@ def _of_groups(
             sizes = [size for _, size in pairs if size > 0]
             # The scheduler holds no VM back for the loss of an only node.
             spare = max(sizes) if keeps_spare and len(sizes) > 1 else 0
-            promised = sum(each for each, _ in pairs)
-            yield Subject(group, resource), Amount(promised, sum(sizes) - spare, spare)
+            allocated = sum(each for each, _ in pairs)
+            yield Subject(group, resource), Amount(allocated, sum(sizes) - spare, spare)
 
 
 def demand_histories(
-    rooms: Iterable[tuple[date, Room]], by: str, last: date, subjects: Iterable[Subject]
+    capacities: Iterable[tuple[date, Room]], by: str, last: date, subjects: Iterable[Subject]
 ) -> dict[Subject, DemandHistory]:
     """Return the days of some subjects up to ``last``."""
     rows: dict[Subject, Floats] = {each: np.full((2, DAYS_READ), np.nan) for each in subjects}
-    for day, room in rooms:
+    for day, capacity in capacities:
         if 0 <= (days_ago := (last - day).days) < DAYS_READ:
-            for subject, amount in amounts_of(room, by).items():
+            for subject, amount in amounts_of(capacity, by).items():
                 if subject in rows:
                     used = np.nan if amount.used is None else amount.used
-                    rows[subject][:, -1 - days_ago] = amount.promised, used
+                    rows[subject][:, -1 - days_ago] = amount.allocated, used
     return {
         each: DemandHistory(Series(last, row[0]), Series(last, row[1]))
         for each, row in rows.items()

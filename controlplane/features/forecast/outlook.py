@@ -62,17 +62,17 @@ class Outlook(Struct, frozen=True, kw_only=True):
     accuracy: tuple[Accuracy, ...] = ()
 
 
-def outlook_of(past: DemandHistory, limit: int, step: Step) -> Outlook:
+def outlook_of(history: DemandHistory, limit: int, step: Step) -> Outlook:
     """Return the forecast of what is promised, or that of what is used if this is full first."""
-    series, is_of_use = past.promised, False
+    series, is_of_use = history.allocated, False
     if not series.horizon_days:
         return Outlook(series=series)
     dates = steady_dates(series, limit, step)
-    if past.used.horizon_days:
+    if history.used.horizon_days:
         # New disks are thin: they promise much and use little.
-        by_use = steady_dates(past.used, limit, Step())
-        if _urgency(past.used, by_use) < _urgency(series, dates):
-            series, dates, step, is_of_use = past.used, by_use, Step(), True
+        by_use = steady_dates(history.used, limit, Step())
+        if _urgency(history.used, by_use) < _urgency(series, dates):
+            series, dates, step, is_of_use = history.used, by_use, Step(), True
     return Outlook(
         series=series,
         is_of_use=is_of_use,
@@ -96,7 +96,7 @@ def steady_dates(series: Series, limit: int, step: Step) -> Dates:
     drawn: list[tuple[Series, Dates]] = []
     for days_ago in range(REPLAY_DAYS + series.last.toordinal() % REPLAY_DAYS + 1):
         then = series.before(days_ago)
-        if not then.horizon_days or (dates := drawn_dates(then, limit, step)) == (None, None):
+        if not then.horizon_days or (dates := simulated_dates(then, limit, step)) == (None, None):
             break
         drawn.append((then, dates))
     earliest = probable = None
@@ -115,7 +115,7 @@ def _held(before: date | None, drawn: date | None, then: Series) -> date | None:
     return drawn if (drawn - then.last).days <= then.horizon_days else None
 
 
-def drawn_dates(series: Series, limit: int, step: Step) -> Dates:
+def simulated_dates(series: Series, limit: int, step: Step) -> Dates:
     """Return the dates of one day's futures.
 
     They look a week past the horizon, so that a date near it does not come and go.
@@ -131,9 +131,9 @@ def drawn_dates(series: Series, limit: int, step: Step) -> Dates:
 
 
 def _paths_with(series: Series, days: int, step: Step) -> Floats:
-    futures = simulate_paths(series, days)
-    futures[:, max((step.on - series.last).days - 1, 0) :] += step.amount
-    return futures
+    paths = simulate_paths(series, days)
+    paths[:, max((step.on - series.last).days - 1, 0) :] += step.amount
+    return paths
 
 
 def _range_ahead(series: Series, step: Step) -> tuple[RangePoint, ...]:
@@ -150,6 +150,6 @@ def _range_ahead(series: Series, step: Step) -> tuple[RangePoint, ...]:
 
 def _grows(series: Series, limit: int) -> bool:
     """Return whether the last four weeks lie above the rest of the last half year."""
-    past = series.last_year()[-HALF_YEAR:]
-    recent = min(DAYS_MIN, len(past) // 2)
-    return bool(past[-recent:].mean() - past[:-recent].mean() >= GROWTH_PART_MIN * limit)
+    history = series.last_year()[-HALF_YEAR:]
+    recent = min(DAYS_MIN, len(history) // 2)
+    return bool(history[-recent:].mean() - history[:-recent].mean() >= GROWTH_PART_MIN * limit)

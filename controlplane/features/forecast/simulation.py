@@ -63,15 +63,15 @@ def simulate_paths(series: Series, days: int) -> Floats:
 
     The date seeds the random numbers, so all replicas draw the same futures.
     """
-    past, rng = series.last_year(), np.random.default_rng(series.last.toordinal())
-    changes = np.diff(past)
+    history, rng = series.last_year(), np.random.default_rng(series.last.toordinal())
+    changes = np.diff(history)
     trend = changes.mean()
     trends = trend * rng.uniform(*TREND_PARTS, (PATHS, 1))
     weeks = np.lib.stride_tricks.sliding_window_view(changes - trend, WEEK)
     drawn = rng.integers(0, len(weeks), (-(-days // WEEK), PATHS)).T
     steps = weeks[drawn].reshape(PATHS, -1)[:, :days] + trends
-    futures: Floats = np.maximum(past[-1] + np.cumsum(steps, axis=1), 0.0)
-    return futures
+    paths: Floats = np.maximum(history[-1] + np.cumsum(steps, axis=1), 0.0)
+    return paths
 
 
 class Trial(Struct, frozen=True, kw_only=True):
@@ -101,8 +101,8 @@ def try_forecast(series: Series, days_ago: int) -> Iterator[Trial]:
     }
     if not truths or np.isnan(start := float(then.values[-1])):
         return
-    futures = simulate_paths(then, max(truths))
-    ranges = np.quantile(futures[:, [days - 1 for days in truths]], RANGE, axis=0).T.tolist()
+    paths = simulate_paths(then, max(truths))
+    ranges = np.quantile(paths[:, [days - 1 for days in truths]], RANGE, axis=0).T.tolist()
     for (days, truth), (low, middle, high) in zip(truths.items(), ranges, strict=True):
         yield Trial(days_ahead=days, start=start, low=low, middle=middle, high=high, truth=truth)
 

@@ -35,9 +35,9 @@ ROUTES: tuple[Route, ...] = (
     ),
     post(
         f"{_IMPORT}/actions/back",
-        imports.go_back,
+        imports.roll_back,
         "Shut an imported VM down for good, and start its old guest again",
-        plan=imports.plan_back,
+        plan=imports.plan_rollback,
     ),
     post(
         f"{_IMPORT}/actions/confirm-off",

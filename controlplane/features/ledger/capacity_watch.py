@@ -44,7 +44,7 @@ class CapacityWatch:
         await self.now()
 
     async def now(self) -> Room:
-        revision, room = self._latest
+        revision, capacity = self._latest
         if revision != self._state.revision:
             revision = self._state.revision
             settings = scheduler_settings(self._state.cluster(), self._settings)
@@ -57,14 +57,14 @@ class CapacityWatch:
                     _capacity_of(views[each]) for each in sorted(views) if views[each].known
                 )
 
-            room = await self._offload(make)
-            self._latest = revision, room
+            capacity = await self._offload(make)
+            self._latest = revision, capacity
         today = self._clock.now().date()
-        if _allocated_mib(room) >= _allocated_mib(self._fullest.get(today, ())):
-            self._fullest[today] = room
+        if _allocated_mib(capacity) >= _allocated_mib(self._fullest.get(today, ())):
+            self._fullest[today] = capacity
         if len(self._fullest) > DAYS_RETAINED:
             del self._fullest[min(self._fullest)]
-        return room
+        return capacity
 
     async def of(self, day: date) -> Room:
         """Return the room of a day that is not closed; the present one if it was not seen."""
@@ -72,8 +72,8 @@ class CapacityWatch:
         return self._fullest.get(day) or present
 
 
-def _allocated_mib(room: Room) -> int:
-    return sum(node.promised_memory_mib for node in room)
+def _allocated_mib(capacity: Room) -> int:
+    return sum(node.promised_memory_mib for node in capacity)
 
 
 def _capacity_of(node: NodeView) -> NodeCapacity:

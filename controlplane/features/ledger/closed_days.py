@@ -47,7 +47,7 @@ def first_day(head: LedgerHead) -> date:
     return day_of(head.begun_s)
 
 
-def whole_day(
+def replay_whole_day(
     head: LedgerHead, before: ReplayedDay, steps: Sequence[Step], seen: Seen, day: date
 ) -> ReplayedDay:
     """Replay a finished day up to its end."""
@@ -78,7 +78,7 @@ class ClosedDays:
         Raises Unavailable if a source that could not be read may have the file.
         """
         failed: Unavailable | None = None
-        for source in (self._own, self._computed, self._fetched):
+        for source in (self._read_local, self._rebuild, self._fetch):
             try:
                 file = await source(head, day, fits)
             except Unavailable as error:
@@ -90,53 +90,57 @@ class ClosedDays:
             raise Unavailable(f"the ledger's day {day} cannot be had now: {failed}") from failed
         return None
 
-    async def _own(self, _head: LedgerHead, day: date, _fits: Fits) -> DayFile | None:
+    async def _read_local(self, _head: LedgerHead, day: date, _fits: Fits) -> DayFile | None:
         return await self._offload(partial(self._own_files.get, day))
 
-    async def _computed(self, head: LedgerHead, day: date, _fits: Fits) -> DayFile | None:
+    async def _rebuild(self, head: LedgerHead, day: date, _fits: Fits) -> DayFile | None:
         """Replay and store each day from the newest earlier local file up to ``day``.
 
         Returns None if history lacks a closing, or if a digest differs from the committed digest.
         """
         file = await self._offload(partial(self._last_before, head, day))
-        before = unknown_after(head.first_seq) if file is None else await self._offload(file.sheet)
+        before = (
+            unknown_after(head.first_seq)
+            if file is None
+            else await self._offload(file.replayed_day)
+        )
         notes = self._notes_after(before.carry.seq)
-        await notes.read_on(self._state.last_seq, past_losses=False)
+        await notes.catch_up(self._state.last_seq, past_losses=False)
         closings = await self._offload(partial(_closings, notes.steps))
-        for each in days_from(first_day(head) if file is None else file.day + ONE_DAY, day):
-            if (closing := closings.get(each)) is None:
+        for next_day in days_from(first_day(head) if file is None else file.day + ONE_DAY, day):
+            if (closing := closings.get(next_day)) is None:
                 return None
             before = await self._offload(
-                partial(whole_day, head, before, notes.steps, closing.seen, each)
+                partial(replay_whole_day, head, before, notes.steps, closing.seen, next_day)
             )
             previous = b"" if file is None else file.digest
             file = await self._offload(partial(file_of, before, closing.room, previous))
             if file.digest != closing.digest:
-                log.info("this replica's history does not give the ledger's day %s", each)
+                log.info("this replica's history does not give the ledger's day %s", next_day)
                 return None
             await self._offload(partial(self._own_files.put, file))
         return file
 
     def _last_before(self, head: LedgerHead, day: date) -> DayFile | None:
         earlier = (
-            each for each in reversed(self._own_files.days()) if first_day(head) <= each < day
+            stored for stored in reversed(self._own_files.days()) if first_day(head) <= stored < day
         )
         return next(filter(None, map(self._own_files.get, earlier)), None)
 
-    async def _fetched(self, _head: LedgerHead, day: date, fits: Fits) -> DayFile | None:
-        silent: NovacronError | None = None
+    async def _fetch(self, _head: LedgerHead, day: date, fits: Fits) -> DayFile | None:
+        peer_error: NovacronError | None = None
         for address in self._peers.addresses():
             try:
                 data = await self._peers.ledger_file(address, day)
             except NovacronError as error:
-                silent = error
+                peer_error = error
                 continue
-            file = await self._offload(partial(_checked, day, data))
+            file = await self._offload(partial(_decode_verified, day, data))
             if file is not None and fits(file):
                 await self._offload(partial(self._own_files.put, file))
                 return file
-        if silent is not None:
-            raise Unavailable(f"a replica did not say whether it has the file: {silent}")
+        if peer_error is not None:
+            raise Unavailable(f"a replica did not say whether it has the file: {peer_error}")
         return None
 
 
@@ -146,10 +150,10 @@ def _closings(steps: Sequence[Step]) -> dict[date, Closing]:
     return {note.closing.day: note.closing for note in notes if note.closing is not None}
 
 
-def _checked(day: date, data: bytes) -> DayFile | None:
+def _decode_verified(day: date, data: bytes) -> DayFile | None:
     """Decode a peer's file; return None if it is unreadable or does not match its digest."""
     with contextlib.suppress(RecordUnreadable):
         if (file := decoded(day, data)) is not None:
-            file.sheet()
+            file.replayed_day()
             return file
     return None

@@ -3,7 +3,7 @@
     NOVACRON LEDGER 1 <newline>, the SHA-256 of the rest, and a ``DayFile`` in MessagePack
 
 The digest covers the parts before they are compressed, since versions of zlib differ, and the
-digest of the day before. The room is a part of its own, which forecasts read alone.
+digest of the day before. Node capacity is a part of its own, which forecasts read alone.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ _BODY_AT = len(MAGIC) + hashlib.sha256().digest_size
 
 
 class DayFile(Struct, frozen=True, kw_only=True):
-    """``previous`` is the digest of the day before; empty for the first."""
+    """``previous`` is the digest of the day before; empty for the first.
+
+    ``packed_room`` is the compressed capacity of the nodes, ``packed_sheet`` the ``ReplayedDay``.
+    """
 
     day: date
     previous: bytes
@@ -33,34 +36,36 @@ class DayFile(Struct, frozen=True, kw_only=True):
     packed_room: bytes
     packed_sheet: bytes
 
-    def room(self) -> Room:
+    def capacity(self) -> Room:
         return unpack(_inflated(self.packed_room), Room)
 
-    def sheet(self) -> ReplayedDay:
-        """Return the day with its room. Raises RecordUnreadable unless it has this digest."""
-        room, body = _inflated(self.packed_room), _inflated(self.packed_sheet)
-        if _digest(self.day, self.previous, room, body) != self.digest:
+    def replayed_day(self) -> ReplayedDay:
+        """Return the day with its capacity. Raises RecordUnreadable unless it has this digest."""
+        capacity, body = _inflated(self.packed_room), _inflated(self.packed_sheet)
+        if _digest(self.day, self.previous, capacity, body) != self.digest:
             raise RecordUnreadable(f"the ledger's file of {self.day} does not match its digest")
-        sheet = unpack(body, ReplayedDay)
-        return replace(sheet, day=replace(sheet.day, room=unpack(room, Room), is_closed=True))
+        replayed = unpack(body, ReplayedDay)
+        return replace(
+            replayed, day=replace(replayed.day, room=unpack(capacity, Room), is_closed=True)
+        )
 
     def encoded(self) -> bytes:
         body = pack(self)
         return MAGIC + hashlib.sha256(body).digest() + body
 
 
-def packed_room(room: Room) -> bytes:
-    return zlib.compress(pack(room))
+def pack_capacity(capacity: Room) -> bytes:
+    return zlib.compress(pack(capacity))
 
 
-def file_of(sheet: ReplayedDay, room: bytes, previous: bytes) -> DayFile:
-    """Return the file of a day; ``room`` is a result of ``packed_room``."""
-    day, body = sheet.day.day, pack(sheet)
+def file_of(replayed: ReplayedDay, capacity: bytes, previous: bytes) -> DayFile:
+    """Return the file of a day; ``capacity`` is a result of ``pack_capacity``."""
+    day, body = replayed.day.day, pack(replayed)
     return DayFile(
         day=day,
         previous=previous,
-        digest=_digest(day, previous, _inflated(room), body),
-        packed_room=room,
+        digest=_digest(day, previous, _inflated(capacity), body),
+        packed_room=capacity,
         packed_sheet=zlib.compress(body),
     )
 

@@ -83,14 +83,14 @@ class OpenPart(Struct, frozen=True, kw_only=True):
         """The first day that is not closed."""
         return first_day(self.head) if self.head.day is None else self.head.day + ONE_DAY
 
-    def sheets(self, now_s: int) -> Iterator[ReplayedDay]:
+    def replay_days(self, now_s: int) -> Iterator[ReplayedDay]:
         """Yield each open day up to ``now_s``. This is slow: iterate off the event loop."""
-        sheet = self.before
+        replayed = self.before
         for day in days_from(self.day, day_of(now_s)):
             start_s = max(start_of(day), self.head.begun_s)
             end_s = max(start_s, min(now_s, start_of(day) + DAY_S))
-            sheet = replay(sheet, self.steps, Seen(self.seen, now_s), day, start_s, end_s)
-            yield sheet
+            replayed = replay(replayed, self.steps, Seen(self.seen, now_s), day, start_s, end_s)
+            yield replayed
 
 
 class Ledger:
@@ -102,7 +102,7 @@ class Ledger:
         files: LedgerFiles,
         history: History,
         peers: Peers,
-        rooms: CapacityWatch,
+        capacity_watch: CapacityWatch,
         clock: Clock,
         offload: Offload,
     ) -> None:
@@ -112,7 +112,7 @@ class Ledger:
         self._notes: Notes | None = None
         self._newest: tuple[bytes, ReplayedDay] | None = None
         self._lock = asyncio.Lock()
-        self.rooms = rooms
+        self.capacity_watch = capacity_watch
         self.offload = offload
         self.own_files = OwnFiles(files)
         self.closed = ClosedDays(state, self.own_files, self._notes_after, peers, offload)
@@ -162,11 +162,15 @@ class Ledger:
         still_open: Iterator[Day] = iter(())
         if head.day is None or last > head.day:
             part = await self.open_part()
-            head, rooms = part.head, await self._open_capacities(part.day, day_of(now_s))
-            days = (sheet.day for sheet in part.sheets(now_s) if first <= sheet.day.day <= last)
-            still_open = (replace(each, room=rooms[each.day]) for each in days)
-        there = await self._gather(head, first, last)
-        closed = (self._closed_day(head, day, is_there=there[day]) for day in there)
+            head, capacities = part.head, await self._open_capacities(part.day, day_of(now_s))
+            days = (
+                replayed.day
+                for replayed in part.replay_days(now_s)
+                if first <= replayed.day.day <= last
+            )
+            still_open = (replace(day, room=capacities[day.day]) for day in days)
+        is_local = await self._gather(head, first, last)
+        closed = (self._closed_day(head, day, has_file=is_local[day]) for day in is_local)
         return await self.offload(lambda: work(chain(closed, still_open)))
 
     async def read_capacities(
@@ -175,15 +179,15 @@ class Ledger:
         head, today = self.head(), self._clock.now().date()
         if head is None:
             return await self.offload(lambda: work(iter(())))
-        there = await self._gather(head, first, today)
+        is_local = await self._gather(head, first, today)
         first_open = first_day(head) if head.day is None else head.day + ONE_DAY
         still_open = await self._open_capacities(max(first, first_open), today)
-        closed = ((day, self._file(day).room()) for day in there if there[day])
+        closed = ((day, self._file(day).capacity()) for day in is_local if is_local[day])
         both = chain(closed, still_open.items())
-        return await self.offload(lambda: work(each for each in both if each[1]))
+        return await self.offload(lambda: work(pair for pair in both if pair[1]))
 
     async def current_capacity(self) -> Room:
-        return await self.rooms.now()
+        return await self.capacity_watch.now()
 
     def faults(self) -> LedgerFaults:
         return LedgerFaults(self.own_files.fault, tuple(sorted(self.missing)))
@@ -210,7 +214,7 @@ class Ledger:
 
         If ``digest`` is given, only a file with that digest is accepted.
         """
-        file = await self.closed.obtain(head, day, lambda each: digest in (None, each.digest))
+        file = await self.closed.obtain(head, day, lambda found: digest in (None, found.digest))
         if file is None:
             self.missing.add(day)
         else:
@@ -224,7 +228,7 @@ class Ledger:
         if self._newest is None or self._newest[0] != head.digest:
             if (file := await self.obtain(head, head.day, head.digest)) is None:
                 return None
-            self._newest = head.digest, await self.offload(file.sheet)
+            self._newest = head.digest, await self.offload(file.replayed_day)
         return self._newest[1]
 
     async def open_part(self) -> OpenPart:
@@ -237,7 +241,7 @@ class Ledger:
                 self._notes = self._notes_after(head.seq)
             notes = self._notes
             notes.drop(head.seq)
-            await notes.read_on(self._state.last_seq)
+            await notes.catch_up(self._state.last_seq)
             return OpenPart(
                 head=head,
                 before=before or unknown_after(head.seq),
@@ -248,24 +252,24 @@ class Ledger:
             )
 
     async def _open_capacities(self, first: date, today: date) -> dict[date, Room]:
-        return {day: await self.rooms.of(day) for day in days_from(first, today)}
+        return {day: await self.capacity_watch.of(day) for day in days_from(first, today)}
 
     async def _gather(self, head: LedgerHead, first: date, last: date) -> dict[date, bool]:
         """Obtain the retained closed days of a range; return for each whether its file is local."""
         if head.day is None:
             return {}
         days = days_from(max(first, self.retained_since(head)), min(last, head.day))
-        there = await self.offload(
+        is_local = await self.offload(
             lambda: {day: self.own_files.get(day) is not None for day in days}
         )
         for day in days:
-            if not there[day] and day not in self.missing:
-                there[day] = await self.obtain(head, day, None) is not None
-        return there
+            if not is_local[day] and day not in self.missing:
+                is_local[day] = await self.obtain(head, day, None) is not None
+        return is_local
 
-    def _closed_day(self, head: LedgerHead, day: date, *, is_there: bool) -> Day:
-        if is_there:
-            return self._file(day).sheet().day
+    def _closed_day(self, head: LedgerHead, day: date, *, has_file: bool) -> Day:
+        if has_file:
+            return self._file(day).replayed_day().day
         whole = Gap(max(head.begun_s, start_of(day)), start_of(day) + DAY_S)
         return Day(
             day=day,

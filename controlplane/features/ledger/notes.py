@@ -39,7 +39,7 @@ class Notes:
             self._holes = [step for step in self._holes if step.seq > seq]
             self.after, self.seen = seq, max(seq, self.seen)
 
-    async def read_on(self, until: int, *, past_losses: bool = True) -> None:
+    async def catch_up(self, until: int, *, past_losses: bool = True) -> None:
         """Read up to a ``seq`` that this replica has heard of, or else to the first loss."""
         await self._retry_gaps()
         while self.seen < until and (past_losses or self.first_loss() is None):

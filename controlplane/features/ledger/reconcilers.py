@@ -18,9 +18,9 @@ from functools import partial
 
 from controlplane.commands.restored import is_recovering
 from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, has_level
-from controlplane.features.ledger.closed_days import whole_day
+from controlplane.features.ledger.closed_days import replay_whole_day
 from controlplane.features.ledger.commands import BeginBalance, CloseDay, ContinueBalance
-from controlplane.features.ledger.day_file import DayFile, file_of, packed_room
+from controlplane.features.ledger.day_file import DayFile, file_of, pack_capacity
 from controlplane.features.ledger.ledger import Ledger, OpenPart
 from controlplane.features.ledger.replay import ReplayedDay
 from controlplane.features.ledger.times import LedgerTimes
@@ -46,7 +46,7 @@ class OpenLedger:
 
     def __init__(self, term: TermParts) -> None:
         self._term = term
-        self._one = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def reconcile(self) -> None:
         state = self._term.state
@@ -62,10 +62,10 @@ class OpenLedger:
         term, cluster = self._term, self._term.state.cluster()
         if cluster is None or cluster.schema_level < STORAGE_LEVEL or is_recovering(cluster):
             return
-        async with self._one:
-            rest = await term.applier.submit(BeginBalance(after_seq=term.state.last_seq))
-            while rest:
-                rest = await term.applier.submit(ContinueBalance(ids=rest))
+        async with self._lock:
+            remaining = await term.applier.submit(BeginBalance(after_seq=term.state.last_seq))
+            while remaining:
+                remaining = await term.applier.submit(ContinueBalance(ids=remaining))
 
 
 class CloseDays:
@@ -92,12 +92,12 @@ class CloseDays:
         if self._ledger.head() is None:
             return
         part = await self._ledger.open_part()
-        if await self._is_unknown(part):
+        if await self._ends_in_gap(part):
             await self._opening.note_balance()
         while await self._close_next():
             pass
 
-    async def _is_unknown(self, part: OpenPart) -> bool:
+    async def _ends_in_gap(self, part: OpenPart) -> bool:
         """Return whether replay ends in a gap although this epoch has had its opening balance."""
         cluster = self._term.state.cluster()
         if cluster is None or cluster.epoch != part.head.epoch:
@@ -105,31 +105,35 @@ class CloseDays:
         if not part.has_holes and (part.before.carry.is_known or part.head.day is None):
             return False
         now_s = seconds_of(self._term.clock.now())
-        known = await self._ledger.offload(lambda: [s.carry.is_known for s in part.sheets(now_s)])
+        known = await self._ledger.offload(
+            lambda: [s.carry.is_known for s in part.replay_days(now_s)]
+        )
         return bool(known) and not known[-1]
 
     async def _close_next(self) -> bool:
         # Check the nodes before reading the notes. In the other order, a node declared lost in
         # between would neither delay the closing nor have its note in the replay.
         """Close the oldest open day if it is due; return whether a day was closed."""
-        doubt_s = self._doubt_since()
+        unfenced_s = self._unfenced_since()
         part = await self._ledger.open_part()
         end_s = start_of(part.day) + DAY_S
         age_s = seconds_of(self._term.clock.now()) - end_s
         file = await self._closed_before_restore(part)
         if file is not None:
-            sheet = await self._ledger.offload(file.sheet)
+            replayed = await self._ledger.offload(file.replayed_day)
         else:
-            waits = part.is_partial or (doubt_s is not None and doubt_s < end_s)
+            waits = part.is_partial or (unfenced_s is not None and unfenced_s < end_s)
             if age_s < (self._times.wait_max_s if waits else self._times.close_after_s):
                 return False
             if self._is_just_restored():
                 return False
             await self._check_date(end_s, age_s)
-            sheet, file = await self._made(part)
-        closing = Closing(day=file.day, digest=file.digest, seen=sheet.seen, room=file.packed_room)
+            replayed, file = await self._build_day(part)
+        closing = Closing(
+            day=file.day, digest=file.digest, seen=replayed.seen, room=file.packed_room
+        )
         await self._term.applier.submit(
-            CloseDay(closing=closing, previous=file.previous, seq=sheet.carry.seq)
+            CloseDay(closing=closing, previous=file.previous, seq=replayed.carry.seq)
         )
         await self._ledger.offload(partial(self._ledger.own_files.put, file))
         log.info("the ledger's day %s is closed", file.day)
@@ -158,12 +162,12 @@ class CloseDays:
         age_s = (self._term.clock.now() - cluster.restored.at).total_seconds()
         return age_s < self._times.close_after_s
 
-    def _doubt_since(self) -> int | None:
+    def _unfenced_since(self) -> int | None:
         """Return the earliest time since which a node with VMs is unreachable but not fenced."""
         state = self._term.state
         nodes = (stored.record for stored in state.nodes.values())
-        silent = (node for node in nodes if node.state is NodeState.SILENT and not node.is_off)
-        times = (seconds_of(node.state_since) for node in silent if state.vm_ids_on(node.id))
+        unfenced = (node for node in nodes if node.state is NodeState.SILENT and not node.is_off)
+        times = (seconds_of(node.state_since) for node in unfenced if state.vm_ids_on(node.id))
         return min(times, default=None)
 
     async def _closed_before_restore(self, part: OpenPart) -> DayFile | None:
@@ -178,13 +182,15 @@ class CloseDays:
             head, part.day, lambda file: file.previous == head.digest
         )
 
-    async def _made(self, part: OpenPart) -> tuple[ReplayedDay, DayFile]:
-        room = await self._ledger.rooms.of(part.day)
+    async def _build_day(self, part: OpenPart) -> tuple[ReplayedDay, DayFile]:
+        capacity = await self._ledger.capacity_watch.of(part.day)
         seen = Seen(part.seen, seconds_of(self._term.clock.now()))
 
         def make() -> tuple[ReplayedDay, DayFile]:
-            sheet = whole_day(part.head, part.before, part.steps, seen, part.day)
-            is_blank = sheet.day.gaps == (Gap(sheet.day.start_s, sheet.day.end_s),)
-            return sheet, file_of(sheet, packed_room(() if is_blank else room), part.head.digest)
+            replayed = replay_whole_day(part.head, part.before, part.steps, seen, part.day)
+            is_blank = replayed.day.gaps == (Gap(replayed.day.start_s, replayed.day.end_s),)
+            return replayed, file_of(
+                replayed, pack_capacity(() if is_blank else capacity), part.head.digest
+            )
 
         return await self._ledger.offload(make)

@@ -91,9 +91,9 @@ def replay(
             seq = step.after
             break
         if note is None:
-            tally.forget(at_s)
+            tally.begin_gap(at_s)
         else:
-            tally.take(note, at_s)
+            tally.apply(note, at_s)
     lines, gaps = tally.finish(end_s)
     return ReplayedDay(
         day=Day(day=day, start_s=start_s, end_s=end_s, lines=lines, gaps=gaps),
@@ -119,8 +119,8 @@ def _outages(timed: Sequence[_Timed], out: Iterable[str], start_s: int) -> _Outa
     back_at: dict[str, int] = {}
     for at_s, _, note in timed:
         if note is not None:
-            for node, silent_s in note.lost.items():
-                since.setdefault(node, min(at_s, max(silent_s, back_at.get(node, start_s))))
+            for node, unreachable_s in note.lost.items():
+                since.setdefault(node, min(at_s, max(unreachable_s, back_at.get(node, start_s))))
         for node in tuple(since) if note is None else note.back:
             back_at[node] = at_s
             if node in since:
@@ -148,39 +148,39 @@ class _Tally:
         self._outages = outages
         self._unknown_since = None if before.carry.is_known else start_s
         self._is_opening = before.carry.is_opening
-        self._out = set(before.carry.out)
+        self._lost_nodes = set(before.carry.out)
         self._gaps: list[Gap] = []
         self._present = {
             line.holding.id: _Count(line.holding, start_s, line.runs)
             for line in before.day.lines
             if line.lasts
         }
-        self._counts = {each: [count] for each, count in self._present.items()}
+        self._counts = {holder: [count] for holder, count in self._present.items()}
 
-    def take(self, note: Note, at_s: int) -> None:
+    def apply(self, note: Note, at_s: int) -> None:
         self._is_opening |= note.begins
         if note.lost:
             for count in self._present.values():
                 if count.holding.node in note.lost:
                     self._count(count, at_s)
                     count.runs = False
-        self._out.update(note.lost)
-        self._out.difference_update(note.back)
+        self._lost_nodes.update(note.lost)
+        self._lost_nodes.difference_update(note.back)
         for holdings, runs in ((note.running, True), (note.resting, False)):
             for holding in holdings:
                 self._hold(holding, at_s, runs=runs)
-        for each in note.gone:
-            self._end(each, at_s)
+        for holder in note.gone:
+            self._end(holder, at_s)
         if note.completes and self._is_opening:
             self._is_opening = False
             self._end_gap(at_s)
             self._unknown_since = None
 
-    def forget(self, at_s: int) -> None:
+    def begin_gap(self, at_s: int) -> None:
         """End all holdings at a hole in history; nothing is counted until the gap ends."""
-        for each in tuple(self._present):
-            self._end(each, at_s)
-        self._out.clear()
+        for holder in tuple(self._present):
+            self._end(holder, at_s)
+        self._lost_nodes.clear()
         self._is_opening = False
         if self._unknown_since is None:
             self._unknown_since = at_s
@@ -188,11 +188,11 @@ class _Tally:
     def finish(self, end_s: int) -> tuple[tuple[Line, ...], tuple[Gap, ...]]:
         self._end_gap(end_s)
         lines = []
-        for each in sorted(self._counts):
-            last = self._present.get(each)
+        for holder in sorted(self._counts):
+            last = self._present.get(holder)
             if last is not None:
                 self._count(last, end_s)
-            earlier = (c for c in self._counts[each] if c is not last and (c.held_s or c.lost_s))
+            earlier = (c for c in self._counts[holder] if c is not last and (c.held_s or c.lost_s))
             lines += [_line(count, lasts=False) for count in earlier]
             if last is not None:
                 lines.append(_line(last, lasts=True))
@@ -203,7 +203,7 @@ class _Tally:
             seq=seq,
             is_known=self._unknown_since is None,
             is_opening=self._is_opening,
-            out=tuple(sorted(self._out)),
+            out=tuple(sorted(self._lost_nodes)),
         )
 
     def _end_gap(self, at_s: int) -> None:
@@ -217,7 +217,7 @@ class _Tally:
     def _hold(self, holding: Holding, at_s: int, *, runs: bool) -> None:
         self._end(holding.id, at_s)
         counts = self._counts.setdefault(holding.id, [])
-        count = next((each for each in reversed(counts) if each.holding == holding), None)
+        count = next((known for known in reversed(counts) if known.holding == holding), None)
         if count is None:
             counts.append(count := _Count(holding))
         count.since_s, count.runs = at_s, runs

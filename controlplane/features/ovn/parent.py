@@ -22,8 +22,8 @@ import sys
 import time
 from pathlib import Path
 
-SILENCE_LIMIT_S = 3.0
-REPLICA_HUNG = f"the replica did not respond for {SILENCE_LIMIT_S:g} s"
+HEARTBEAT_TIMEOUT_S = 3.0
+REPLICA_HUNG = f"the replica did not respond for {HEARTBEAT_TIMEOUT_S:g} s"
 # Short of memory, the kernel ends these processes before the replica, etcd or a guest.
 OOM_SCORE_ADJ = 500
 
@@ -56,7 +56,7 @@ def _supervise(children: Children) -> str:
     signals, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
     signal.set_wakeup_fd(wake)
     signal.signal(signal.SIGCHLD, lambda *_: None)
-    unread, deadline_s = b"", time.monotonic() + SILENCE_LIMIT_S
+    unread, deadline_s = b"", time.monotonic() + HEARTBEAT_TIMEOUT_S
     while True:
         ready = select.select([_STDIN, signals], [], [], max(deadline_s - time.monotonic(), 0))[0]
         if signals in ready:
@@ -72,7 +72,7 @@ def _supervise(children: Children) -> str:
         *lines, unread = (unread + received).split(b"\n")
         children.extend(_start(json.loads(line)) for line in lines if line)
         os.write(_STDOUT, b"\n")
-        deadline_s = time.monotonic() + SILENCE_LIMIT_S
+        deadline_s = time.monotonic() + HEARTBEAT_TIMEOUT_S
 
 
 def _start(command: list[str]) -> subprocess.Popen[bytes]:

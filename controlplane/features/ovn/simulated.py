@@ -132,7 +132,7 @@ class SimulatedDatabases:
         self.south = South()
         self._ovn = ovn
         self._runs = runs
-        self._silent_s = 0.0
+        self._down_s = 0.0
         # Set when the processes end; None while nobody has asked for any.
         self._ended: asyncio.Event | None = None
         self._changed: Callable[[], None] | None = None
@@ -166,7 +166,7 @@ class SimulatedDatabases:
         first = difference(Wiring(), wiring)
         async with self._processes() as ended:
             self.south.fill(first, next(self._ovn.numbers), tunnels, self.installed)
-            self._changed, self._silent_s = changed, 0.0
+            self._changed, self._down_s = changed, 0.0
             self._ovn.wake()
             yield _Central(self._ovn, self, ended)
 
@@ -189,8 +189,8 @@ class SimulatedDatabases:
         self.south = South()
 
     def check_beat(self) -> None:
-        self._silent_s = 0.0 if self._runs() else self._silent_s + self._ovn.times.follow_s
-        if self._silent_s >= BEAT_LIMIT_S:
+        self._down_s = 0.0 if self._runs() else self._down_s + self._ovn.times.follow_s
+        if self._down_s >= BEAT_LIMIT_S:
             self.kill()
 
     def follow(self) -> None:
@@ -200,7 +200,7 @@ class SimulatedDatabases:
         if leader is not None and self._copied is not leader.south.flows():
             self.south, self._copied = leader.south.copy(), leader.south.flows()
         if self.is_serving and self._changed is not None:
-            seen = (self.south.taken, self.south.bindings())
+            seen = (self.south.acked, self.south.bindings())
             if seen != self._announced:
                 self._announced = (dict(seen[0]), seen[1])
                 self._changed()
@@ -241,7 +241,7 @@ class _Central:
 
     @property
     def nodes(self) -> Mapping[str, int]:
-        return self._south.taken
+        return self._south.acked
 
     @property
     def bindings(self) -> Mapping[str, Binding]:

@@ -66,11 +66,11 @@ class Flows(Struct, frozen=True):
 
 
 class South:
-    """A south database. ``taken`` is the number of the last write that each node has taken in."""
+    """A south database. ``acked`` is the number of the last write that each node has taken in."""
 
     def __init__(self) -> None:
         self.wiring = Wiring()
-        self.taken: dict[str, int] = {}
+        self.acked: dict[str, int] = {}
         self._claims: dict[str, Claim] = {}
         self._tunnels: dict[str, str] = {}
         self._release = ""
@@ -93,7 +93,7 @@ class South:
     def copy(self) -> South:
         other = South()
         other.wiring = Wiring(dict(self.wiring.switches), dict(self.wiring.ports))
-        other.taken, other._number = dict(self.taken), self._number
+        other.acked, other._number = dict(self.acked), self._number
         other._claims, other._tunnels = dict(self._claims), dict(self._tunnels)
         other._release = self._release
         return other
@@ -102,7 +102,7 @@ class South:
         """Replace all rows, add the nodes of ``tunnels``, and put each port on its first node."""
         self.wiring, self._release = Wiring(), release
         self._tunnels |= tunnels
-        self.taken = dict.fromkeys(self._tunnels, 0) | self.taken
+        self.acked = dict.fromkeys(self._tunnels, 0) | self.acked
         self.write(rows, number)
         for uuid, port in self.wiring.ports.items():
             claim = self._claims.get(uuid, Claim())
@@ -121,14 +121,14 @@ class South:
 
     def forget(self, node: str) -> None:
         self._tunnels.pop(node, None)
-        self.taken.pop(node, None)
+        self.acked.pop(node, None)
         self._claims = {uuid: _without(claim, node) for uuid, claim in self._claims.items()}
         self._changed()
 
     def take(self, node: str, address: str, taps: Mapping[str, bool]) -> None:
         """Register a node, and let it claim and release ports as ``ovn-controller`` does."""
-        before = (self._tunnels.get(node), self.taken.get(node), dict(self._claims))
-        self._tunnels[node], self.taken[node] = address, self._number
+        before = (self._tunnels.get(node), self.acked.get(node), dict(self._claims))
+        self._tunnels[node], self.acked[node] = address, self._number
         for uuid, port in self.wiring.ports.items():
             claim = _without(self._claims.get(uuid, Claim()), node)
             if uuid in taps and port.nodes[:1] in ((), (node,)):

@@ -70,10 +70,12 @@ class South:
         owners |= {address: node for node, address in present if tunnels.get(node) == address}
         displaced = {node for node, address in present if owners.get(address, node) != node}
         operations = [operation for node in displaced for operation in _removal_of(node)]
-        kept = self.nodes.keys() - displaced
+        remaining = self.nodes.keys() - displaced
         for index, (address, node) in enumerate(owners.items()):
-            if node not in kept or (node, address) not in present:
-                operations += _chassis_of(node, address, f"encap{index}", is_new=node not in kept)
+            if node not in remaining or (node, address) not in present:
+                operations += _chassis_of(
+                    node, address, f"encap{index}", is_new=node not in remaining
+                )
         await self._transact(operations)
 
     async def correct_hostnames(self) -> None:

@@ -27,7 +27,7 @@ from shared.records.volumes import Volume
 
 SNAPSHOT_AGE = timedelta(days=DAYS)
 # While a VM has the second, it is not shown the first: their savings would count twice.
-GIVES_WAY_TO = {
+SUPERSEDED_BY = {
     RecommendationKind.TOO_LARGE: RecommendationKind.IDLE,
     RecommendationKind.OLD_SNAPSHOTS: RecommendationKind.OFF,
 }
@@ -48,31 +48,31 @@ class Recommendation(Struct, frozen=True, kw_only=True):
     at_most: bool = False
 
 
-def for_volume(volume: Volume, past: UsageHistory) -> Iterator[Recommendation]:
+def for_volume(volume: Volume, history: UsageHistory) -> Iterator[Recommendation]:
     premise = premise_of(RecommendationKind.UNATTACHED, volume)
-    if past.was_unused(volume.id) and not why_outdated(premise, volume):
+    if history.was_unused(volume.id) and not why_outdated(premise, volume):
         nothing = Holding(id=volume.id, tenant=volume.tenant, name=volume.name)
         held = replace(nothing, disk_gib={volume.pool: volume.size_gib})
         yield Recommendation(premise=premise, before=held, after=nothing)
 
 
 def for_vm(
-    vm: Vm, past: UsageHistory, usage: Usage | None, flavors: Sequence[Flavor], now: datetime
+    vm: Vm, history: UsageHistory, usage: Usage | None, flavors: Sequence[Flavor], now: datetime
 ) -> Iterator[Recommendation]:
-    found = [*_about_disks(vm, past, now)]
+    found = [*_about_disks(vm, history, now)]
     if usage is not None and has_enough_figures(usage):
-        found += _about_use(vm, past, usage, flavors)
+        found += _about_use(vm, history, usage, flavors)
     return (each for each in found if not why_outdated(each.premise, vm))
 
 
 def _about_use(
-    vm: Vm, past: UsageHistory, usage: Usage, flavors: Sequence[Flavor]
+    vm: Vm, history: UsageHistory, usage: Usage, flavors: Sequence[Flavor]
 ) -> Iterator[Recommendation]:
     held, spec = holding_of(vm), vm.spec
     if is_quiet(usage) and _is_all_measured(vm):
         premise = premise_of(RecommendationKind.IDLE, vm)
         yield Recommendation(premise=premise, before=held, after=held, usage=usage)
-    if vm.adoption is not None or not past.had_one_size(vm.id, spec.vcpus, spec.memory_mib):
+    if vm.adoption is not None or not history.had_one_size(vm.id, spec.vcpus, spec.memory_mib):
         return
     size = Size(spec.vcpus, spec.memory_mib, vm.flavor)
     sockets = spec.socket_count if spec.sockets else 1
@@ -91,8 +91,8 @@ def _is_all_measured(vm: Vm) -> bool:
     return not vm.spec.devices and not (vm.adoption is not None and vm.adoption.ties)
 
 
-def _about_disks(vm: Vm, past: UsageHistory, now: datetime) -> Iterator[Recommendation]:
-    if past.was_unused(vm.id):
+def _about_disks(vm: Vm, history: UsageHistory, now: datetime) -> Iterator[Recommendation]:
+    if history.was_unused(vm.id):
         nothing = Holding(id=vm.id, tenant=vm.tenant, name=vm.name)
         premise = premise_of(RecommendationKind.OFF, vm)
         yield Recommendation(premise=premise, before=holding_of(vm), after=nothing)

@@ -65,7 +65,7 @@ def days_are_closed_alike(witness: HoldingReplay, book: Book, times: LedgerTimes
         file = decoded(day.day, book.files.get(day.day, b""))
         if file is None or (file.previous, file.digest) != (before, closed.digest):
             yield f"{book.replica} lacks the file of {day.day}"
-        elif file.sheet().day != day:
+        elif file.replayed_day().day != day:
             yield f"{book.replica} tells another {day.day} than its file"
         before = closed.digest
 

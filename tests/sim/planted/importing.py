@@ -32,31 +32,31 @@ def way_back_does_not_wait() -> Iterator[None]:
 
 def silent_source_is_off() -> AbstractContextManager[Any]:
     """A source that does not answer the last question counts as one that says "off"."""
-    look = SourceCalls.look
+    poll_guest = SourceCalls.poll_guest
 
     async def hopeful(visit: Any) -> OldGuest:
         try:
-            return await look(visit)
+            return await poll_guest(visit)
         except Unavailable:
             operation = visit._context.operation
             if operation.phase != "use":
                 raise
             return OldGuest(power=OldPower.OFF, locked=True, stamp=handover_of(operation).stamp)
 
-    return patch.object(SourceCalls, "look", hopeful)
+    return patch.object(SourceCalls, "poll_guest", hopeful)
 
 
 def stamps_are_not_compared() -> AbstractContextManager[Any]:
     """An old guest that is off again counts as one that has not run since its disks were copied."""
-    look = SourceCalls.look
+    poll_guest = SourceCalls.poll_guest
 
     async def forgetful(visit: Any) -> OldGuest:
-        guest, operation = await look(visit), visit._context.operation
+        guest, operation = await poll_guest(visit), visit._context.operation
         if operation.phase != "use":
             return guest
         return replace(guest, stamp=handover_of(operation).stamp)
 
-    return patch.object(SourceCalls, "look", forgetful)
+    return patch.object(SourceCalls, "poll_guest", forgetful)
 
 
 def late_orders_are_carried_out() -> AbstractContextManager[Any]:

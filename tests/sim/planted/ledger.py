@@ -27,4 +27,4 @@ def change_has_no_entry() -> AbstractContextManager[Any]:
 
 def day_is_closed_too_early() -> AbstractContextManager[Any]:
     """A day does not wait for a node that has fallen silent in it."""
-    return patch.object(CloseDays, "_doubt_since", lambda _: None)
+    return patch.object(CloseDays, "_unfenced_since", lambda _: None)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.attempts import BindVm
-from controlplane.features.backups.commands.restores import at_node
+from controlplane.features.backups.commands.restores import assign_node
 from controlplane.features.backups.simulated_sources import SimulatedSource
 from controlplane.features.imports.commands.copies import add_copy
 from controlplane.features.imports.commands.starts import hand_over
@@ -95,4 +95,4 @@ class ImportWorld(World):
         self.apply(BindVm(vm_id=self.vm.id, node_id=self.node_id, by=SYSTEM, check=lambda *_: None))
         self.old.stop()
         self.old.locked = True
-        self.apply(_Finish(begun["id"], (at_node(self.node_id), hand_over)))
+        self.apply(_Finish(begun["id"], (assign_node(self.node_id), hand_over)))

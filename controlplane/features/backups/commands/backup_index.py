@@ -69,12 +69,12 @@ def backup_in(transaction: Transaction, source: Source) -> tuple[BackupSeries, B
     return series, backup
 
 
-def why_absent(target: BackupTarget, backup: str, said: str) -> str:
-    """Return why a target lacks a backup that the index has; ``said`` is what its vault says.
+def why_absent(target: BackupTarget, backup: str, detail: str) -> str:
+    """Return why a target lacks a backup that the index has; ``detail`` is what its vault says.
 
     It may be all that a vault sees of a target whose file system is not mounted.
     """
-    why = target.problem or f"is its file system mounted? ({said})"
+    why = target.problem or f"is its file system mounted? ({detail})"
     return f"backup target {target.name!r} does not have {backup} at the moment: {why}"
 
 

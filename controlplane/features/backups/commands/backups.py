@@ -70,11 +70,11 @@ class RequestBackup(Struct, frozen=True, kw_only=True, tag="request_backup"):
         require_level(transaction, HARDWARE_LEVEL, "a backup of a VM")
         vm = transaction.vm(self.vm_id)
         target = transaction.resource(BackupTarget, self.target_id)
-        for under_way in transaction.operations_on(vm.id):
-            if isinstance(under_way.saga, BackupJournal) and under_way.saga.target == target.id:
-                if under_way.undoing:
-                    raise StateConflict(f"{under_way.id} is being undone: try again after it")
-                return under_way.id
+        for in_progress in transaction.operations_on(vm.id):
+            if isinstance(in_progress.saga, BackupJournal) and in_progress.saga.target == target.id:
+                if in_progress.undoing:
+                    raise StateConflict(f"{in_progress.id} is being undone: try again after it")
+                return in_progress.id
         if why := backup_blocker(vm):
             raise StateConflict(f"cannot back up {vm.name!r}: {why}")
         series = transaction.find(BackupSeries, series_id(vm.id, target.id))
@@ -133,11 +133,11 @@ def no_backup_slot(
 
     ``vault_of`` returns the vault of a target. One that still waits itself has no node.
     """
-    begun = [each for each in others if each.node]
-    here = sum(each.node == node for each in begun)
+    started = [each for each in others if each.node]
+    here = sum(each.node == node for each in started)
     if here >= slots.from_node:
         return f"backups of {here} VMs of the node are running (limit {slots.from_node})"
-    there = sum(vault_of(each.target) == vault for each in begun)
+    there = sum(vault_of(each.target) == vault for each in started)
     if there >= slots.into_vault:
         return f"{there} backups to the vault are running (limit {slots.into_vault})"
     return ""
@@ -208,7 +208,7 @@ def claim_vm(transaction: Transaction, operation: Operation) -> Operation:
     )
 
 
-def read_everything(why: str) -> Effect:
+def fall_back_to_full(why: str) -> Effect:
     """Go on without a base."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:

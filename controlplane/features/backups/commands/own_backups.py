@@ -11,7 +11,7 @@ from controlplane.commands.transaction import Transaction
 from shared.records.backups import BackupTarget
 
 
-class RecordKeptBackup(Struct, frozen=True, kw_only=True):
+class RecordOwnBackup(Struct, frozen=True, kw_only=True):
     """Records that a target has a backup of the control plane, made at ``at``."""
 
     target_id: str

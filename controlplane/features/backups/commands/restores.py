@@ -173,7 +173,7 @@ def restored_vm(transaction: Transaction, operation: Operation) -> Vm:
 # Effects of the saga's steps.
 
 
-def slot_taken(operations: Iterable[Operation], own_id: str, node_id: str) -> str:
+def no_restore_slot(operations: Iterable[Operation], own_id: str, node_id: str) -> str:
     """Return why a restore has to wait for others on its node; empty if it does not."""
     busy = sum(
         isinstance(each.saga, RestoreJournal)
@@ -185,11 +185,11 @@ def slot_taken(operations: Iterable[Operation], own_id: str, node_id: str) -> st
     return f"{busy} restores are running on the node (limit {FETCHES_MAX})" * (busy >= FETCHES_MAX)
 
 
-def at_node(node_id: str) -> Effect:
+def assign_node(node_id: str) -> Effect:
     """Record the node that gets the data. Raises StateConflict while it has no slot."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
-        if why := slot_taken(transaction.all_of(Operation), operation.id, node_id):
+        if why := no_restore_slot(transaction.all_of(Operation), operation.id, node_id):
             raise StateConflict(why)
         vm = transaction.find(Vm, operation.target)
         if vm is not None and vm.status.backup is not None:
@@ -200,7 +200,7 @@ def at_node(node_id: str) -> Effect:
     return effect
 
 
-def begun(transaction: Transaction, operation: Operation) -> Operation:
+def note_fetching(transaction: Transaction, operation: Operation) -> Operation:
     """Record that the node has begun to fetch."""
     return replace(operation, saga=replace(journal_of(operation), fetching=True))
 

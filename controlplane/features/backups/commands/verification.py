@@ -56,9 +56,9 @@ class RequestVerify(Struct, frozen=True, kw_only=True, tag="request_verify"):
         require_level(transaction, HARDWARE_LEVEL, "a backup")
         source = Source(series=self.series_id, backup=self.backup)
         series, backup = backup_in(transaction, source)
-        for under_way in transaction.operations_on(backup.id):
-            if under_way.kind == VERIFY:
-                return under_way.id
+        for in_progress in transaction.operations_on(backup.id):
+            if in_progress.kind == VERIFY:
+                return in_progress.id
         operation = new_saga(
             transaction,
             VERIFY,
@@ -82,7 +82,7 @@ def journal_of(operation: Operation) -> VerifyJournal:
     return operation.saga
 
 
-def found_damage(problem: str) -> Effect:
+def note_damage(problem: str) -> Effect:
     """Keep until the end what the vault has found wrong or missing."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
@@ -92,7 +92,7 @@ def found_damage(problem: str) -> Effect:
     return effect
 
 
-def found(*, booted: bool = False, screenshot: str = "") -> Effect:
+def note_boot(*, booted: bool = False, screenshot: str = "") -> Effect:
     """Keep until the end what the guest has shown."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
@@ -102,7 +102,7 @@ def found(*, booted: bool = False, screenshot: str = "") -> Effect:
     return effect
 
 
-def guest_was_silent(screenshot: str) -> Effect:
+def note_unresponsive_guest(screenshot: str) -> Effect:
     """Record that a guest has run without an answer, which proves nothing against the backup."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
@@ -110,7 +110,7 @@ def guest_was_silent(screenshot: str) -> Effect:
             "all data is good and a guest of it ran, but neither qemu-guest-agent nor its serial "
             "console answered: look at its picture in the web console"
         )
-        return replace(found(screenshot=screenshot)(transaction, operation), notes=(why,))
+        return replace(note_boot(screenshot=screenshot)(transaction, operation), notes=(why,))
 
     return effect
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from controlplane.features.backups.commands.own_backups import RecordKeptBackup
+from controlplane.features.backups.commands.own_backups import RecordOwnBackup
 from controlplane.reconcilers.term_parts import TermParts
 from shared.errors import NovacronError, PayloadTooLarge, Unavailable
 from shared.messages.vault import CALL_BYTES_MAX, KeepFile
@@ -118,4 +118,4 @@ class BackUpControlPlane:
                 target=target.id, kind=kind, name=name, data=data, keep=FILES_RETAINED
             )
             await self._term.vaults(vault, request, KEEP_LIMIT_S)
-        await self._term.applier.submit(RecordKeptBackup(target_id=target.id, at=now))
+        await self._term.applier.submit(RecordOwnBackup(target_id=target.id, at=now))

@@ -21,11 +21,11 @@ class WatchVaults:
 
     def __init__(self, term: TermParts) -> None:
         self._term = term
-        self._silent: dict[str, int] = {}
+        self._missed_polls: dict[str, int] = {}
 
     async def reconcile(self) -> None:
         vaults = [stored.record for stored in self._term.state.all_of(Vault)]
-        self._silent = {each.id: self._silent.get(each.id, 0) for each in vaults}
+        self._missed_polls = {each.id: self._missed_polls.get(each.id, 0) for each in vaults}
         await asyncio.gather(*map(self._check, vaults))
 
     async def _check(self, vault: Vault) -> None:
@@ -33,10 +33,10 @@ class WatchVaults:
         try:
             answer = await self._term.vaults(vault, ReadStatus())
             status = answer if isinstance(answer, VaultStatus) else None
-            self._silent[vault.id] = 0
+            self._missed_polls[vault.id] = 0
         except NovacronError as error:
-            self._silent[vault.id] += 1
-            if self._silent[vault.id] < FAILED_POLLS_MAX and not vault.problem:
+            self._missed_polls[vault.id] += 1
+            if self._missed_polls[vault.id] < FAILED_POLLS_MAX and not vault.problem:
                 return
             problem = str(error)
         targets = [stored.record for stored in self._term.state.all_of(BackupTarget)]

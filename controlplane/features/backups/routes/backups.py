@@ -23,7 +23,7 @@ ROUTES: tuple[Route, ...] = (
     get(_BACKUP, backup_list.get_backup, "Get one backup by its id"),
     get(
         f"{_BACKUP}/screenshot",
-        backup_list.picture,
+        backup_list.get_screenshot,
         "Get the screen of the guest that a check has started from a backup",
         text=PNG,
     ),

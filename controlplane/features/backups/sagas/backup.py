@@ -21,11 +21,11 @@ from controlplane.features.backups.commands.backups import (
     add_backup,
     backup_blocker,
     claim_vm,
+    fall_back_to_full,
     give_up,
     journal_of,
     no_backup_slot,
     note_opened,
-    read_everything,
     retained_checkpoints,
 )
 from controlplane.sagas.context import (
@@ -63,7 +63,7 @@ from shared.text.units import GIB
 # Parameters.
 
 # How long to wait for an unreachable node: long enough for a reboot.
-SILENT_LIMIT = timedelta(minutes=5)
+NODE_UNREACHABLE_LIMIT = timedelta(minutes=5)
 # A busy libvirtd needs a minute to export the disks; the guest is frozen for less than a second.
 OPEN_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
 # How long vault or agent may fail to answer at the start. Short, because the next try comes soon.
@@ -75,7 +75,7 @@ QUEUE_LIMIT = timedelta(minutes=20)
 READ_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
 # How long the vault may be unreachable during the transfer. The data bypasses the control plane, so
 # the transfer may well be continuing.
-AWAY_LIMIT = timedelta(minutes=15)
+VAULT_UNREACHABLE_LIMIT = timedelta(minutes=15)
 # How long to attempt cleanup. Leftover jobs end when the connections between vault and node close.
 CLEAN_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 
@@ -90,11 +90,11 @@ async def _admit(context: StepContext) -> Outcome:
         raise StepFailed(problem("backup_blocked", f"cannot back up {vm.name!r}: {why}"))
     waits = reason_to_wait(vm)
     # A pending disk change cannot finish on a lost node, so waiting for it would never end.
-    if (not waits or disks_change(vm)) and (why := _lost_node(context, vm)):
+    if (not waits or disks_change(vm)) and (why := _why_node_lost(context, vm)):
         raise StepFailed(problem("node_lost", why, retryable=True))
     if waits:
         return await poll_again(waits)
-    if why := _no_place(context, vm, vault):
+    if why := _why_queued(context, vm, vault):
         return await poll_again(why)
     return Done(claim_vm)
 
@@ -107,13 +107,13 @@ async def _prepare(context: StepContext) -> Outcome:
     """Start the vault's job, and wait until the vault is ready for the disks."""
     vm, journal = _claimed(context)
     vault = vault_of(context, journal.target)
-    state = await _vault_work(context, vault, _save(context, vm, journal))
+    state = await _vault_job(context, vault, _save_request(context, vm, journal))
     if isinstance(state, NovacronError):
         if context.is_over_limit(ANSWER_LIMIT):
             raise StepFailed(problem_of(state))
         return await poll_again(str(state))
     if state.base_missing:
-        return Writes(read_everything("the target no longer has the last backup"))
+        return Writes(fall_back_to_full("the target no longer has the last backup"))
     if state.stage is Stage.FAILED:
         raise StepFailed(_fault(state))
     if state.tokens or state.stage is Stage.DONE:
@@ -128,7 +128,7 @@ async def _prepare(context: StepContext) -> Outcome:
 async def _undo_prepare(context: StepContext) -> Outcome:
     """Have the vault discard an unfinished backup."""
     over = context.is_over_limit(CLEAN_LIMIT)
-    if over or await _ended_at_vault(context, journal_of(context.operation)):
+    if over or await _end_vault_job(context, journal_of(context.operation)):
         return Done(unchanged)
     return await poll_again("the vault does not answer")
 
@@ -137,25 +137,25 @@ async def _open(context: StepContext) -> Outcome:
     """Start the node's job, and wait until the disks are exported to the vault."""
     vm, journal = _claimed(context)
     vault = vault_of(context, journal.target)
-    state = await _vault_work(context, vault, _save(context, vm, journal))
+    state = await _vault_job(context, vault, _save_request(context, vm, journal))
     if isinstance(state, NovacronError):
         if context.is_over_limit(ANSWER_LIMIT):
             raise StepFailed(problem_of(state))
         return await poll_again(str(state))
     if state.stage is Stage.FAILED or state.base_missing:
         raise StepFailed(_fault(state))
-    work = await _sent(context, vm, journal, vault, state)
-    if work is not None and work.stage is Stage.FAILED and state.stage is not Stage.DONE:
+    job = await _poll_export(context, vm, journal, vault, state)
+    if job is not None and job.stage is Stage.FAILED and state.stage is not Stage.DONE:
         # The node's job also ends when the vault has read everything, so ask the vault again.
-        state = await _vault_work(context, vault, _save(context, vm, journal))
+        state = await _vault_job(context, vault, _save_request(context, vm, journal))
         if isinstance(state, NovacronError) or state.stage is not Stage.DONE:
-            raise StepFailed(_fault(work))
-    if state.stage is Stage.DONE or (work is not None and work.stage is Stage.DONE):
-        opened = work or BackupWork(stage=Stage.DONE)
+            raise StepFailed(_fault(job))
+    if state.stage is Stage.DONE or (job is not None and job.stage is Stage.DONE):
+        opened = job or BackupWork(stage=Stage.DONE)
         return Done(note_opened(opened))
     _check_node(context, journal)
-    if context.is_over_limit(ANSWER_LIMIT if work is None else OPEN_LIMIT):
-        why = "did not open the disks" if work is not None else "does not answer"
+    if context.is_over_limit(ANSWER_LIMIT if job is None else OPEN_LIMIT):
+        why = "did not open the disks" if job is not None else "does not answer"
         raise StepFailed(
             problem("disks_not_opened", f"the VM's node {why} in time", retryable=True)
         )
@@ -165,7 +165,7 @@ async def _open(context: StepContext) -> Outcome:
 async def _undo_open(context: StepContext) -> Outcome:
     """Have the node end the export, retaining the checkpoints of earlier backups."""
     over = context.is_over_limit(CLEAN_LIMIT)
-    if over or await _ended_on_node(context, journal_of(context.operation)):
+    if over or await _end_node_job(context, journal_of(context.operation)):
         return Done(unchanged)
     return await poll_again("the VM's node is ending the backup")
 
@@ -174,15 +174,15 @@ async def _transfer(context: StepContext) -> Outcome:
     """Wait until the vault has all data, then record the backup."""
     vm, journal = _claimed(context)
     vault = vault_of(context, journal.target)
-    state = await _vault_work(context, vault, _save(context, vm, journal))
+    state = await _vault_job(context, vault, _save_request(context, vm, journal))
     if isinstance(state, NovacronError):
         return await _await_vault(context, vault, state)
     if state.stage is Stage.DONE and state.backup is not None:
         return Done(add_backup(state.backup))
     _check_node(context, journal)
-    work = await _sent(context, vm, journal, vault, state)
-    if work is not None and work.stage is Stage.FAILED:
-        return await _complete_after_all(context, vm, journal, vault, _fault(work))
+    job = await _poll_export(context, vm, journal, vault, state)
+    if job is not None and job.stage is Stage.FAILED:
+        return await _fail_unless_complete(context, vm, journal, vault, _fault(job))
     if state.stage is Stage.FAILED or state.base_missing:
         raise StepFailed(_fault(state))
     if state.stage is Stage.WAITING and context.is_over_limit(READ_LIMIT):
@@ -199,7 +199,7 @@ async def _undo_transfer(context: StepContext) -> Outcome:
     vm, journal = _vm(context), journal_of(context.operation)
     try:
         vault = vault_of(context, journal.target)
-        state = await _vault_work(context, vault, _save(context, vm, journal))
+        state = await _vault_job(context, vault, _save_request(context, vm, journal))
     except StepFailed:
         return Done(unchanged)
     if isinstance(state, NovacronError):
@@ -214,7 +214,7 @@ async def _undo_transfer(context: StepContext) -> Outcome:
 async def _finish(context: StepContext) -> Outcome:
     """Have the node end the export and delete the base's checkpoint, then release the VM."""
     journal = journal_of(context.operation)
-    if context.is_over_limit(CLEAN_LIMIT) or await _ended_on_node(context, journal):
+    if context.is_over_limit(CLEAN_LIMIT) or await _end_node_job(context, journal):
         return Done(free_vm)
     return await poll_again("the VM's node is ending the backup")
 
@@ -261,7 +261,7 @@ def _claimed(context: StepContext) -> tuple[Vm, BackupJournal]:
     return vm, journal_of(context.operation)
 
 
-def _lost_node(context: StepContext, vm: Vm) -> str:
+def _why_node_lost(context: StepContext, vm: Vm) -> str:
     """Return why the VM's node counts as lost; empty if it is online or may return soon."""
     node = context.state.find(Node, vm.status.node or "")
     if node is None or node.is_off:
@@ -269,7 +269,7 @@ def _lost_node(context: StepContext, vm: Vm) -> str:
     if node.unheard_since is None:
         return ""
     since = max(node.unheard_since, context.operation.created_at, context.parts.since)
-    if context.parts.clock.now() - since > SILENT_LIMIT:
+    if context.parts.clock.now() - since > NODE_UNREACHABLE_LIMIT:
         return f"node {node.name!r} does not answer: back the VM up once it does"
     return ""
 
@@ -280,20 +280,20 @@ def _check_node(context: StepContext, journal: BackupJournal) -> None:
         raise StepFailed(problem("node_lost", "the VM's node went off during the backup"))
 
 
-def _no_place(context: StepContext, vm: Vm, vault: Vault) -> str:
+def _why_queued(context: StepContext, vm: Vm, vault: Vault) -> str:
     """Return why the backup must wait for its node or for a slot; empty if it can start."""
     node_id = vm.status.node
     assert node_id is not None, "its node is settled"
     if not context.nodes.trusts(node_id):
         return "the VM's node is not connected"
     state, cluster = context.state, context.state.cluster()
-    operations = (state.operations[each].record for each in state.saga_ids())
+    operations = (state.operations[saga_id].record for saga_id in state.saga_ids())
     others = [
-        each.saga
-        for each in operations
-        if isinstance(each.saga, BackupJournal)
-        and each.id != context.operation.id
-        and not each.undoing
+        operation.saga
+        for operation in operations
+        if isinstance(operation.saga, BackupJournal)
+        and operation.id != context.operation.id
+        and not operation.undoing
     ]
 
     def vault_id_of(target_id: str) -> str | None:
@@ -304,7 +304,7 @@ def _no_place(context: StepContext, vm: Vm, vault: Vault) -> str:
     return no_backup_slot(others, node_id, vault.id, vault_id_of, slots)
 
 
-def _save(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveDisks:
+def _save_request(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveDisks:
     tenant = context.state.find(Tenant, vm.tenant)
     archived = ArchivedVm(vm=vm, tenant_name="" if tenant is None else tenant.name)
     return SaveDisks(
@@ -318,7 +318,7 @@ def _save(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveDisks:
     )
 
 
-async def _sent(
+async def _poll_export(
     context: StepContext, vm: Vm, journal: BackupJournal, vault: Vault, state: WorkState
 ) -> BackupWork | None:
     """Start or poll the node's export job. Returns None if the node does not answer."""
@@ -334,14 +334,14 @@ async def _sent(
         disks=vm.disks,
         checkpoint=checkpoint_name(journal.backup),
         base=base,
-        keep=tuple(each for each in _checkpoints(context, vm) if each != base),
+        keep=tuple(name for name in _checkpoints(context, vm) if name != base),
         vault=VaultPlace(name=vault.name, address=vault.address),
         tokens=state.tokens,
     )
-    return await _node_work(context, journal.node, order)
+    return await _node_job(context, journal.node, order)
 
 
-async def _vault_work(
+async def _vault_job(
     context: StepContext, vault: Vault, request: SaveDisks
 ) -> WorkState | NovacronError:
     """Start or poll the vault's job; return a transient error as a value. Raises StepFailed."""
@@ -353,7 +353,7 @@ async def _vault_work(
         return error
 
 
-async def _node_work(context: StepContext, node_id: str, order: BackupOrder) -> BackupWork | None:
+async def _node_job(context: StepContext, node_id: str, order: BackupOrder) -> BackupWork | None:
     """Send an order; return the job's state, or None without an answer. Raises StepFailed."""
     try:
         return await ask_node(context, node_id, order)
@@ -376,25 +376,25 @@ async def _await_vault(context: StepContext, vault: Vault, error: NovacronError)
     if why not in context.operation.notes:
         return Writes(note_delay(why))
     since = max(context.operation.updated_at, context.parts.since)
-    if context.parts.clock.now() - since > AWAY_LIMIT:
+    if context.parts.clock.now() - since > VAULT_UNREACHABLE_LIMIT:
         raise StepFailed(problem_of(error))
     return await poll_again(why)
 
 
-async def _complete_after_all(
+async def _fail_unless_complete(
     context: StepContext, vm: Vm, journal: BackupJournal, vault: Vault, fault: Problem
 ) -> Outcome:
     """Fail with the node's ``fault`` unless the vault has completed the backup.
 
     The node's job also ends when the vault has read everything, which can look like a failure.
     """
-    state = await _vault_work(context, vault, _save(context, vm, journal))
+    state = await _vault_job(context, vault, _save_request(context, vm, journal))
     if isinstance(state, NovacronError) or state.stage is not Stage.DONE or state.backup is None:
         raise StepFailed(fault)
     return Done(add_backup(state.backup))
 
 
-async def _ended_at_vault(context: StepContext, journal: BackupJournal) -> bool:
+async def _end_vault_job(context: StepContext, journal: BackupJournal) -> bool:
     """Ask the vault to end its job; return False if the request must be repeated."""
     try:
         vault = vault_of(context, journal.target)
@@ -406,7 +406,7 @@ async def _ended_at_vault(context: StepContext, journal: BackupJournal) -> bool:
     return True
 
 
-async def _ended_on_node(context: StepContext, journal: BackupJournal) -> bool:
+async def _end_node_job(context: StepContext, journal: BackupJournal) -> bool:
     """Ask the node to end the export; return False if the request must be repeated."""
     if context.is_off(journal.node) or journal.node not in context.state.nodes:
         return True
@@ -418,10 +418,10 @@ async def _ended_on_node(context: StepContext, journal: BackupJournal) -> bool:
         keep=_checkpoints(context, vm),
     )
     try:
-        work = await _node_work(context, journal.node, order)
+        job = await _node_job(context, journal.node, order)
     except StepFailed:
         return True
-    return work is not None and work.stage is Stage.DONE
+    return job is not None and job.stage is Stage.DONE
 
 
 def _fault(state: WorkState | BackupWork) -> Problem:

@@ -23,15 +23,15 @@ from controlplane.features.backups.commands.restores import (
     PLACE,
     RESTORE,
     RESTORE_VOLUME,
-    at_node,
+    assign_node,
     attach,
-    begun,
     copy_disks,
     give_up,
     journal_of,
+    no_restore_slot,
+    note_fetching,
     release_vm,
     release_volume,
-    slot_taken,
 )
 from controlplane.sagas.context import (
     AlreadyComplete,
@@ -64,7 +64,7 @@ log = logging.getLogger("controlplane.sagas.restore")
 # How long the fetch may take to start. A healthy vault and node answer within seconds.
 BEGIN_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
 # Long enough for a node to reboot. The fetch then fails as soon as the node reports on it.
-SILENT_LIMIT = timedelta(minutes=10)
+UNREACHABLE_LIMIT = timedelta(minutes=10)
 # How long to attempt cleanup. An unreachable node deletes the fetched files later.
 CLEAN_LIMIT = timedelta(minutes=1) * TIMEOUT_FACTOR
 # Most guests run within seconds. After this limit the restore still succeeds, with a note.
@@ -77,23 +77,23 @@ ATTACH_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
 async def _place(context: StepContext) -> Outcome:
     """Wait until a node is chosen and has a free restore slot."""
     journal = journal_of(context.operation)
-    node_id = journal.node or _vm_or_volume_home(context, journal)
+    node_id = journal.node or _destination_node(context, journal)
     if node_id is None:
         return Waits("no node has been chosen yet")
     operations = (stored.record for stored in context.state.operations.values())
-    if why := slot_taken(operations, context.operation.id, node_id):
+    if why := no_restore_slot(operations, context.operation.id, node_id):
         return Waits(why)
-    return Done(at_node(node_id))
+    return Done(assign_node(node_id))
 
 
-async def _forget(context: StepContext) -> Outcome:
+async def _undo_place(context: StepContext) -> Outcome:
     return Done(give_up)
 
 
 async def _fetch(context: StepContext) -> Outcome:
     """Have the vault export the disks and the node fetch them; poll until the node is done."""
     journal = journal_of(context.operation)
-    check_place(context, journal)
+    check_destination(context, journal)
     try:
         vault, tokens = await _offer(context, journal)
         order = FetchDisks(
@@ -104,20 +104,26 @@ async def _fetch(context: StepContext) -> Outcome:
             tokens=tokens,
             lazily=journal.follows,
         )
-        work = await ask_node(context, journal.node, order)
-    except Unavailable as away:
+        job = await ask_node(context, journal.node, order)
+    except Unavailable as unavailable:
         if not journal.fetching and context.is_over_limit(BEGIN_LIMIT):
-            raise StepFailed(problem(away.code, str(away), retryable=True)) from away
-        return await poll_again(str(away))
-    if work.stage is Stage.FAILED:
-        fault = await _damage(context, journal) or work.problem
+            raise StepFailed(
+                problem(unavailable.code, str(unavailable), retryable=True)
+            ) from unavailable
+        return await poll_again(str(unavailable))
+    if job.stage is Stage.FAILED:
+        fault = await _damage(context, journal) or job.problem
         raise StepFailed(fault or problem("restore_failed", "the node gives no reason"))
-    if work.stage is Stage.DONE:
+    if job.stage is Stage.DONE:
         if not journal.follows:
             await _end_at_vault(context, journal)
-        return Done(begun)
-    context.report_progress(work.bytes_done, work.bytes_total)
-    return await poll_again("the disks are being fetched") if journal.fetching else Writes(begun)
+        return Done(note_fetching)
+    context.report_progress(job.bytes_done, job.bytes_total)
+    return (
+        await poll_again("the disks are being fetched")
+        if journal.fetching
+        else Writes(note_fetching)
+    )
 
 
 async def _stop_fetching(context: StepContext) -> Outcome:
@@ -125,17 +131,21 @@ async def _stop_fetching(context: StepContext) -> Outcome:
     journal = journal_of(context.operation)
     await _end_at_vault(context, journal)
     if context.is_off(journal.node) or journal.node not in context.state.nodes:
-        return Done(begun)
+        return Done(note_fetching)
     order = EndFetching(work=context.operation.id, vm=context.operation.target, disks=journal.disks)
     try:
-        work = await ask_node(context, journal.node, order)
-    except Unavailable as away:
-        return Done(begun) if context.is_over_limit(CLEAN_LIMIT) else await poll_again(str(away))
+        job = await ask_node(context, journal.node, order)
+    except Unavailable as unavailable:
+        return (
+            Done(note_fetching)
+            if context.is_over_limit(CLEAN_LIMIT)
+            else await poll_again(str(unavailable))
+        )
     except StepFailed as refused:
         log.warning("%s: its files stay on the node for now: %s", context.operation.id, refused)
-        return Done(begun)
-    if work.stage in (Stage.DONE, Stage.FAILED) or context.is_over_limit(CLEAN_LIMIT):
-        return Done(begun)
+        return Done(note_fetching)
+    if job.stage in (Stage.DONE, Stage.FAILED) or context.is_over_limit(CLEAN_LIMIT):
+        return Done(note_fetching)
     return await poll_again("the node is deleting what it has fetched")
 
 
@@ -148,7 +158,7 @@ async def _use(context: StepContext) -> Outcome:
     if operation.kind == RESTORE_VOLUME:
         return Done(release_volume)
     vm = _vm(context)
-    if not _is_over_old(context, journal):
+    if not _is_in_place(context, journal):
         return Done(release_vm)
     if vm.disks.change < journal.change:
         return Writes(replace_disks)
@@ -160,11 +170,11 @@ async def _use(context: StepContext) -> Outcome:
     return Done(release_vm)
 
 
-async def _use_no_more(context: StepContext) -> Outcome:
+async def _undo_use(context: StepContext) -> Outcome:
     """Wait for a pending disk change. If the node applied it, the restore rolls forward."""
     journal = journal_of(context.operation)
     vm = context.state.find(Vm, context.operation.target)
-    if vm is None or not _is_over_old(context, journal) or vm.disks.change < journal.change:
+    if vm is None or not _is_in_place(context, journal) or vm.disks.change < journal.change:
         return Done(unchanged)
     if disks_change(vm):
         return Waits("the node has not answered for the disks yet")
@@ -213,12 +223,12 @@ async def _follow(context: StepContext) -> Outcome:
 _STEPS = (
     # Guards against overloading a node's disks and network: each fetch needs a slot. The scheduler
     # places a new VM like any other.
-    Step(name=PLACE, action=_place, undo=_forget),
+    Step(name=PLACE, action=_place, undo=_undo_place),
     # Guards against a start from incomplete disks: the VM stays claimed until the next step.
     Step(name=FETCH, action=_fetch, undo=_stop_fetching),
     # Guards against a VM that moved and a node that refuses the disks: the transaction and the
     # node's report on the disk change decide whether the VM has its old or its restored disks.
-    Step(name="use", action=_use, undo=_use_no_more, no_return=True),
+    Step(name="use", action=_use, undo=_undo_use, no_return=True),
     Step(name="run", action=_run, why="the disks are restored, whether the guest runs or not"),
     # Guards against a vault outage: the guest and the copy wait, and each poll reconnects them.
     Step(name=FOLLOW, action=_follow, why="the guest writes to these disks"),
@@ -229,7 +239,7 @@ RESTORING_VOLUME = Saga(kind=RESTORE_VOLUME, steps=_STEPS)
 # Parts of the actions.
 
 
-def _vm_or_volume_home(context: StepContext, journal: RestoreJournal) -> str | None:
+def _destination_node(context: StepContext, journal: RestoreJournal) -> str | None:
     """Return the node of a new VM or volume, if known. Raises StepFailed if no pool has space."""
     if context.operation.kind != RESTORE_VOLUME:
         return _vm(context).status.node
@@ -250,7 +260,7 @@ def _vm(context: StepContext) -> Vm:
     return vm
 
 
-def check_place(context: StepContext, journal: RestoreJournal) -> None:
+def check_destination(context: StepContext, journal: RestoreJournal) -> None:
     """Raise StepFailed if the destination VM or volume is gone, or its node is lost."""
     if context.operation.kind == RESTORE_VOLUME:
         if context.state.find(Volume, context.operation.target) is None:
@@ -261,8 +271,8 @@ def check_place(context: StepContext, journal: RestoreJournal) -> None:
     if stored is None or stored.record.is_off:
         raise StepFailed(problem("node_lost", "the node was lost during the restore"))
     node = stored.record
-    silent_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
-    if node.state is NodeState.SILENT and silent_for > SILENT_LIMIT:
+    unreachable_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
+    if node.state is NodeState.SILENT and unreachable_for > UNREACHABLE_LIMIT:
         why = f"node {node.name} stopped answering during the restore"
         raise StepFailed(problem("node_unreachable", why, retryable=True))
 
@@ -311,7 +321,7 @@ def _request(context: StepContext, journal: RestoreJournal) -> OfferDisks:
         vm=journal.vm,
         backup=journal.backup,
         work=context.operation.id,
-        disks=tuple(each.disk for each in journal.disks),
+        disks=tuple(disk.disk for disk in journal.disks),
         allow_damaged=journal.allow_damaged,
     )
 
@@ -331,12 +341,12 @@ async def _keep_open(context: StepContext, vm: Vm) -> str:
             vault=vault,
             tokens=tokens,
         )
-        work = await ask_node(context, vm.status.node or journal.node, order)
+        job = await ask_node(context, vm.status.node or journal.node, order)
     except (Unavailable, StepFailed) as error:
         return str(error)
     if journal.copied:
-        context.report_progress(work.bytes_done, work.bytes_total)
-    return "" if work.problem is None else work.problem.detail
+        context.report_progress(job.bytes_done, job.bytes_total)
+    return "" if job.problem is None else job.problem.detail
 
 
 async def _end_at_vault(context: StepContext, journal: RestoreJournal) -> None:
@@ -348,14 +358,14 @@ async def _end_at_vault(context: StepContext, journal: RestoreJournal) -> None:
         log.info("the vault still offers the disks of %s: %s", journal.backup, error)
 
 
-def _is_over_old(context: StepContext, journal: RestoreJournal) -> bool:
+def _is_in_place(context: StepContext, journal: RestoreJournal) -> bool:
     """Return whether the restore replaces the disks of the VM that was backed up."""
     return context.operation.target == journal.vm
 
 
 def _has_restored(vm: Vm, journal: RestoreJournal) -> bool:
-    written = {each.files[-1] for each in vm.disks.files}
-    return all(each.file in written for each in journal.disks)
+    written = {disk.files[-1] for disk in vm.disks.files}
+    return all(disk.file in written for disk in journal.disks)
 
 
 def _attach(context: StepContext) -> Outcome:

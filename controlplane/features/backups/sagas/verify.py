@@ -25,13 +25,13 @@ from controlplane.features.backups.commands.restores import FOLLOW, PLACE, Cours
 from controlplane.features.backups.commands.verification import (
     VERIFY,
     end_trial,
-    found,
-    found_damage,
-    guest_was_silent,
     journal_of,
     make_trial,
+    note_boot,
+    note_damage,
     note_failure,
     note_result,
+    note_unresponsive_guest,
 )
 from controlplane.features.backups.sagas.restore import RESTORING
 from controlplane.sagas.context import (
@@ -71,7 +71,7 @@ log = logging.getLogger("controlplane.sagas.verify")
 
 # Parameters.
 
-AWAY_LIMIT = timedelta(minutes=10)
+UNREACHABLE_LIMIT = timedelta(minutes=10)
 # The trial VM may wait long for a node: other restores come first, and the cluster may be full.
 PLACE_LIMIT = timedelta(minutes=30)
 # Without KVM, a guest with many services takes several minutes.
@@ -79,7 +79,7 @@ BOOT_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
 # Serial console output that shows that the guest has started its services or a login prompt.
 SIGNS_OF_LIFE = re.compile(rb"login:|Reached target|Startup finished")
 CONSOLE_BYTES = 65536
-PICTURES, SCREENSHOTS_RETAINED = "screenshots", 100
+SCREENSHOTS, SCREENSHOTS_RETAINED = "screenshots", 100
 # A trial VM's name has this many characters of the original name and of the operation's id, to stay
 # within the limit of 63.
 NAME_PART, UNIQUE = 40, 8
@@ -95,10 +95,12 @@ async def _read(context: StepContext) -> Outcome:
     )
     try:
         state = await ask_vault(context, vault_of(context, journal.target), request, WorkState)
-    except Unavailable as away:
-        if context.is_over_limit(AWAY_LIMIT):
-            raise StepFailed(problem(away.code, str(away), retryable=True)) from away
-        return await poll_again(str(away))
+    except Unavailable as unavailable:
+        if context.is_over_limit(UNREACHABLE_LIMIT):
+            raise StepFailed(
+                problem(unavailable.code, str(unavailable), retryable=True)
+            ) from unavailable
+        return await poll_again(str(unavailable))
     fault = state.problem
     is_damaged = fault is not None and fault.code == BackupDamaged.code
     if state.stage is Stage.FAILED and not is_damaged:
@@ -106,12 +108,12 @@ async def _read(context: StepContext) -> Outcome:
     if state.stage not in (Stage.DONE, Stage.FAILED):
         context.report_progress(state.bytes_done, state.bytes_total)
         return await poll_again("the vault is reading the backup")
-    await _end_work(context)
-    return Done(unchanged if fault is None else found_damage(fault.detail))
+    await _end_job(context)
+    return Done(unchanged if fault is None else note_damage(fault.detail))
 
 
 async def _stop_reading(context: StepContext) -> Outcome:
-    await _end_work(context)
+    await _end_job(context)
     return Done(note_failure)
 
 
@@ -121,7 +123,7 @@ async def _boot(context: StepContext) -> Outcome:
     if not journal.boots or journal.problem:
         return Done(unchanged)
     if not journal.restore:
-        if context.is_over_limit(AWAY_LIMIT):
+        if context.is_over_limit(UNREACHABLE_LIMIT):
             raise StepFailed(problem("trial_failed", "no VM could be made of the backup in time"))
         return Writes(make_trial(await _trial(context, journal)))
     restore = context.state.find(Operation, journal.restore)
@@ -144,7 +146,7 @@ async def _delete_trial(context: StepContext) -> Outcome:
     return Waits("the VM is being deleted") if vm.deleting else Writes(end_trial)
 
 
-async def _poll(context: StepContext) -> Outcome:
+async def _await_boot(context: StepContext) -> Outcome:
     """Wait for a sign of life from the trial VM, and store a screenshot."""
     journal = journal_of(context.operation)
     if not journal.boots or journal.problem:
@@ -154,14 +156,16 @@ async def _poll(context: StepContext) -> Outcome:
         raise StepFailed(problem("trial_failed", "somebody has deleted the VM of the backup"))
     attempt = vm.status.attempt
     runs = attempt is not None and attempt.state is AttemptState.RUNNING
-    if runs and await _answers(context, vm):
-        return Done(found(booted=True, screenshot=await _store_screenshot(context, journal, vm)))
+    if runs and await _has_booted(context, vm):
+        return Done(
+            note_boot(booted=True, screenshot=await _store_screenshot(context, journal, vm))
+        )
     if not context.is_over_limit(BOOT_LIMIT):
         return await poll_again("the guest has not answered yet")
     if runs:
         # Not a failure: many guests have neither a guest agent nor a serial console. The user can
         # judge by the screenshot.
-        return Done(guest_was_silent(await _store_screenshot(context, journal, vm)))
+        return Done(note_unresponsive_guest(await _store_screenshot(context, journal, vm)))
     fault = vm.status.fault
     why = "" if fault is None else f": {fault.detail}"
     node = context.state.find(Node, vm.status.node or "")
@@ -170,7 +174,7 @@ async def _poll(context: StepContext) -> Outcome:
     raise StepFailed(problem("trial_failed", detail, retryable=True))
 
 
-async def _judge(context: StepContext) -> Outcome:
+async def _record_result(context: StepContext) -> Outcome:
     """Record the result. A damaged backup also fails the operation, so that it gets noticed."""
     journal = journal_of(context.operation)
     if not journal.noted:
@@ -191,9 +195,9 @@ VERIFYING = Saga(
         # Guards against the trial guest acting as a second original: it has no NIC. The restore's
         # claim locks out backups and migrations of the trial VM.
         Step(name="boot", action=_boot, undo=_delete_trial),
-        Step(name="look", action=_poll, why="it only reads"),
+        Step(name="look", action=_await_boot, why="it only reads"),
         Step(name="clean", action=_delete_trial, why="the undo of boot does the same"),
-        Step(name="judge", action=_judge, why="what was found remains true"),
+        Step(name="judge", action=_record_result, why="what was found remains true"),
     ),
 )
 
@@ -207,7 +211,7 @@ def _unchecked(fault: Problem | None) -> Problem:
     return replace(fault, detail=f"the backup could not be checked: {fault.detail}", retryable=True)
 
 
-async def _end_work(context: StepContext) -> None:
+async def _end_job(context: StepContext) -> None:
     journal = journal_of(context.operation)
     try:
         vault = vault_of(context, journal.target)
@@ -226,7 +230,7 @@ async def _trial(context: StepContext, journal: VerifyJournal) -> RestoreAsVm:
         name=f"{archived.name[:NAME_PART]}-verify-{context.operation.id[-UNIQUE:]}",
         tenant=archived.tenant,
         labels={},
-        spec=lonely(archived.spec),
+        spec=isolated_spec(archived.spec),
         by=Author(context.operation.by, trace=context.operation.trace),
     )
     course = Course(
@@ -238,11 +242,11 @@ async def _trial(context: StepContext, journal: VerifyJournal) -> RestoreAsVm:
     return RestoreAsVm(source=source, vm=vm, course=course, uefi_variables=archived.uefi_variables)
 
 
-def lonely(spec: VmSpec) -> VmSpec:
+def isolated_spec(spec: VmSpec) -> VmSpec:
     """Return the spec without NICs, CD-ROMs, devices, volume links, affinity and HA restart."""
     return replace(
         spec,
-        disks=tuple(replace(each, source=None, volume=None) for each in spec.disks),
+        disks=tuple(replace(disk, source=None, volume=None) for disk in spec.disks),
         nics=(),
         cdroms=(),
         devices=(),
@@ -262,7 +266,7 @@ def _why_no_trial(context: StepContext, journal: VerifyJournal) -> str:
     return f"no VM could be made of the backup: see {journal.restore}"
 
 
-async def _answers(context: StepContext, vm: Vm) -> bool:
+async def _has_booted(context: StepContext, vm: Vm) -> bool:
     """Return whether the guest agent answers, or the serial console shows a finished boot."""
     if vm.status.node is None:
         return False
@@ -293,9 +297,9 @@ async def _store_screenshot(context: StepContext, journal: VerifyJournal, vm: Vm
     """Store a screenshot in the target, best effort; return its name, or empty on failure."""
     name = f"{journal.backup}.png"
     try:
-        picture = await context.parts.picture(vm)
+        png = await context.parts.picture(vm)
         request = KeepFile(
-            target=journal.target, kind=PICTURES, name=name, data=picture, keep=SCREENSHOTS_RETAINED
+            target=journal.target, kind=SCREENSHOTS, name=name, data=png, keep=SCREENSHOTS_RETAINED
         )
         await ask_vault(context, vault_of(context, journal.target), request, Accepted)
     except NovacronError as error:

@@ -11,7 +11,7 @@ from bisect import bisect_left
 from typing import TypeVar
 
 from controlplane.features.backups.commands.backup_index import ForgetBackup, Source
-from controlplane.features.backups.sagas.verify import PICTURES
+from controlplane.features.backups.sagas.verify import SCREENSHOTS
 from controlplane.features.backups.schemas import (
     BackupList,
     BackupQuery,
@@ -86,7 +86,7 @@ async def get_backup(context: Context, principal: Principal, reference: str) -> 
 
 
 @needs(Permission.VMS_CONSOLE)
-async def picture(context: Context, principal: Principal, reference: str) -> bytes:
+async def get_screenshot(context: Context, principal: Principal, reference: str) -> bytes:
     """Return the screen of the guest that a check has started from a backup, as a PNG.
 
     Raises Forbidden, NotFound, StateConflict without a picture, Unavailable.
@@ -98,7 +98,7 @@ async def picture(context: Context, principal: Principal, reference: str) -> byt
             f"{backup.id} --boot)"
         )
     name = backup.verification.screenshot
-    request = ReadFile(target=series.target, kind=PICTURES, name=name)
+    request = ReadFile(target=series.target, kind=SCREENSHOTS, name=name)
     return (await ask_vault(context, series.target, request, FileRead)).data
 
 

@@ -314,11 +314,11 @@ def _restore_in_place(context: Context, found: _Found, order: RestoreOrder) -> R
 def _deleted(state: ClusterState, series: BackupSeries) -> str:
     """Return that the VM of a backup was deleted, also if another one has its name."""
     name = series.vm_name
-    ways = "restore it as a new VM (--name NEW), or one disk as a volume (--volume NAME)"
+    hint = "restore it as a new VM (--name NEW), or one disk as a volume (--volume NAME)"
     if state.vm_id_by_name(series.tenant, name) is None:
-        return f"the VM {name!r} of this backup was deleted: {ways}"
+        return f"the VM {name!r} of this backup was deleted: {hint}"
     return (
-        f"this is a backup of an earlier VM {name!r}, not of the one that has its name now: {ways}"
+        f"this is a backup of an earlier VM {name!r}, not of the one that has its name now: {hint}"
     )
 
 

@@ -177,7 +177,7 @@ def _unused_view(report: Report) -> UnusedRoomView | None:
     return UnusedRoomView(
         items=_item_views(report, unused),
         cost=report.money(sum(each.cents or 0 for each in unused)) if unused else None,
-        days_unknown=report.costs.days_without_room,
+        days_unknown=report.costs.days_without_capacity,
     )
 
 

@@ -58,7 +58,7 @@ async def _rendered(
     deleted = {} if head is None else head.deleted_tenants
     tenant = None if scope.every else scope.tenant
 
-    def work(days: Iterator[Day]) -> T:
+    def compute(days: Iterator[Day]) -> T:
         costs = month_costs(
             days, tariff, first, seconds_of(now), by=query.by, tenant=tenant, bill=bill or 0
         )
@@ -77,7 +77,7 @@ async def _rendered(
         )
 
     async with context.ports[ReportLimiter].report_slot(principal.account or principal.credential):
-        return await context.ports[LedgerReader].read(first, last_day_of(first), work)
+        return await context.ports[LedgerReader].read(first, last_day_of(first), compute)
 
 
 def _faults(first: date, today: date, split: str | None, tariff: Tariff) -> Iterator[FieldError]:
@@ -88,8 +88,8 @@ def _faults(first: date, today: date, split: str | None, tariff: Tariff) -> Iter
     if tariff.price_list is None:
         message = f"needs prices to divide by, and no price list counts in {month_of(first)}"
         yield FieldError("/split", "not_allowed", message)
-    elif doubt := ambiguity(split, tariff.decimals):
-        yield FieldError("/split", "bad_format", doubt)
+    elif warning := ambiguity(split, tariff.decimals):
+        yield FieldError("/split", "bad_format", warning)
     elif (Fraction(split) * 10**tariff.decimals).denominator != 1:
         currency = tariff.price_list.currency
         message = f"must have at most {tariff.decimals} digits after the point, as {currency} has"

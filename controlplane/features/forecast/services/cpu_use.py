@@ -31,13 +31,13 @@ _CPU_COLUMN = FIGURES.index("cpu_percent")
 
 
 async def cpu_use(
-    context: Context, room: Room, by: str, groups: Collection[str]
+    context: Context, capacity: Room, by: str, groups: Collection[str]
 ) -> tuple[CpuUseOfNodes, ...]:
     """Return the CPU use of some groups of nodes, up to the last whole quarter hour."""
     first = seconds_of(context.clock.now()) // QUARTER_S - QUARTERS
     cpus = {
         node.id: inventory.cpus
-        for node in room[:: -(-len(room) // NODES_MAX) or 1]
+        for node in capacity[:: -(-len(capacity) // NODES_MAX) or 1]
         if (stored := context.state.nodes.get(node.id)) is not None
         and (inventory := stored.record.inventory) is not None
     }
@@ -48,7 +48,7 @@ async def cpu_use(
 
     def add_up() -> tuple[CpuUseOfNodes, ...]:
         members: dict[str, list[str]] = {group: [] for group in sorted(groups)}
-        for node in room:
+        for node in capacity:
             members.get(group_of(node.labels, by), []).append(node.id)
         return tuple(
             cpu_use_of(group, len(ids), [read[each] for each in ids if each in read], first)

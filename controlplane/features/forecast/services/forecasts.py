@@ -75,28 +75,28 @@ async def get_forecasts(
     Raises Forbidden, UpgradeUnfinished, ValidationFailed with every fault, Unavailable.
     """
     require_level(context.state, STORAGE_LEVEL, "a forecast")
-    room, by, today = (
+    capacity, by, today = (
         await context.ports[LedgerReader].current_capacity(),
         query.by or "",
         context.clock.now().date(),
     )
     flavor = context.state.named(Flavor, query.flavor or "")
-    if faults := (*_label_faults(room, by), *_addition_faults(query, flavor, today)):
+    if faults := (*_label_faults(capacity, by), *_addition_faults(query, flavor, today)):
         raise ValidationFailed(faults)
     addition = _addition(query.add or 0, flavor, _day_of(query, today))
-    forecasts = await forecasts_of(context, room, by, addition)
+    forecasts = await forecasts_of(context, capacity, by, addition)
     made_on, lead_days = _made_on(context), _lead_days(context)
     return ForecastsView(
         made_on=made_on,
         lead_days=lead_days,
         forecasts=forecasts,
-        cpu_use=await cpu_use(context, room, by, {each.group for each in forecasts}),
+        cpu_use=await cpu_use(context, capacity, by, {each.group for each in forecasts}),
         notes=tuple(notes_on(forecasts, query, addition.on, lead_days)),
     )
 
 
-def _label_faults(room: Room, by: str) -> Iterator[FieldError]:
-    values = {node.labels[by] for node in room if by in node.labels}
+def _label_faults(capacity: Room, by: str) -> Iterator[FieldError]:
+    values = {node.labels[by] for node in capacity if by in node.labels}
     if by and not values:
         yield FieldError("/by", "not_found", f"no node has the label {by!r}: see novacron node ls")
     if len(values) > GROUPS_MAX:
@@ -147,11 +147,11 @@ def _lead_days(context: Context) -> int:
 
 
 async def forecasts_of(
-    context: Context, room: Room, by: str = "", addition: Addition = NO_ADDITION
+    context: Context, capacity: Room, by: str = "", addition: Addition = NO_ADDITION
 ) -> tuple[ForecastView, ...]:
-    """Return the day's forecasts, for the limits of ``room``. Raises Unavailable."""
+    """Return the day's forecasts, for the limits of ``capacity``. Raises Unavailable."""
     keeps_spare = context.scheduler.spare_nodes is not SpareNodes.OFF
-    amounts = await context.offload(lambda: amounts_of(room, by, keeps_spare=keeps_spare))
+    amounts = await context.offload(lambda: amounts_of(capacity, by, keeps_spare=keeps_spare))
     made_on, lead_days = _made_on(context), _lead_days(context)
     limits = {subject: amount.limit for subject, amount in amounts.items()}
     outlooks = await _outlooks(context, by, limits, addition, made_on - ONE_DAY)
@@ -172,7 +172,7 @@ def _position(subject: Subject) -> tuple[bool, str, str, Subject]:
 async def _outlooks(
     context: Context, by: str, limits: Mapping[Subject, int], addition: Addition, last: date
 ) -> dict[Subject, Outlook]:
-    kept, hour = context.ports[ForecastCache], seconds_of(context.clock.now()) // READ_AGAIN_S
+    cache, hour = context.ports[ForecastCache], seconds_of(context.clock.now()) // READ_AGAIN_S
 
     async def read() -> dict[Subject, DemandHistory]:
         first = last - (DAYS_READ - 1) * ONE_DAY
@@ -181,7 +181,7 @@ async def _outlooks(
         )
 
     async def draw() -> dict[Subject, Outlook]:
-        pasts = await kept.pasts.get((hour, by, frozenset(limits)), read)
+        pasts = await cache.pasts.get((hour, by, frozenset(limits)), read)
         # One at a time: VMs that wait for a node are placed in the same thread.
         return {
             each: await context.offload(
@@ -190,19 +190,19 @@ async def _outlooks(
             for each, limit in limits.items()
         }
 
-    return await kept.outlooks.get((hour, by, frozenset(limits.items()), addition), draw)
+    return await cache.outlooks.get((hour, by, frozenset(limits.items()), addition), draw)
 
 
 def _view(
     subject: Subject, amount: Amount, outlook: Outlook, step: Step, made_on: date, lead_days: int
 ) -> ForecastView:
-    series, is_full = outlook.series, max(amount.promised, amount.used or 0) >= amount.limit
+    series, is_full = outlook.series, max(amount.allocated, amount.used or 0) >= amount.limit
     earliest, probable = outlook.earliest, outlook.probable
     # The futures begin with yesterday, and know nothing of the VMs that have come since.
     is_soon = step.on <= made_on + ONE_DAY
     if is_full:
         earliest = probable = made_on
-    elif amount.promised + step.amount >= amount.limit and (is_soon or not series.horizon_days):
+    elif amount.allocated + step.amount >= amount.limit and (is_soon or not series.horizon_days):
         earliest = probable = step.on
     past = [None if math.isnan(each) else round(each) for each in series.values[-YEAR:].tolist()]
     del past[: next((n for n, each in enumerate(past) if each is not None), len(past))]
@@ -211,7 +211,7 @@ def _view(
         resource=subject.resource,
         pool=subject.pool,
         shared=subject.shared,
-        promised=amount.promised,
+        promised=amount.allocated,
         used=amount.used,
         limit=amount.limit,
         spare=amount.spare,

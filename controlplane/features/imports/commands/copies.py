@@ -29,8 +29,8 @@ from controlplane.features.imports.commands.status import (
     import_id_of,
     series_of,
     source_of,
+    why_already_imported,
     why_busy,
-    why_not_again,
 )
 from shared.errors import NameTaken, StateConflict
 from shared.journals.backups import BackupJournal
@@ -60,12 +60,12 @@ class RequestCopy(Struct, frozen=True, kw_only=True, tag="request_import_copy"):
         require_level(transaction, STORAGE_LEVEL, "imports")
         source = transaction.resource(ImportSource, self.wanted.source)
         known = import_at(transaction.all_of(Import), source.id, self.wanted.key)
-        if why := why_disk_taken(transaction.all_of(Import), source.id, self.wanted.key):
+        if why := why_disk_in_use(transaction.all_of(Import), source.id, self.wanted.key):
             raise StateConflict(why)
         is_same = known is not None and _request_of(known) == _request_of(self.wanted)
-        under_way = transaction.find(Operation, known.operation) if known and is_same else None
-        if under_way is not None and under_way.kind == COPY and not under_way.undoing:
-            return under_way.id
+        in_progress = transaction.find(Operation, known.operation) if known and is_same else None
+        if in_progress is not None and in_progress.kind == COPY and not in_progress.undoing:
+            return in_progress.id
         record = self._made(transaction) if known is None else self._renewed(transaction, known)
         if (remembering := with_defaults(source, self.networks, self.pool)) != source:
             transaction.put(remembering)
@@ -95,7 +95,7 @@ class RequestCopy(Struct, frozen=True, kw_only=True, tag="request_import_copy"):
 
     def _renewed(self, transaction: Transaction, known: Import) -> Import:
         wanted = self.wanted
-        if why := why_busy(transaction, known) or why_not_again(transaction, known):
+        if why := why_busy(transaction, known) or why_already_imported(transaction, known):
             raise StateConflict(f"cannot copy {known.name!r}: {why}")
         check_index_limit(transaction, known)
         if wanted.name != known.name and transaction.by_name(Import, wanted.name):
@@ -127,12 +127,12 @@ def import_at(imports: Iterable[Import], source_id: str, key: str) -> Import | N
     return next((each for each in own if keys_in(each.key)[0] == first), None)
 
 
-def why_disk_taken(imports: Iterable[Import], source_id: str, key: str) -> str:
+def why_disk_in_use(imports: Iterable[Import], source_id: str, key: str) -> str:
     """Return which bare disk of a VM is in another import, too; empty if none is."""
     keys = keys_in(key)
     for other in imports:
-        taken = keys_in(other.key) if other.source == source_id else ()
-        if taken and taken[0] != keys[0] and (shared := sorted({*keys} & {*taken})):
+        used_keys = keys_in(other.key) if other.source == source_id else ()
+        if used_keys and used_keys[0] != keys[0] and (shared := sorted({*keys} & {*used_keys})):
             return (
                 f"{shared[0]} is a disk of the import {other.name!r}: end that first "
                 f"(novacron import rm {other.name})"

@@ -1,6 +1,6 @@
 """The transactions that roll an import back to the old guest at its source.
 
-``GoBack`` creates the operation; the effects below it are committed by the steps of
+``RollBackImport`` creates the operation; the effects below it are committed by the steps of
 ``sagas/rollback.py``. ``Import.runs`` says which guest may run. It becomes ``NEITHER`` when the
 imported VM is proven to have stopped, and ``OLD`` when the old VM has been released, so the two
 guests are never permitted to run together.
@@ -21,7 +21,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.vms import ActOnVm
 from controlplane.features.imports.commands.copies import note_failure
-from controlplane.features.imports.commands.starts import by_hand
+from controlplane.features.imports.commands.starts import manual_start_advice
 from controlplane.features.imports.commands.status import (
     BACK,
     check_all_known,
@@ -39,10 +39,10 @@ from shared.model import AttemptState, Node, Operation, Power, Vm, VmPhase
 from shared.records.imports import Import, Runs
 
 # Each step has a shorter limit of its own.
-BACK_DEADLINE = timedelta(hours=3)
+ROLLBACK_DEADLINE = timedelta(hours=3)
 
 
-class GoBack(Struct, frozen=True, kw_only=True, tag="import_back"):
+class RollBackImport(Struct, frozen=True, kw_only=True, tag="import_back"):
     """Starts a rollback, or joins one in progress, and returns the operation's id.
 
     Raises NotFound, StateConflict.
@@ -56,10 +56,10 @@ class GoBack(Struct, frozen=True, kw_only=True, tag="import_back"):
 
     def decide(self, transaction: Transaction) -> str:
         record = transaction.resource(Import, self.import_id)
-        under_way = transaction.find(Operation, record.operation)
-        if under_way is not None and under_way.kind == BACK and not under_way.undoing:
-            return under_way.id
-        if why := why_busy(transaction, record) or _why_no_way(transaction, record):
+        in_progress = transaction.find(Operation, record.operation)
+        if in_progress is not None and in_progress.kind == BACK and not in_progress.undoing:
+            return in_progress.id
+        if why := why_busy(transaction, record) or _why_no_rollback(transaction, record):
             raise StateConflict(f"cannot take {record.name!r} back: {why}")
         check_all_known(transaction)
         operation = new_saga(
@@ -70,7 +70,7 @@ class GoBack(Struct, frozen=True, kw_only=True, tag="import_back"):
             steps=self.steps,
             no_return=self.no_return,
             by=self.by,
-            within=BACK_DEADLINE,
+            within=ROLLBACK_DEADLINE,
             journal=WayBackJournal(shutdown_s=self.shutdown_s),
         )
         open_saga(transaction, operation)
@@ -79,7 +79,7 @@ class GoBack(Struct, frozen=True, kw_only=True, tag="import_back"):
         return operation.id
 
 
-def _why_no_way(transaction: Transaction, record: Import) -> str:
+def _why_no_rollback(transaction: Transaction, record: Import) -> str:
     vm = transaction.find(Vm, record.vm)
     if record.runs is Runs.OLD and hold_of(vm) is not Hold.RESTORED:
         return "its old guest has the right to run already"
@@ -120,7 +120,7 @@ def why_not_ended(records: Records, vm: Vm | None, now: datetime) -> str:
     return "its node may still carry out a start that had failed"
 
 
-def stop_here(transaction: Transaction, operation: Operation) -> Operation:
+def stop_imported_vm(transaction: Transaction, operation: Operation) -> Operation:
     """Request the imported VM's shutdown, as ``vm shutdown`` does. Raises StateConflict."""
     journal, vm = journal_of(operation), _vm(transaction, operation)
     is_to_run = vm is not None and not vm.deleting and vm.spec.power is not Power.STOPPED
@@ -135,7 +135,7 @@ def stop_here(transaction: Transaction, operation: Operation) -> Operation:
     return replace(operation, saga=replace(journal, asked=True))
 
 
-def run_here_again(transaction: Transaction, operation: Operation) -> Operation:
+def restart_imported_vm(transaction: Transaction, operation: Operation) -> Operation:
     """Restart the imported VM if the rollback stopped it."""
     vm = _vm(transaction, operation)
     if vm is not None and journal_of(operation).was_running and vm.spec.power is Power.STOPPED:
@@ -160,7 +160,7 @@ def hand_back(transaction: Transaction, operation: Operation) -> Operation:
     return replace(operation, notes=())
 
 
-def is_back(note: str) -> Effect:
+def note_rolled_back(note: str) -> Effect:
     """Record that the old VM is unlocked and may run."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
@@ -172,12 +172,12 @@ def is_back(note: str) -> Effect:
     return effect
 
 
-def leave_to_a_person(why: str) -> Effect:
+def fail_with_instructions(why: str) -> Effect:
     """Fail a rollback that is past its point of no return, with instructions for the user."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         record = transaction.resource(Import, operation.target)
-        fault = problem("old_not_started", by_hand(transaction, record, why))
+        fault = problem("old_not_started", manual_start_advice(transaction, record, why))
         failed = note_failure(transaction, replace(operation, error=fault, notes=()))
         end_operation(transaction, failed, OperationEvent.FAILED, fault)
         return operation

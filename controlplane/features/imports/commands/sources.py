@@ -78,7 +78,7 @@ def with_defaults(
 ) -> ImportSource:
     """Return a source that remembers these, too. Raises StateConflict for too many networks."""
     both = {**source.networks, **networks}
-    kept = {there: here for there, here in both.items() if here is not None}
-    if len(kept) > NETWORKS_MAX:
+    merged = {there: here for there, here in both.items() if here is not None}
+    if len(merged) > NETWORKS_MAX:
         raise StateConflict(f"a source remembers at most {NETWORKS_MAX} networks")
-    return replace(source, networks=kept, pool=pool or source.pool)
+    return replace(source, networks=merged, pool=pool or source.pool)

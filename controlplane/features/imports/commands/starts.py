@@ -28,8 +28,8 @@ from controlplane.features.imports.commands.status import (
     check_all_known,
     holder_of_uuid,
     source_of,
+    why_already_imported,
     why_busy,
-    why_not_again,
     with_hold,
 )
 from shared.derived.source_commands import to_start
@@ -61,11 +61,11 @@ class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, STORAGE_LEVEL, "imports")
         record = transaction.resource(Import, self.import_id)
-        under_way = transaction.find(Operation, record.operation)
-        if under_way is not None and under_way.kind == START and not under_way.undoing:
+        in_progress = transaction.find(Operation, record.operation)
+        if in_progress is not None and in_progress.kind == START and not in_progress.undoing:
             if self.handover.confirmed:
                 confirm_off(transaction, record, self.by)
-            return under_way.id
+            return in_progress.id
         self._check(transaction, record)
         vm = self._vm(transaction, record)
         operation = new_saga(
@@ -92,7 +92,7 @@ class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
         return operation.id
 
     def _check(self, transaction: Transaction, record: Import) -> None:
-        if why := why_busy(transaction, record) or why_not_again(transaction, record):
+        if why := why_busy(transaction, record) or why_already_imported(transaction, record):
             raise StateConflict(f"cannot start {record.name!r}: {why}")
         check_all_known(transaction)
         check_index_limit(transaction, record)
@@ -146,7 +146,7 @@ def handover_of(operation: Operation) -> Handover:
     return handover
 
 
-def touch(guest: OldGuest) -> Effect:
+def note_initial_state(guest: OldGuest) -> Effect:
     """Record how the old guest was, before anything is done to it."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
@@ -168,7 +168,7 @@ def touch(guest: OldGuest) -> Effect:
     return effect
 
 
-def asked(guest: OldGuest) -> Effect:
+def note_shutdown_request(guest: OldGuest) -> Effect:
     """Record which run of the old guest was asked to shut down: an undo watches that one."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
@@ -177,7 +177,7 @@ def asked(guest: OldGuest) -> Effect:
     return effect
 
 
-def went_off(guest: OldGuest, uefi_variables: bytes) -> Effect:
+def note_old_stopped(guest: OldGuest, uefi_variables: bytes) -> Effect:
     """Record that the old guest is off and locked, with the variables that it has left."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
@@ -202,7 +202,7 @@ def hand_over(transaction: Transaction, operation: Operation) -> Operation:
     return replace(operation, notes=())
 
 
-def old_is_free(note: str, *, has_run: bool = True) -> Effect:
+def note_old_released(note: str, *, has_run: bool = True) -> Effect:
     """Record that the old VM has no lock any more, and runs if it did.
 
     ``has_run``: its guest may have run since it was copied.
@@ -210,14 +210,14 @@ def old_is_free(note: str, *, has_run: bool = True) -> Effect:
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         record = _import(transaction, operation)
-        rest = "" if has_run else record.rest
-        transaction.put(replace(record, runs=Runs.OLD, rest=rest))
+        final_copy = "" if has_run else record.rest
+        transaction.put(replace(record, runs=Runs.OLD, rest=final_copy))
         return replace(operation, notes=(note,) if note else ())
 
     return effect
 
 
-def by_hand(transaction: Transaction, record: Import, why: str) -> str:
+def manual_start_advice(transaction: Transaction, record: Import, why: str) -> str:
     """Return what a person has to do for an old guest that could not be started."""
     return (
         f"the old guest may be off and locked, and could not be started ({why}): repeat that with "
@@ -225,19 +225,19 @@ def by_hand(transaction: Transaction, record: Import, why: str) -> str:
     )
 
 
-def old_is_left(why: str) -> Effect:
+def note_release_failed(why: str) -> Effect:
     """Say in the operation's error that neither guest may run, and what to do."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         assert operation.error is not None, "it is being undone"
-        remedy = by_hand(transaction, _import(transaction, operation), why)
+        remedy = manual_start_advice(transaction, _import(transaction, operation), why)
         error = replace(operation.error, detail=f"{operation.error.detail}; {remedy}")
         return replace(operation, error=error, notes=())
 
     return effect
 
 
-def forget(transaction: Transaction, operation: Operation) -> Operation:
+def discard_new_vm(transaction: Transaction, operation: Operation) -> Operation:
     """Delete the VM that was made for a start that is undone."""
     return note_failure(transaction, give_up(transaction, operation))
 

@@ -67,7 +67,7 @@ def why_busy(records: Records, record: Import) -> str:
     return f"{operation.id} {verb}: wait until that has ended{cancel}"
 
 
-def why_not_again(records: Records, record: Import) -> str:
+def why_already_imported(records: Records, record: Import) -> str:
     """Return why a VM cannot be copied or started, since it has come over; empty if it can."""
     vm = vm_of(records, record)
     if vm is not None and vm.deleting:
@@ -114,7 +114,7 @@ def why_unstoppable(
     return ""
 
 
-def why_another(record: Import, found: FoundVm) -> str:
+def why_different_vm(record: Import, found: FoundVm) -> str:
     """Return why the VM that has an import's key is not its own: ids and paths are used again."""
     if not record.blueprint.uuid or found.uuid.lower() in ("", record.blueprint.uuid):
         return ""
@@ -124,9 +124,9 @@ def why_another(record: Import, found: FoundVm) -> str:
     )
 
 
-def why_no_return(record: Import, found: FoundVm) -> str:
+def why_old_cannot_start(record: Import, found: FoundVm) -> str:
     """Return why an old guest could not take over again; empty if nothing speaks against it."""
-    if why := why_another(record, found):
+    if why := why_different_vm(record, found):
         return why
     if found.guest.power is OldPower.UNKNOWN:
         return "its source cannot tell how the old VM is: has it moved elsewhere?"

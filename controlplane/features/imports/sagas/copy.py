@@ -16,7 +16,7 @@ from controlplane.features.imports.commands.copies import (
     take_slot,
 )
 from controlplane.features.imports.commands.status import COPY
-from controlplane.features.imports.sagas.source_jobs import SourceCalls, is_waiting, waited_for
+from controlplane.features.imports.sagas.source_jobs import SourceCalls, await_source, is_waiting
 from controlplane.sagas.context import Done, Outcome, Saga, Step, StepContext, StepFailed, Writes
 from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem_of
@@ -24,7 +24,7 @@ from shared.errors import Unavailable
 from shared.parts.cluster_settings import BackupSlots
 
 # The data needs no replica: it goes on while only these cannot reach the vault.
-AWAY_LIMIT = timedelta(minutes=15)
+UNREACHABLE_LIMIT = timedelta(minutes=15)
 
 
 async def _admit(context: StepContext) -> Outcome:
@@ -42,11 +42,13 @@ async def _give_up(context: StepContext) -> Outcome:
 
 
 async def _copy(context: StepContext) -> Outcome:
-    return await copied(context, journal_of(context.operation).backup, AWAY_LIMIT, at_rest=False)
+    return await await_copy(
+        context, journal_of(context.operation).backup, UNREACHABLE_LIMIT, at_rest=False
+    )
 
 
 async def _end(context: StepContext) -> Outcome:
-    return await copy_ended(context, journal_of(context.operation).backup)
+    return await end_copy(context, journal_of(context.operation).backup)
 
 
 COPYING = Saga(
@@ -58,14 +60,16 @@ COPYING = Saga(
 )
 
 
-async def copied(context: StepContext, backup: str, limit: timedelta, *, at_rest: bool) -> Outcome:
+async def await_copy(
+    context: StepContext, backup: str, limit: timedelta, *, at_rest: bool
+) -> Outcome:
     """Wait until the vault has a copy; for ``limit`` if it does not answer. Raises StepFailed."""
     try:
         state = await SourceCalls(context).copy(backup, at_rest=at_rest)
-    except Unavailable as away:
-        if waits := await waited_for(context, away, limit):
+    except Unavailable as error:
+        if waits := await await_source(context, error, limit):
             return waits
-        raise StepFailed(problem_of(away)) from away
+        raise StepFailed(problem_of(error)) from error
     if state.backup is not None:
         return Done(add_copy(state.backup))
     if is_waiting(context):
@@ -73,7 +77,7 @@ async def copied(context: StepContext, backup: str, limit: timedelta, *, at_rest
     return await poll_again("the vault is reading the disks")
 
 
-async def copy_ended(context: StepContext, backup: str) -> Outcome:
+async def end_copy(context: StepContext, backup: str) -> Outcome:
     """Have the vault end a copy. It keeps what it has for the next one."""
     if await SourceCalls(context).has_ended(backup):
         return Done(note_delay(""))

@@ -16,16 +16,16 @@ from controlplane.commands.sagas import note_delay
 from controlplane.commands.stop_proof import LATE_START_MAX
 from controlplane.features.imports.commands.copies import note_failure
 from controlplane.features.imports.commands.rollback import (
+    fail_with_instructions,
     hand_back,
-    is_back,
     journal_of,
-    leave_to_a_person,
-    run_here_again,
-    stop_here,
+    note_rolled_back,
+    restart_imported_vm,
+    stop_imported_vm,
     why_not_ended,
 )
-from controlplane.features.imports.commands.status import BACK, why_no_return
-from controlplane.features.imports.sagas.source_jobs import SourceCalls, waited_for
+from controlplane.features.imports.commands.status import BACK, why_old_cannot_start
+from controlplane.features.imports.sagas.source_jobs import SourceCalls, await_source
 from controlplane.sagas.context import (
     Done,
     Outcome,
@@ -52,18 +52,18 @@ STOP_LIMIT = LATE_START_MAX + timedelta(minutes=1)
 RELEASE_LIMIT = timedelta(minutes=10)
 
 
-async def _ask(context: StepContext) -> Outcome:
+async def _check_source(context: StepContext) -> Outcome:
     """Check that the source is reachable and could start the old VM."""
-    visit = SourceCalls(context)
-    if visit.source.kind is SourceKind.FILES:
+    calls = SourceCalls(context)
+    if calls.source.kind is SourceKind.FILES:
         return Done(note_delay(""))
     try:
-        found = await visit.vm(ListVms(place=visit.source.place, wanted=(visit.record.key,)))
-    except Unavailable as away:
-        if waits := await waited_for(context, away, ASK_LIMIT):
+        found = await calls.vm(ListVms(place=calls.source.place, wanted=(calls.record.key,)))
+    except Unavailable as unavailable:
+        if waits := await await_source(context, unavailable, ASK_LIMIT):
             return waits
-        raise StepFailed(problem_of(away)) from away
-    if why := why_no_return(visit.record, found):
+        raise StepFailed(problem_of(unavailable)) from unavailable
+    if why := why_old_cannot_start(calls.record, found):
         raise StepFailed(problem("source_failed", why))
     return Done(note_delay(""))
 
@@ -86,7 +86,7 @@ async def _stop(context: StepContext) -> Outcome:
         if is_over:
             why = "the VM here takes no shutdown at the moment: see novacron vm show, and try again"
             raise StepFailed(problem("state_conflict", why, retryable=True))
-        return Writes(stop_here)
+        return Writes(stop_imported_vm)
     if vm is not None and journal.was_running and vm.spec.power is not Power.STOPPED:
         raise StepFailed(problem("superseded", "somebody has started the VM here again"))
     if not (why := why_not_ended(context.state, vm, context.parts.clock.now())):
@@ -104,33 +104,33 @@ async def _stop(context: StepContext) -> Outcome:
     return Waits(why)
 
 
-async def _run_here(context: StepContext) -> Outcome:
-    return Done(run_here_again)
+async def _undo_stop(context: StepContext) -> Outcome:
+    return Done(restart_imported_vm)
 
 
 async def _start_old(context: StepContext) -> Outcome:
     """Unlock the old VM and start it."""
-    visit = SourceCalls(context)
-    by_hand = to_start(visit.source, visit.record)
-    if visit.source.kind is SourceKind.FILES:
-        return Done(is_back(f"nothing runs here any more: {by_hand}"))
+    calls = SourceCalls(context)
+    by_hand = to_start(calls.source, calls.record)
+    if calls.source.kind is SourceKind.FILES:
+        return Done(note_rolled_back(f"nothing runs here any more: {by_hand}"))
     try:
-        await visit.release(start=True)
+        await calls.release(start=True)
     except (Unavailable, StepFailed) as error:
         advice = f"to start the old guest by hand, {by_hand}"
-        waits = await waited_for(context, error, RELEASE_LIMIT, advice)
-        return waits or Writes(leave_to_a_person(str(error)))
-    return Done(is_back(""))
+        waits = await await_source(context, error, RELEASE_LIMIT, advice)
+        return waits or Writes(fail_with_instructions(str(error)))
+    return Done(note_rolled_back(""))
 
 
 ROLLING_BACK = Saga(
     kind=BACK,
     steps=(
         # Guards against needless downtime: the source is checked before the imported VM is stopped.
-        Step(name="ask", action=_ask, undo=_give_up),
+        Step(name="ask", action=_check_source, undo=_give_up),
         # Guards against both guests running: the transaction checks the proof again, and sets a
         # hold on the imported VM that refuses every later start.
-        Step(name="stop", action=_stop, undo=_run_here, no_return=True),
+        Step(name="stop", action=_stop, undo=_undo_stop, no_return=True),
         Step(name="start", action=_start_old, why="the old guest may have been started"),
     ),
 )

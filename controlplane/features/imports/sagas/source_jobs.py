@@ -66,7 +66,7 @@ class SourceCalls:
         vault = vault_of(self._context, self.source.target)
         return await ask_vault(self._context, vault, request, kind)
 
-    async def look(self) -> OldGuest:
+    async def poll_guest(self) -> OldGuest:
         """Return the old guest's state, once no earlier request for the guest is in progress."""
         request = LookAtGuests(
             place=self.source.place, keys=(self.record.key,), decided=self.decided
@@ -91,7 +91,7 @@ class SourceCalls:
     async def vm(self, request: ListVms | LockGuest) -> FoundVm:
         """Send a request, and return the old VM's description from the answer."""
         vms = (await self.ask(request, VmsFound)).vms
-        found = next((each for each in vms if each.key == self.record.key), None)
+        found = next((vm for vm in vms if vm.key == self.record.key), None)
         if found is None:
             raise self._gone()
         return found
@@ -136,7 +136,7 @@ class SourceCalls:
         return True
 
 
-async def waited_for(
+async def await_source(
     context: StepContext, error: NovacronError, limit: timedelta, advice: str = ""
 ) -> Outcome | None:
     """Return the outcome that waits for an unreachable source or vault; None after ``limit``.

@@ -16,20 +16,20 @@ from datetime import timedelta
 
 from controlplane.commands.sagas import note_delay, unchanged
 from controlplane.features.backups.commands.restores import FETCH, FOLLOW, PLACE, journal_of
-from controlplane.features.backups.sagas.restore import RESTORING, check_place
+from controlplane.features.backups.sagas.restore import RESTORING, check_destination
 from controlplane.features.imports.commands.starts import (
-    asked,
-    forget,
+    discard_new_vm,
     hand_over,
     handover_of,
-    old_is_free,
-    old_is_left,
-    touch,
-    went_off,
+    note_initial_state,
+    note_old_released,
+    note_old_stopped,
+    note_release_failed,
+    note_shutdown_request,
 )
 from controlplane.features.imports.commands.status import START, why_unstoppable
-from controlplane.features.imports.sagas.copy import copied, copy_ended
-from controlplane.features.imports.sagas.source_jobs import SourceCalls, is_waiting, waited_for
+from controlplane.features.imports.sagas.copy import await_copy, end_copy
+from controlplane.features.imports.sagas.source_jobs import SourceCalls, await_source, is_waiting
 from controlplane.sagas.context import (
     Done,
     Outcome,
@@ -57,13 +57,13 @@ from shared.records.imports import Import, SourceKind
 PLACE_LIMIT = timedelta(minutes=2)
 # How long to wait for an unreachable vault or source. Neither guest runs meanwhile, but failing
 # sooner would not help: the undo needs vault and source too.
-AWAY_LIMIT = timedelta(minutes=2)
+UNREACHABLE_LIMIT = timedelta(minutes=2)
 # The shutdown request is repeated: a booting guest ignores the power button, and Windows only wakes
 # its screen at the first press.
-ASK_AGAIN = timedelta(seconds=20)
+SHUTDOWN_RETRY = timedelta(seconds=20)
 # Once the disks are on the node, the user has this long to confirm that an unreachable source is
 # off.
-ASK_LIMIT = timedelta(minutes=10)
+CONFIRM_LIMIT = timedelta(minutes=10)
 # A guest may obey a shutdown request late. The undo watches for this long, to restart the guest.
 WATCH_LIMIT = timedelta(minutes=10)
 # How long the undo tries to unlock the old VM: long enough for the source to reboot.
@@ -84,8 +84,8 @@ async def _place(context: StepContext) -> Outcome:
     raise StepFailed(problem("unschedulable", f"the old guest was left alone, since {why}"))
 
 
-async def _forget(context: StepContext) -> Outcome:
-    return Done(forget)
+async def _undo_place(context: StepContext) -> Outcome:
+    return Done(discard_new_vm)
 
 
 async def _stop(context: StepContext) -> Outcome:
@@ -93,93 +93,97 @@ async def _stop(context: StepContext) -> Outcome:
     handover = handover_of(context.operation)
     if handover.without_source:
         return Done(unchanged)
-    visit = SourceCalls(context)
-    check_place(context, journal_of(context.operation))
+    calls = SourceCalls(context)
+    check_destination(context, journal_of(context.operation))
     try:
         if not handover.touched:
-            guest = await visit.look()
-            _check_untouched(visit, handover, guest)
-            return Writes(touch(guest))
-        if visit.record.was_running and handover.asked_at is None:
-            return await _ask_to_shut_down(visit)
-        return await _locked(context, visit, handover)
-    except Unavailable as away:
-        if waits := await waited_for(context, away, AWAY_LIMIT):
+            guest = await calls.poll_guest()
+            _check_stoppable(calls, handover, guest)
+            return Writes(note_initial_state(guest))
+        if calls.record.was_running and handover.asked_at is None:
+            return await _ask_to_shut_down(calls)
+        return await _lock_when_off(context, calls, handover)
+    except Unavailable as unavailable:
+        if waits := await await_source(context, unavailable, UNREACHABLE_LIMIT):
             return waits
-        raise StepFailed(problem_of(away)) from away
+        raise StepFailed(problem_of(unavailable)) from unavailable
 
 
 async def _start_old(context: StepContext) -> Outcome:
     """Unlock the old VM and restart its guest if it was running, even if it shuts down late."""
-    handover, visit = handover_of(context.operation), SourceCalls(context)
-    record, source = visit.record, visit.source
+    handover, calls = handover_of(context.operation), SourceCalls(context)
+    record, source = calls.record, calls.source
     if not handover.touched:
         return Done(note_delay(""))
     if source.kind is SourceKind.FILES:
         # The final copy stays valid, unless the failure shows that the files were in use.
         fault = context.operation.error
         has_run = fault is not None and fault.code == "old_guest_runs"
-        return Done(old_is_free(f"nothing runs here: {to_start(source, record)}", has_run=has_run))
+        return Done(
+            note_old_released(f"nothing runs here: {to_start(source, record)}", has_run=has_run)
+        )
     try:
-        guest = await visit.release(start=record.was_running)
+        guest = await calls.release(start=record.was_running)
     except (Unavailable, StepFailed) as error:
         advice = f"to start the old guest by hand, {to_start(source, record)}"
         # Do not wait for a source that the user has confirmed to be off.
         limit = timedelta() if handover.confirmed else RELEASE_LIMIT
-        return await waited_for(context, error, limit, advice) or Done(old_is_left(str(error)))
+        return await await_source(context, error, limit, advice) or Done(
+            note_release_failed(str(error))
+        )
     if not record.was_running:
-        return Done(old_is_free("", has_run=guest.stamp != handover.stamp))
+        return Done(note_old_released("", has_run=guest.stamp != handover.stamp))
     if handover.is_off or guest.stamp != handover.stamp:
-        return Done(old_is_free("the old guest was started again"))
+        return Done(note_old_released("the old guest was started again"))
     if context.is_over_limit(WATCH_LIMIT):
-        return Done(old_is_free("the old guest has run all the time"))
+        return Done(note_old_released("the old guest has run all the time"))
     watching = "the old guest still runs; if it goes off within 10 minutes, it is started again"
     if watching not in context.operation.notes:
         return Writes(note_delay(watching))
     return await poll_again(watching)
 
 
-async def _rest(context: StepContext) -> Outcome:
+async def _final_copy(context: StepContext) -> Outcome:
     """Copy what has changed since the last copy, now that the old guest is off."""
     if handover_of(context.operation).without_source:
         return Done(unchanged)
     journal = journal_of(context.operation)
-    check_place(context, journal)
-    return await copied(context, journal.backup, AWAY_LIMIT, at_rest=True)
+    check_destination(context, journal)
+    return await await_copy(context, journal.backup, UNREACHABLE_LIMIT, at_rest=True)
 
 
-async def _end_rest(context: StepContext) -> Outcome:
-    return await copy_ended(context, journal_of(context.operation).backup)
+async def _end_final_copy(context: StepContext) -> Outcome:
+    return await end_copy(context, journal_of(context.operation).backup)
 
 
 async def _use(context: StepContext) -> Outcome:
     """Permit the new guest to start, if the old guest is off and has not run since the copy."""
-    handover, visit = handover_of(context.operation), SourceCalls(context)
-    check_place(context, journal_of(context.operation))
+    handover, calls = handover_of(context.operation), SourceCalls(context)
+    check_destination(context, journal_of(context.operation))
     try:
-        guest = await visit.look()
-    except Unavailable as away:
-        if handover.confirmed and away.code == SourceUnreachable.code:
+        guest = await calls.poll_guest()
+    except Unavailable as unavailable:
+        if handover.confirmed and unavailable.code == SourceUnreachable.code:
             return Done(hand_over)
         advice = (
             "if that machine is dead and stays off, say so: novacron import start "
-            f"{visit.record.name} --confirm-off"
+            f"{calls.record.name} --confirm-off"
         )
-        if waits := await waited_for(context, away, ASK_LIMIT, advice):
+        if waits := await await_source(context, unavailable, CONFIRM_LIMIT, advice):
             return waits
-        raise StepFailed(problem_of(away)) from away
+        raise StepFailed(problem_of(unavailable)) from unavailable
     if handover.without_source:
-        why = f"{visit.source.name!r} answers again: start without --confirm-off"
+        why = f"{calls.source.name!r} answers again: start without --confirm-off"
         raise StepFailed(problem("source_answers", why))
-    if not _is_off(visit, handover, guest) or guest.stamp != handover.stamp:
+    if not _is_off(calls, handover, guest) or guest.stamp != handover.stamp:
         why = "somebody has started or unlocked the old guest since it was stopped"
         if guest.power is OldPower.UNKNOWN and guest.stamp == handover.stamp:
-            why = f"{visit.source.name!r} cannot tell any more that the old guest is off"
+            why = f"{calls.source.name!r} cannot tell any more that the old guest is off"
         raise StepFailed(problem("old_guest_runs", why))
     return Done(hand_over)
 
 
-async def _use_not(context: StepContext) -> Outcome:
+async def _undo_use(context: StepContext) -> Outcome:
     return Done(note_delay(""))
 
 
@@ -190,15 +194,15 @@ STARTING = Saga(
     steps=(
         # Guards against needless downtime: name, addresses and capacity are reserved before the old
         # guest is stopped.
-        Step(name=PLACE, action=_place, undo=_forget),
+        Step(name=PLACE, action=_place, undo=_undo_place),
         # Guards against someone at the source restarting the old guest: the step locks the old VM.
         Step(name="stop", action=_stop, undo=_start_old),
         # Guards against stale or damaged earlier copies: every part is compared with the disk.
-        Step(name="rest", action=_rest, undo=_end_rest),
+        Step(name="rest", action=_final_copy, undo=_end_final_copy),
         RESTORING.step(FETCH),
         # Guards against both guests running: the check at the source and the commit are one step,
         # so a new leader checks again instead of acting on a stale answer.
-        Step(name="use", action=_use, undo=_use_not, no_return=True),
+        Step(name="use", action=_use, undo=_undo_use, no_return=True),
         RESTORING.step("run"),
         RESTORING.step(FOLLOW),
     ),
@@ -207,34 +211,34 @@ STARTING = Saga(
 # Parts of the actions.
 
 
-def _is_off(visit: SourceCalls, handover: Handover, guest: OldGuest) -> bool:
+def _is_off(calls: SourceCalls, handover: Handover, guest: OldGuest) -> bool:
     """Return whether the old guest is off and locked. For files, the user must confirm it."""
-    if visit.source.kind is SourceKind.FILES:
+    if calls.source.kind is SourceKind.FILES:
         return handover.confirmed and guest.power in (OldPower.OFF, OldPower.UNKNOWN)
     return guest.power is OldPower.OFF and guest.locked
 
 
-def _check_untouched(visit: SourceCalls, handover: Handover, guest: OldGuest) -> None:
+def _check_stoppable(calls: SourceCalls, handover: Handover, guest: OldGuest) -> None:
     """Raise StepFailed if the saga must not stop the old guest."""
-    if why := why_unstoppable(visit.source, visit.record, guest, confirmed=handover.confirmed):
+    if why := why_unstoppable(calls.source, calls.record, guest, confirmed=handover.confirmed):
         raise StepFailed(problem("old_guest_runs", why))
 
 
-async def _ask_to_shut_down(visit: SourceCalls) -> Outcome:
-    request = ShutDownGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
-    return Writes(asked(visit.guest_in(await visit.ask(request, GuestsSeen))))
+async def _ask_to_shut_down(calls: SourceCalls) -> Outcome:
+    request = ShutDownGuest(place=calls.source.place, key=calls.record.key, decided=calls.decided)
+    return Writes(note_shutdown_request(calls.guest_in(await calls.ask(request, GuestsSeen))))
 
 
-async def _locked(context: StepContext, visit: SourceCalls, handover: Handover) -> Outcome:
+async def _lock_when_off(context: StepContext, calls: SourceCalls, handover: Handover) -> Outcome:
     """Try to lock the old VM; until its guest is off, repeat the shutdown request and poll."""
-    request = LockGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
-    found = await visit.vm(request)
-    if _is_off(visit, handover, found.guest):
-        _check_unchanged(visit.record, found)
-        return Done(went_off(found.guest, found.uefi_variables))
+    request = LockGuest(place=calls.source.place, key=calls.record.key, decided=calls.decided)
+    found = await calls.vm(request)
+    if _is_off(calls, handover, found.guest):
+        _check_unchanged(calls.record, found)
+        return Done(note_old_stopped(found.guest, found.uefi_variables))
     if found.guest.power is OldPower.OFF and found.obstacles:
         # The guest is off, but the source refuses the lock: fail with the reported obstacles.
-        _check_unchanged(visit.record, found)
+        _check_unchanged(calls.record, found)
     if is_waiting(context):
         return Writes(note_delay(""))
     if handover.asked_at is None:
@@ -245,8 +249,8 @@ async def _locked(context: StepContext, visit: SourceCalls, handover: Handover) 
             "give it more time (--shutdown-timeout), or shut it down yourself first"
         )
         raise StepFailed(problem("old_guest_runs", why))
-    if context.parts.clock.now() - handover.asked_at > ASK_AGAIN:
-        return await _ask_to_shut_down(visit)
+    if context.parts.clock.now() - handover.asked_at > SHUTDOWN_RETRY:
+        return await _ask_to_shut_down(calls)
     return await poll_again("the old guest is shutting down")
 
 

@@ -94,13 +94,13 @@ def name_here(old_name: str) -> str:
     return re.sub(r"[^a-z0-9.]+", "-", old_name.lower())[:NAME_MAX].strip(".-") or "imported"
 
 
-def translate(state: ClusterState, found: FoundVm, wishes: ImportOptions) -> Translation:
+def translate(state: ClusterState, found: FoundVm, options: ImportOptions) -> Translation:
     """Return the VM here with every fault, of the VM there and of the wishes."""
     faults = [FieldError("/vm", each.code, each.message) for each in found.obstacles]
     if not found.disks:
         none = FieldError("/vm", "no_disks", "it has no disk that could be copied")
         return Translation(losses=found.losses, faults=tuple(faults or (none,)))
-    draft = _Draft(state, found, wishes, faults)
+    draft = _Draft(state, found, options, faults)
     spec = draft.spec()
     if exceeded := tuple(limit_faults(found, spec)):
         return Translation(losses=found.losses, faults=(*faults, *exceeded))
@@ -119,12 +119,12 @@ def translate(state: ClusterState, found: FoundVm, wishes: ImportOptions) -> Tra
         uefi_variables=_uefi_variables(found, spec),
     )
     faults += conflicts(
-        state, wishes.name, wishes.tenant, blueprint, draft.unmapped, len(found.nics)
+        state, options.name, options.tenant, blueprint, draft.unmapped, len(found.nics)
     )
     return Translation(
         blueprint=blueprint,
         networks=draft.networks,
-        notes=tuple(_notes(found, wishes.choices)),
+        notes=tuple(_notes(found, options.choices)),
         parts=tuple(_parts(found, blueprint, draft.unmapped)),
         losses=(*found.losses, *draft.losses),
         faults=tuple(dict.fromkeys(faults)),
@@ -160,13 +160,13 @@ class _Draft:
     """Builds the spec, and gathers its faults and losses. ``unmapped``: NICs without a network."""
 
     def __init__(
-        self, state: ClusterState, found: FoundVm, wishes: ImportOptions, faults: list[FieldError]
+        self, state: ClusterState, found: FoundVm, options: ImportOptions, faults: list[FieldError]
     ) -> None:
         self._state = state
         self._found = found
-        self._options = wishes
+        self._options = options
         self._faults = faults
-        self._addresses = list(wishes.choices.addresses or ())
+        self._addresses = list(options.choices.addresses or ())
         self.losses: list[Loss] = []
         self.networks: dict[str, str] = {}
         self.unmapped: tuple[int, ...] = ()

@@ -16,7 +16,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, has_lev
 from controlplane.features.backups.services.backup_list import ask_vault
 from controlplane.features.imports.commands.copies import RequestCopy
 from controlplane.features.imports.commands.old_guests import ConfirmOldOff, EndImport, is_confirmed
-from controlplane.features.imports.commands.rollback import GoBack
+from controlplane.features.imports.commands.rollback import RollBackImport
 from controlplane.features.imports.commands.starts import StartImport
 from controlplane.features.imports.commands.status import (
     BACK,
@@ -24,7 +24,7 @@ from controlplane.features.imports.commands.status import (
     series_of,
     source_of,
     vm_of,
-    why_no_return,
+    why_old_cannot_start,
     why_unstoppable,
 )
 from controlplane.features.imports.sagas.copy import COPYING
@@ -119,21 +119,21 @@ async def _copy(
     tenant = principal.scope.tenant
     if known is not None and tenant == DEFAULT_TENANT:
         tenant = known.for_tenant  # That is also the tenant of a request that names none.
-    wishes = options_for(source, found, known, new, tenant)
-    plan = plan_vm(context.state, source, found, known, wishes)
+    options = options_for(source, found, known, new, tenant)
+    plan = plan_vm(context.state, source, found, known, options)
     if plan.blueprint is None:
         return plan.view, None
     wanted = Import(
         id="",
-        name=wishes.name,
+        name=options.name,
         created_at=context.clock.now(),
         source=source.id,
         key=found.key,
         old_name=found.name,
         for_tenant=tenant,
-        pool=wishes.pool,
+        pool=options.pool,
         networks=plan.view.networks if has_level(context.state, TOPOLOGY_LEVEL) else {},
-        choices=wishes.choices,
+        choices=options.choices,
         blueprint=plan.blueprint,
     )
     # The plan has checked those that the VM uses. A mistyped one is not remembered.
@@ -182,9 +182,9 @@ async def _start(
     check_capacity(context)
     record = find_item(context, principal, IMPORTS, reference).record
     handover = Handover(shutdown_s=order.shutdown_timeout_s, confirmed=order.confirm_off)
-    under_way = context.state.find(Operation, record.operation)
+    in_progress = context.state.find(Operation, record.operation)
     blueprint: Blueprint | None = record.blueprint
-    if under_way is not None:
+    if in_progress is not None:
         # The command answers with a start under way, and refuses beside anything else.
         plan = _recorded(context, record, START)
     else:
@@ -214,8 +214,8 @@ async def _planned_start(context: Context, record: Import, order: ImportStart) -
     source = source_of(context.state, record)
     found = await find_vm(context, source, record.key)
     as_before = NewImport(source=source.id, vm=record.key)
-    wishes = options_for(source, found, record, as_before, record.for_tenant)
-    plan = plan_vm(context.state, source, found, record, wishes, START)
+    options = options_for(source, found, record, as_before, record.for_tenant)
+    plan = plan_vm(context.state, source, found, record, options, START)
     view = plan.view
     why = why_unstoppable(source, record, found.guest, confirmed=order.confirm_off)
     if why and view.verdict is not ImportVerdict.IMPORTED:
@@ -254,16 +254,16 @@ def _without_source(
 
 
 @needs(_WRITES)
-async def go_back(
+async def roll_back(
     context: Context, principal: Principal, reference: str, order: ImportBack
 ) -> OperationView:
     """Shut the VM down here, and start the old one. Raises Forbidden, NotFound, StateConflict."""
     record = find_item(context, principal, IMPORTS, reference).record
-    return await start_operation(context, _back(record, order, principal))
+    return await start_operation(context, _rollback_command(record, order, principal))
 
 
 @needs(_WRITES)
-async def plan_back(
+async def plan_rollback(
     context: Context, principal: Principal, reference: str, order: ImportBack
 ) -> ImportPlanView:
     """Return what the way back would do. Raises Forbidden, NotFound, Unavailable, SourceFailed."""
@@ -283,13 +283,13 @@ async def plan_back(
     elif found is None:
         gone = f"{source.name!r} no longer has the VM {record.old_name!r}"
         plan = refused(plan, FieldError("/vm", "not_found", gone))
-    elif why := why_no_return(record, found):
+    elif why := why_old_cannot_start(record, found):
         plan = refused(plan, FieldError("/vm", "source_failed", why))
-    return refused(plan, *await _refusal(context, _back(record, order, principal)))
+    return refused(plan, *await _refusal(context, _rollback_command(record, order, principal)))
 
 
-def _back(record: Import, order: ImportBack, principal: Principal) -> GoBack:
-    return GoBack(
+def _rollback_command(record: Import, order: ImportBack, principal: Principal) -> RollBackImport:
+    return RollBackImport(
         import_id=record.id,
         shutdown_s=order.shutdown_timeout_s,
         steps=ROLLING_BACK.names,

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.features.imports.commands.copies import why_disk_taken
+from controlplane.features.imports.commands.copies import why_disk_in_use
 from controlplane.features.imports.commands.status import (
     COPY,
     series_of,
-    why_another,
-    why_not_again,
+    why_already_imported,
+    why_different_vm,
 )
 from controlplane.features.imports.schemas import ImportPlanView, ImportVerdict, NewImport
 from controlplane.features.imports.services.blueprints import (
@@ -44,7 +44,7 @@ class Planned(Struct, frozen=True):
     """The plan for people, and what is made by it; there is a ``blueprint`` without faults."""
 
     view: ImportPlanView
-    wishes: ImportOptions
+    options: ImportOptions
     blueprint: Blueprint | None
 
 
@@ -95,24 +95,24 @@ def plan_vm(
     source: ImportSource,
     found: FoundVm,
     known: Import | None,
-    wishes: ImportOptions,
+    options: ImportOptions,
     action: str = COPY,
 ) -> Planned:
     """Return the plan of a copy or a start, without a node."""
-    if known is not None and (why := why_not_again(state, known)):
+    if known is not None and (why := why_already_imported(state, known)):
         made = Translation(faults=(FieldError("/vm", "imported", why),))
         verdict = ImportVerdict.IMPORTED
     else:
-        made = translate(state, found, wishes)
-        clashes = _of_imports(state, source, known, found, wishes.name)
+        made = translate(state, found, options)
+        clashes = _of_imports(state, source, known, found, options.name)
         made = replace(made, faults=(*made.faults, *clashes))
         verdict = _verdict(made)
     view = ImportPlanView(
         action=action,
         key=found.key,
         old_name=found.name,
-        name=wishes.name,
-        tenant=wishes.tenant,
+        name=options.name,
+        tenant=options.tenant,
         kind=found.kind,
         power=found.guest.power,
         import_id=None if known is None else known.id,
@@ -128,8 +128,10 @@ def plan_vm(
     if made.blueprint is not None:
         series = None if known is None else series_of(state, known)
         view = _measured(view, found, made.blueprint, () if series is None else series.backups)
-        view = _with_room(view, state.find(BackupTarget, source.target), is_first=series is None)
-    return Planned(view, wishes, None if made.faults else made.blueprint)
+        view = _with_target_space(
+            view, state.find(BackupTarget, source.target), is_first=series is None
+        )
+    return Planned(view, options, None if made.faults else made.blueprint)
 
 
 async def with_node(
@@ -164,10 +166,10 @@ def _of_imports(
     state: ClusterState, source: ImportSource, known: Import | None, found: FoundVm, name: str
 ) -> Iterator[FieldError]:
     """Yield the faults of a VM that come from imports that there are."""
-    if known is not None and (why := why_another(known, found)):
+    if known is not None and (why := why_different_vm(known, found)):
         yield FieldError("/vm", "another_vm", why)
     imports = (stored.record for stored in state.all_of(Import))
-    if why := why_disk_taken(imports, source.id, found.key):
+    if why := why_disk_in_use(imports, source.id, found.key):
         yield FieldError("/vm", "duplicate", why)
     other = state.named(Import, name)
     if other is not None and (known is None or other.id != known.id):
@@ -187,19 +189,19 @@ def _measured(
     if copies and copies[-1].mode is BackupMode.INCREMENTAL:
         again_s = copies[-1].took_s
     # A start before any copy has to bring everything.
-    rest_s = again_s if copies or view.action == COPY else whole_s
+    final_copy_s = again_s if copies or view.action == COPY else whole_s
     return replace(
         view,
         spec=blueprint.spec,
         size_gib=sum(disk.size_gib for disk in blueprint.spec.disks),
         copy_bytes=data,
         copy_s=round(again_s if copies else whole_s),
-        down_s=round(RESTART_S + rest_s + whole_s),
-        down_at_once_s=round(RESTART_S + rest_s),
+        down_s=round(RESTART_S + final_copy_s + whole_s),
+        down_at_once_s=round(RESTART_S + final_copy_s),
     )
 
 
-def _with_room(
+def _with_target_space(
     view: ImportPlanView, target: BackupTarget | None, *, is_first: bool
 ) -> ImportPlanView:
     assert target is not None, "a target is deleted after its sources"

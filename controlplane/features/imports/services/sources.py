@@ -129,8 +129,8 @@ async def list_source_vms(context: Context, principal: Principal, reference: str
     for vm in sorted(found, key=lambda each: (each.name, each.key)):
         record = known.get(vm.key)
         tenant = principal.scope.tenant if record is None else record.for_tenant
-        wishes = options_for(source, vm, record, NewImport(source=source.id, vm=vm.key), tenant)
-        plans.append(plan_vm(context.state, source, vm, record, wishes).view)
+        options = options_for(source, vm, record, NewImport(source=source.id, vm=vm.key), tenant)
+        plans.append(plan_vm(context.state, source, vm, record, options).view)
         await asyncio.sleep(0)  # Each plan looks at all VMs and nodes.
     return SourceVmList(items=tuple(plans))
 

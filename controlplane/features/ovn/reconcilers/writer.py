@@ -52,7 +52,7 @@ class WiringWriter:
         self._first = 0
         self._numbers: dict[str, int] = {}
         # By name: the last write that a node has taken in, and when that was seen.
-        self._heard: dict[str, tuple[int, float]] = {}
+        self._acknowledged: dict[str, tuple[int, float]] = {}
         self._written_s = self._forgotten_s = -math.inf
         self._compared_s = asyncio.get_running_loop().time()
         self.number = 0
@@ -73,7 +73,9 @@ class WiringWriter:
             self._has_new_networks |= record.ovn is not None
         elif isinstance(record, Vm):
             self._note_vm(before if isinstance(before, Vm) else record)
-        elif isinstance(record, Node | Admission) and _standing(before) != _standing(after):
+        elif isinstance(record, Node | Admission) and _port_eligibility(
+            before
+        ) != _port_eligibility(after):
             node = record if isinstance(record, Node) else self._state.named(Node, record.id)
             for stored in () if node is None else self._state.vms_on(node.id):
                 if ovn_nics(stored.record):
@@ -87,8 +89,8 @@ class WiringWriter:
 
     def probe(self, node: str) -> bool:
         """Return whether a node has taken in a write just now. If not, it soon gets another."""
-        number, heard_s = self._heard.get(node, (-1, -math.inf))
-        if asyncio.get_running_loop().time() - heard_s <= FRESH_S:
+        number, acknowledged_s = self._acknowledged.get(node, (-1, -math.inf))
+        if asyncio.get_running_loop().time() - acknowledged_s <= FRESH_S:
             return True
         if number >= self.number:
             self._written_s = -math.inf
@@ -113,10 +115,14 @@ class WiringWriter:
         self._note_answers()
 
     def _note_answers(self) -> None:
-        now_s, earlier, self._heard = asyncio.get_running_loop().time(), self._heard, {}
+        now_s, earlier, self._acknowledged = (
+            asyncio.get_running_loop().time(),
+            self._acknowledged,
+            {},
+        )
         for name, number in self.nodes.items():
             known = earlier.get(name)
-            self._heard[name] = known if known and known[0] == number else (number, now_s)
+            self._acknowledged[name] = known if known and known[0] == number else (number, now_s)
 
     async def _write(self, central: Central, *, is_whole: bool) -> None:
         change = difference(self._written, wiring_of(self._state)) if is_whole else self._change()
@@ -166,7 +172,7 @@ def wired_part(vm: Record | None) -> object:
     return vm.ports, places_of(vm), vm.status.unproven is None, runs
 
 
-def _standing(record: Record | None) -> object:
+def _port_eligibility(record: Record | None) -> object:
     """Return the part of a node's records that says whether it may have ports."""
     if isinstance(record, Admission):
         return record.revoked_at

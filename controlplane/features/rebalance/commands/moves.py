@@ -29,9 +29,13 @@ from shared.model import Node, Operation, Vm
 
 
 def note_plan(
-    moves: tuple[PlannedMove, ...], room_on: str, *, left_out: bool, warnings: tuple[str, ...] = ()
+    moves: tuple[PlannedMove, ...],
+    freed_node: str,
+    *,
+    left_out: bool,
+    warnings: tuple[str, ...] = (),
 ) -> Effect:
-    """Record the plan; from now on ``room_on`` is kept for the order's VM."""
+    """Record the plan; from now on ``freed_node`` is kept for the order's VM."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         journal = RebalanceJournal(
@@ -40,7 +44,7 @@ def note_plan(
             moves=tuple(replace(move, reason=shortened(move.reason)) for move in moves),
             warnings=warnings,
             left_out=left_out,
-            room_on=room_on,
+            room_on=freed_node,
         )
         _event(transaction, "cluster.rebalance_planned", operation, moves=len(moves))
         return replace(operation, saga=journal, notes=())
@@ -89,14 +93,14 @@ def begin_move(
         except StateConflict as conflict:
             transaction.rollback(savepoint)
             return with_moves(operation, {position: closed(move, str(conflict))})
-        begun = replace(move, state=MoveState.MOVING, operation=child, outcome="")
-        return with_moves(operation, {position: begun})
+        started = replace(move, state=MoveState.MOVING, operation=child, outcome="")
+        return with_moves(operation, {position: started})
 
     return effect
 
 
 def _check_move(transaction: Transaction, move: PlannedMove, check: NodeCheck) -> None:
-    if why := why_void(transaction, move):
+    if why := why_obsolete(transaction, move):
         raise StateConflict(why)
     vm = transaction.vm(move.vm)
     if vm.status.node != move.source:
@@ -106,7 +110,7 @@ def _check_move(transaction: Transaction, move: PlannedMove, check: NodeCheck) -
     check(transaction, vm, move.destination)
 
 
-def why_void(records: ClusterState | Transaction, move: PlannedMove) -> str:
+def why_obsolete(records: ClusterState | Transaction, move: PlannedMove) -> str:
     """Return why a move need not wait for its turn to be dropped; empty if it may yet be made."""
     vm = records.find(Vm, move.vm)
     if vm is None or vm.deleting or is_deleted(vm):
@@ -115,10 +119,10 @@ def why_void(records: ClusterState | Transaction, move: PlannedMove) -> str:
         return "it was set to --no-rebalance"
     nodes = (records.find(Node, each) for each in (move.source, move.destination))
     cordoned = next((node.name for node in nodes if node is not None and node.cordoned), "")
-    return why_away(records, move) or (f"node {cordoned} is cordoned" if cordoned else "")
+    return why_unreachable(records, move) or (f"node {cordoned} is cordoned" if cordoned else "")
 
 
-def why_away(records: ClusterState | Transaction, move: PlannedMove) -> str:
+def why_unreachable(records: ClusterState | Transaction, move: PlannedMove) -> str:
     """Return which node of a move does not answer; empty if both do."""
     for node_id in (move.source, move.destination):
         node = records.find(Node, node_id)

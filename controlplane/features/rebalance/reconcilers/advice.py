@@ -91,11 +91,11 @@ def _recommended(situation: Situation, plan: BalancePlan) -> RebalanceAdvice | N
 
 def _left_to_people(situation: Situation, plan: BalancePlan) -> RebalanceAdvice | None:
     """Return the broken rules that no night will repair."""
-    kept = {each.vm: each for each in plan.broken if each.kept_by}
+    blocked = {each.vm: each for each in plan.broken if each.kept_by}
     left = [
-        kept[vm.id]
+        blocked[vm.id]
         for vm in situation.vms
-        if vm.id in kept and why_excluded(situation, vm, MovePurpose.REPAIR) not in _PASSING
+        if vm.id in blocked and why_excluded(situation, vm, MovePurpose.REPAIR) not in _PASSING
     ]
     return _of_rules(situation, left) if left else None
 

@@ -60,7 +60,7 @@ class RebalanceAutomatically:
             moved = (MoveState.MOVING, MoveState.DONE)
             sources = {move.source for move in run.moves if move.state in moved}
             for node_id in (sources | {run.order.relieves}) - {""}:
-                self._rest(node_id, EFFECT_SHOWN_S)
+                self._start_cooldown(node_id, EFFECT_SHOWN_S)
         # The night comes first: it is one run, and reliefs could fill its whole window.
         elif not await self._begin_night(cluster) and cluster.rebalance.relieves:
             await self._relieve(cluster.rebalance)
@@ -89,21 +89,23 @@ class RebalanceAutomatically:
             return
         hot = await self._term.cpu_use.hot_nodes()
         nodes = self._term.state.nodes
-        rests = {each: until_s for each, until_s in self._cooldown_until_s.items() if each in nodes}
-        self._cooldown_until_s = rests
-        waiting = sorted((rests.get(each, 0.0), each) for each in hot if each in nodes)
+        cooldowns = {
+            each: until_s for each, until_s in self._cooldown_until_s.items() if each in nodes
+        }
+        self._cooldown_until_s = cooldowns
+        waiting = sorted((cooldowns.get(each, 0.0), each) for each in hot if each in nodes)
         for until_s, node_id in waiting[:RELIEF_PLANS_MAX]:
             if until_s > now_s:
                 return
             order = RebalanceOrder(relieves=node_id, automatic=True)
             if await self._has_moves(order):
                 # Before the request, whose outcome may stay unknown.
-                self._rest(node_id, EFFECT_SHOWN_S)
+                self._start_cooldown(node_id, EFFECT_SHOWN_S)
                 await self._begin(order, settings)
                 return
-            self._rest(node_id, PLAN_AGAIN_S)
+            self._start_cooldown(node_id, PLAN_AGAIN_S)
 
-    def _rest(self, node_id: str, seconds: float) -> None:
+    def _start_cooldown(self, node_id: str, seconds: float) -> None:
         self._cooldown_until_s[node_id] = self._term.clock.boottime_s() + seconds
 
     async def _has_moves(self, order: RebalanceOrder) -> bool:

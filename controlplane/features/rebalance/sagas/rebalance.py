@@ -27,8 +27,8 @@ from controlplane.features.rebalance.commands.moves import (
     note_pause,
     note_plan,
     waits_for_slot,
-    why_away,
-    why_void,
+    why_obsolete,
+    why_unreachable,
     withdraw_move,
 )
 from controlplane.features.rebalance.commands.requests import has_place, why_no_capacity_needed
@@ -56,7 +56,7 @@ from shared.model import Node, Operation, Problem, Vm
 # Parameters.
 
 # Long enough for an agent or libvirtd to restart, after which the node's migrations continue.
-AWAY_LIMIT = timedelta(seconds=60)
+UNREACHABLE_LIMIT = timedelta(seconds=60)
 # How long freed capacity stays reserved. The scheduler places a VM within seconds once it fits, and
 # a source node deletes the migrated disks within minutes.
 PLACE_LIMIT = timedelta(minutes=10)
@@ -69,7 +69,7 @@ async def _plan(context: StepContext) -> Outcome:
     order = journal_of(context.operation).order
     if _why_finished(context):
         return Done(note_plan((), "", left_out=not order.for_vm))
-    if held := _held(context):
+    if held := _wait_if_paused(context):
         return held
     situation = await _situation(context)
     plan = await context.parts.offload(lambda: plan_balance(situation))
@@ -92,24 +92,28 @@ async def _move(context: StepContext) -> Outcome:
         return Writes(drop_moves(reasons, left_out=not journal.order.for_vm))
     if not finished and (why := _why_capacity_stays_used(context)):
         raise StepFailed(_no_capacity(context, why))
-    if tended := _tend_migrations(context):
-        return tended
+    if released := _release_stuck_migration(context):
+        return released
     if not any(move.state in OPEN for move in journal.moves):
         return Done(note_end) if finished or not journal.room_on else _await_place(context)
     if not waiting:
         return Waits("its last migrations are under way")
-    void = {at: why for at, move in waiting.items() if (why := why_void(context.state, move))}
-    return _held(context) or (Writes(drop_moves(void)) if void else await _begin_next(context))
+    obsolete = {
+        at: why for at, move in waiting.items() if (why := why_obsolete(context.state, move))
+    }
+    return _wait_if_paused(context) or (
+        Writes(drop_moves(obsolete)) if obsolete else await _begin_next(context)
+    )
 
 
-async def _let_finish(context: StepContext) -> Outcome:
+async def _undo_move(context: StepContext) -> Outcome:
     """Drop the moves that have not started, and wait for the running migrations."""
     journal, error = journal_of(context.operation), context.operation.error
     if waiting := dict(_in_state(journal, MoveState.WAITING)):
         why = f"the run has ended early ({'' if error is None else error.title.lower()})"
         return Writes(drop_moves(dict.fromkeys(waiting, why), left_out=True))
-    if tended := _tend_migrations(context):
-        return tended
+    if released := _release_stuck_migration(context):
+        return released
     if any(move.state in OPEN for move in journal.moves):
         return Waits("its migrations must end first")
     return Done(note_end)
@@ -123,14 +127,14 @@ REBALANCING = Saga(
         Step(name="plan", action=_plan, why="a plan changes nothing"),
         # Guards against a stale plan: each move is checked against the current cluster, again in
         # the transaction that requests its migration, and finally by the migration itself.
-        Step(name="move", action=_move, undo=_let_finish),
+        Step(name="move", action=_move, undo=_undo_move),
     ),
 )
 
 # The next move.
 
 
-def _held(context: StepContext) -> Outcome | None:
+def _wait_if_paused(context: StepContext) -> Outcome | None:
     """Return the outcome that waits during a pause or for reconnecting nodes; otherwise None."""
     why = why_paused(context.state.cluster(), _now(context))
     if context.operation.notes != ((why,) if why else ()):
@@ -175,14 +179,14 @@ async def _situation(context: StepContext) -> Situation:
 # Migrations in progress.
 
 
-def _tend_migrations(context: StepContext) -> Outcome | None:
+def _release_stuck_migration(context: StepContext) -> Outcome | None:
     """Abandon a migration stuck on an unreachable node, or withdraw one that is queued.
 
     A queued migration would keep its VM locked for as long as it waits.
     """
     for position, move, child in _migrations(context):
         if _hangs(context, move):
-            return Writes(abandon_move(position, why_away(context.state, move)))
+            return Writes(abandon_move(position, why_unreachable(context.state, move)))
         if waits_for_slot(child):
             queue = MigrationQueue(context.state, context.parts.limits)
             if context.operation.undoing or queue.describe(child.id):
@@ -191,27 +195,27 @@ def _tend_migrations(context: StepContext) -> Outcome | None:
 
 
 def _hangs(context: StepContext, move: PlannedMove) -> bool:
-    nodes = (context.state.find(Node, each) for each in (move.source, move.destination))
-    return any(node is not None and _is_long_away(context, node) for node in nodes)
+    nodes = (context.state.find(Node, node_id) for node_id in (move.source, move.destination))
+    return any(node is not None and _is_long_unreachable(context, node) for node in nodes)
 
 
-def _is_long_away(context: StepContext, node: Node) -> bool:
+def _is_long_unreachable(context: StepContext, node: Node) -> bool:
     since = node.unheard_since
-    return since is not None and _now(context) - max(since, context.parts.since) > AWAY_LIMIT
+    return since is not None and _now(context) - max(since, context.parts.since) > UNREACHABLE_LIMIT
 
 
 def _is_unsettled(context: StepContext, move: PlannedMove, child: Operation) -> bool:
     """Return whether a migration is about to record something that affects the next move.
 
     That is either its reservation on the destination or its failure: an undo frees the migration
-    slot before the operation ends. The run waits at most AWAY_LIMIT for the record.
+    slot before the operation ends. The run waits at most UNREACHABLE_LIMIT for it.
     """
     vm = context.state.find(Vm, move.vm)
     claim = None if vm is None else vm.status.migration
     goes_well = claim is not None and claim.generation and claim.stage not in MOTIONLESS
-    if (goes_well and not child.undoing) or why_away(context.state, move):
+    if (goes_well and not child.undoing) or why_unreachable(context.state, move):
         return False
-    return _now(context) - child.updated_at <= AWAY_LIMIT
+    return _now(context) - child.updated_at <= UNREACHABLE_LIMIT
 
 
 def _migrations(context: StepContext) -> Iterator[tuple[int, PlannedMove, Operation]]:
@@ -235,7 +239,7 @@ def _why_finished(context: StepContext) -> str:
     if vm is not None and has_place(context.state, vm):
         return f"{vm.name!r} has its place"
     if why := "it was deleted" if vm is None else why_no_capacity_needed(context.state, vm):
-        raise StepFailed(problem("superseded", f"{_wanting(context)} needs no room now: {why}"))
+        raise StepFailed(problem("superseded", f"{_vm_name(context)} needs no room now: {why}"))
     return ""
 
 
@@ -250,7 +254,7 @@ def _why_capacity_stays_used(context: StepContext) -> str:
         if stays and move.state in (MoveState.DROPPED, MoveState.FAILED):
             return f"{move.name!r} did not move: {move.outcome}"
     node = context.state.find(Node, journal.room_on)
-    if node is None or node.cordoned or _is_long_away(context, node):
+    if node is None or node.cordoned or _is_long_unreachable(context, node):
         return f"node {journal.room_on if node is None else node.name} takes no VMs at present"
     return ""
 
@@ -259,13 +263,13 @@ def _await_place(context: StepContext) -> Waits:
     """Hold the freed capacity until the scheduler places the order's VM. Raises StepFailed."""
     if _now(context) - max(context.operation.updated_at, context.parts.since) > PLACE_LIMIT:
         raise StepFailed(_no_capacity(context, "it still does not fit after the moves"))
-    return Waits(f"{_wanting(context)} has yet to get its place")
+    return Waits(f"{_vm_name(context)} has yet to get its place")
 
 
 def _no_capacity(context: StepContext, why: str) -> Problem:
     return problem(
         "room_not_made",
-        f"no room was made for {_wanting(context)}: {why.rstrip('.')}; novacron vm explain says "
+        f"no room was made for {_vm_name(context)}: {why.rstrip('.')}; novacron vm explain says "
         "what it lacks",
     )
 
@@ -282,7 +286,7 @@ def _failed(journal: RebalanceJournal) -> Problem:
     return problem("rebalance_failed", detail, errors[-FAILURES_MAX:])
 
 
-def _wanting(context: StepContext) -> str:
+def _vm_name(context: StepContext) -> str:
     vm_id = journal_of(context.operation).order.for_vm
     vm = context.state.find(Vm, vm_id)
     return vm_id if vm is None else repr(vm.name)

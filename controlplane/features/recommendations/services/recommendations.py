@@ -21,7 +21,7 @@ from controlplane.features.recommendations.commands import (
     ApplyRecommendation,
     DismissRecommendation,
 )
-from controlplane.features.recommendations.rules import GIVES_WAY_TO, Recommendation
+from controlplane.features.recommendations.rules import SUPERSEDED_BY, Recommendation
 from controlplane.features.recommendations.schemas import (
     AppliedView,
     ApplyOrder,
@@ -102,7 +102,7 @@ async def list_recommendations(
         if (
             current is not None
             and _matches(current, query)
-            and not _gives_way(state, made, current)
+            and not _is_superseded(state, made, current)
         ):
             listed.append(current)
     page, more = cut(here, listed, query.limit, lambda each: each.found.premise.id)
@@ -296,9 +296,9 @@ def _matches(current: _Current, query: RecommendationQuery) -> bool:
     )
 
 
-def _gives_way(state: ClusterState, made: Survey, current: _Current) -> bool:
+def _is_superseded(state: ClusterState, made: Survey, current: _Current) -> bool:
     """Return whether the object has another recommendation, which would free all of this one's."""
-    kind = GIVES_WAY_TO.get(current.found.premise.kind)
+    kind = SUPERSEDED_BY.get(current.found.premise.kind)
     if kind is None or current.dismissed is not None:
         return False
     other = made.found.get(Premise(kind=kind, object=current.record.id).id)

@@ -15,7 +15,7 @@ LOOKBACK_S = DAY_S
 MISSING_QUARTERS_MAX = 4
 SAMPLE_AGE_MAX_S = 180.0
 # A last sample above this is work that has just begun; a guest's timers stay below it.
-BEGUN_CPU_PERCENT = 50.0
+ACTIVE_CPU_PERCENT = 50.0
 
 
 async def check_still_idle(context: Context, vm: Vm) -> None:
@@ -25,7 +25,7 @@ async def check_still_idle(context: Context, vm: Vm) -> None:
     latest = (await context.figures.latest((vm.id,))).get(vm.id)
     anyway = f"to shut it down all the same, run novacron vm shutdown {vm.name}"
     usage = usage_in(_at_least_a_minute(quarters), vm.spec.vcpus, int(now_s // DAY_S))
-    if not is_quiet(usage) or (latest is not None and latest.cpu_percent > BEGUN_CPU_PERCENT):
+    if not is_quiet(usage) or (latest is not None and latest.cpu_percent > ACTIVE_CPU_PERCENT):
         raise StateConflict(f"{vm.name!r} has been busy in the last 24 hours: {anyway}")
     missing = LOOKBACK_S // (QUARTER_MIN * MINUTE_S) - usage.quarters
     if missing > MISSING_QUARTERS_MAX or latest is None or now_s - latest.at > SAMPLE_AGE_MAX_S:

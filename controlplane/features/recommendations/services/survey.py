@@ -87,15 +87,17 @@ async def _make(context: Context) -> Survey:
         flavors[tenant] = _flavors_of(state, tenant)
         await asyncio.sleep(0)
     today = now.date()
-    past = await context.ports[LedgerReader].read(
+    history = await context.ports[LedgerReader].read(
         first_day(today), today, partial(usage_history_of, now=now)
     )
     rows = await context.ports[GatherRows]([vm.id for vm in vms])
-    found = await context.offload(lambda: [x for each in volumes for x in for_volume(each, past)])
+    found = await context.offload(
+        lambda: [x for each in volumes for x in for_volume(each, history)]
+    )
     without_figures = Counter[str]()
     for start in range(0, len(vms), VMS_AT_ONCE):
         part = vms[start : start + VMS_AT_ONCE]
-        more, tenants = await context.offload(partial(_judge, part, flavors, past, rows, now))
+        more, tenants = await context.offload(partial(_judge, part, flavors, history, rows, now))
         found += more
         without_figures.update(tenants)
     return Survey(
@@ -103,7 +105,7 @@ async def _make(context: Context) -> Survey:
         found=await context.offload(partial(_by_id, found)),
         without_figures=without_figures,
         unanswered=rows.unanswered,
-        unknown_s=past.unknown_s,
+        unknown_s=history.unknown_s,
     )
 
 
@@ -115,7 +117,7 @@ def _flavors_of(state: ClusterState, tenant: str) -> list[Flavor]:
 def _judge(
     vms: Sequence[Vm],
     flavors: dict[str, list[Flavor]],
-    past: UsageHistory,
+    history: UsageHistory,
     gathered: GatheredRows,
     now: datetime,
 ) -> tuple[list[Recommendation], list[str]]:
@@ -125,8 +127,8 @@ def _judge(
     for vm in vms:
         parts = gathered.rows.get(vm.id)
         usage = usage_of(parts, seconds_of(now) // DAY_S) if parts else None
-        found += for_vm(vm, past, usage, flavors[vm.tenant], now)
-        if past.ran_throughout(vm.id) and (usage is None or not has_enough_figures(usage)):
+        found += for_vm(vm, history, usage, flavors[vm.tenant], now)
+        if history.ran_throughout(vm.id) and (usage is None or not has_enough_figures(usage)):
             without_figures.append(vm.tenant)
     return found, without_figures
 

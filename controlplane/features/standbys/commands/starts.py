@@ -75,13 +75,13 @@ class RequestStandbyStart(Struct, frozen=True, kw_only=True, tag="request_standb
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, STORAGE_LEVEL, "a start from a standby")
         vm = transaction.vm(self.vm_id)
-        for under_way in transaction.operations_on(vm.id):
-            if isinstance(under_way.saga, StandbyJournal):
-                if self.copy_id not in ("", under_way.saga.copy) or under_way.undoing:
-                    raise StateConflict(f"{under_way.id} starts {vm.name!r} from a copy already")
-                return under_way.id
-        kept = chosen_copy(vm, transaction.standby_series_of(vm.id), self.copy_id)
-        journal = StandbyJournal(series=kept.series.id, copy=kept.copy.id, asked=self.asked)
+        for in_progress in transaction.operations_on(vm.id):
+            if isinstance(in_progress.saga, StandbyJournal):
+                if self.copy_id not in ("", in_progress.saga.copy) or in_progress.undoing:
+                    raise StateConflict(f"{in_progress.id} starts {vm.name!r} from a copy already")
+                return in_progress.id
+        copy_ref = chosen_copy(vm, transaction.standby_series_of(vm.id), self.copy_id)
+        journal = StandbyJournal(series=copy_ref.series.id, copy=copy_ref.copy.id, asked=self.asked)
         _check_start(transaction, vm, journal)
         operation = new_saga(
             transaction,
@@ -212,7 +212,7 @@ def start_from(confirmed: Confirmed, check: NodeCheck) -> Effect:
     return effect
 
 
-def strike_copy(transaction: Transaction, operation: Operation) -> Operation:
+def drop_incomplete_copy(transaction: Transaction, operation: Operation) -> Operation:
     """Take a copy out of its series, since its node lacks a file of it."""
     journal = journal_of(operation)
     series = transaction.find(StandbySeries, journal.series)

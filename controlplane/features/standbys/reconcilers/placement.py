@@ -52,7 +52,7 @@ CHECKS_MAX = 1000
 SEARCH_AGAIN = timedelta(seconds=15)
 # In a full cluster, every VM with a standby waits for a better node: one of them searches in this
 # time.
-SEARCH_PACE = timedelta(seconds=1)
+SEARCH_INTERVAL = timedelta(seconds=1)
 
 
 class PlaceStandbys:
@@ -91,11 +91,11 @@ class PlaceStandbys:
         for _ in range(min(CHECKS_MAX, len(self._round))):
             vm_id = self._round.popleft()
             try:
-                await self._look_at(vm_id, standbys, candidates)
+                await self._reconcile_vm(vm_id, standbys, candidates)
             except (Conflict, NotFound) as changed:
                 log.info("the standby of %s is looked at again: %s", vm_id, changed)
 
-    async def _look_at(
+    async def _reconcile_vm(
         self, vm_id: str, standbys: dict[str, list[Standby]], candidates: dict[str, list[Standby]]
     ) -> None:
         state, submit = self._term.state, self._term.applier.submit
@@ -221,7 +221,7 @@ class PlaceStandbys:
                 refusal = str(conflict)
         self._searched[vm.id] = self._term.clock.now() + SEARCH_AGAIN
         if refused is not None:
-            self._paced[vm.id] = self._term.clock.now() + SEARCH_PACE * len(self._refusals)
+            self._paced[vm.id] = self._term.clock.now() + SEARCH_INTERVAL * len(self._refusals)
         if why or present is None:
             why = f"{why}, and {refusal}" if why else refusal
             await self._term.applier.submit(

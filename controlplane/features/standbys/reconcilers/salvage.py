@@ -61,14 +61,14 @@ class SalvageVolumes:
             tops=salvage.tops,
         )
         try:
-            work = await ask_standby_node(self._term.sessions.ask, node_id, order)
+            job = await ask_standby_node(self._term.sessions.ask, node_id, order)
         except NovacronError as error:
             log.warning("volume %s cannot be made yet: %s", volume.name, error)
             return
-        if work.stage is Stage.DONE:
-            noted = NoteSalvaged(volume_id=volume.id, files=work.chains[0].files)
+        if job.stage is Stage.DONE:
+            noted = NoteSalvaged(volume_id=volume.id, files=job.chains[0].files)
             await self._term.applier.submit(noted)
-        elif work.problem is not None and work.problem.code == DiskMissing.code:
+        elif job.problem is not None and job.problem.code == DiskMissing.code:
             await self._term.applier.submit(NoteSalvaged(volume_id=volume.id, files=()))
-        elif work.problem is not None:
-            log.warning("volume %s cannot be made yet: %s", volume.name, work.problem.detail)
+        elif job.problem is not None:
+            log.warning("volume %s cannot be made yet: %s", volume.name, job.problem.detail)

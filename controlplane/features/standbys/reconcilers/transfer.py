@@ -51,10 +51,10 @@ POLL_GROWTH = 1.3
 # A job without progress for this long is stuck on storage or network. A flush may take minutes.
 STALL_LIMIT_S = 300.0 * TIMEOUT_FACTOR
 # Rides out a brief disconnection. A longer wait gains little: a restarted agent has lost its job.
-AWAY_LIMIT_S = 20.0 * TIMEOUT_FACTOR
+UNREACHABLE_LIMIT_S = 20.0 * TIMEOUT_FACTOR
 
 
-class WorkFailed(HypervisorError):
+class JobFailed(HypervisorError):
     """A node reported that its part of a transfer failed."""
 
     def __init__(self, problem: Problem) -> None:
@@ -85,7 +85,7 @@ class Transfer(Struct, frozen=True, kw_only=True):
 
 def starts_from_copy(state: ClusterState, vm_id: str) -> bool:
     """Return whether the VM is failing over to a copy; its copies must not change meanwhile."""
-    sagas = (state.operations[each].record.saga for each in state.operation_ids_on(vm_id))
+    sagas = (state.operations[saga_id].record.saga for saga_id in state.operation_ids_on(vm_id))
     return any(isinstance(saga, StandbyJournal) for saga in sagas)
 
 
@@ -94,51 +94,51 @@ async def send_copy(term: TermParts, transfer: Transfer) -> None:
     vm, base = transfer.vm, transfer.base
     copy_id = term.ids.new("copy")
     # Retain the base's dirty bitmaps until the new copy is recorded: a retry needs them.
-    marks = () if base is None else (base.id,)
+    bitmaps = () if base is None else (base.id,)
     try:
         copy = await _copy(term, transfer, copy_id)
         await _record(term, RecordCopy(series_id=transfer.series.id, copy=copy, keep=transfer.keep))
-        marks = (copy.id,)
+        bitmaps = (copy.id,)
     except LeadershipLost:
         raise
     except NovacronError:
-        await end_capture(term, vm, marks)
+        await end_capture(term, vm, bitmaps)
         raise
-    await end_capture(term, vm, marks)
+    await end_capture(term, vm, bitmaps)
 
 
-async def end_capture(term: TermParts, vm: Vm, marks: tuple[str, ...]) -> None:
+async def end_capture(term: TermParts, vm: Vm, bitmaps: tuple[str, ...]) -> None:
     """Have the VM's node delete its capture, retaining the dirty bitmaps named in ``bitmaps``.
 
     This is best effort: a node that misses the order deletes the capture by itself.
     """
-    order = EndCapture(vm=vm.id, domain_name=vm.domain_name, keep=marks)
+    order = EndCapture(vm=vm.id, domain_name=vm.domain_name, keep=bitmaps)
     try:
-        await finish(term, vm.status.node or "", order)
+        await await_job(term, vm.status.node or "", order)
     except NovacronError as error:
         log.info("%s: its node has not ended its capture: %s", vm.name, error, extra={"vm": vm.id})
 
 
-async def finish(
+async def await_job(
     term: TermParts, node_id: str, order: StandbyOrder, is_wanted: Callable[[], bool] = lambda: True
 ) -> StandbyWork:
     """Poll an order until its job is done. Raises JobFailed, Interrupted, NodeUnreachable."""
     loop = asyncio.get_running_loop()
-    pause_s, work = POLL_FIRST_S, StandbyWork(stage=Stage.WAITING)
-    heard_s = moved_s = loop.time()
+    pause_s, job = POLL_FIRST_S, StandbyWork(stage=Stage.WAITING)
+    answered_s = progressed_s = loop.time()
     while is_wanted():
         try:
-            before, work = work, await ask_standby_node(term.sessions.ask, node_id, order)
-            heard_s = loop.time()
-            moved_s = moved_s if work.bytes_done == before.bytes_done else heard_s
+            before, job = job, await ask_standby_node(term.sessions.ask, node_id, order)
+            answered_s = loop.time()
+            progressed_s = progressed_s if job.bytes_done == before.bytes_done else answered_s
         except (NodeUnreachable, Overloaded):
-            if loop.time() - heard_s > AWAY_LIMIT_S:
+            if loop.time() - answered_s > UNREACHABLE_LIMIT_S:
                 raise
-        if work.stage is Stage.DONE:
-            return work
-        if work.problem is not None and work.stage is Stage.FAILED:
-            raise WorkFailed(work.problem)
-        if loop.time() - moved_s > STALL_LIMIT_S:
+        if job.stage is Stage.DONE:
+            return job
+        if job.problem is not None and job.stage is Stage.FAILED:
+            raise JobFailed(job.problem)
+        if loop.time() - progressed_s > STALL_LIMIT_S:
             raise HypervisorError(f"nothing was copied for {STALL_LIMIT_S / 60:.0f} minutes")
         await asyncio.sleep(pause_s)
         pause_s = min(POLL_MAX_S, pause_s * POLL_GROWTH)
@@ -153,15 +153,17 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCop
     began_at = term.clock.now()
 
     def is_wanted() -> bool:
-        now, kept = term.state.find(Vm, vm.id), term.state.find(StandbySeries, series.id)
-        if now is None or kept is None or kept.superseded or kept.deleting:
+        latest_vm, latest = term.state.find(Vm, vm.id), term.state.find(StandbySeries, series.id)
+        if latest_vm is None or latest is None or latest.superseded or latest.deleting:
             return False
         if starts_from_copy(term.state, vm.id):
             return False
-        source = term.state.find(Node, now.status.node or "")
+        source = term.state.find(Node, latest_vm.status.node or "")
         return source is not None and source.id == transfer.source.id and not source.is_off
 
-    had = set() if base is None else {(each.name, each.pool, each.volume) for each in base.disks}
+    in_base = (
+        set() if base is None else {(disk.name, disk.pool, disk.volume) for disk in base.disks}
+    )
     capture = CaptureDisks(
         vm=vm.id,
         copy=copy_id,
@@ -171,9 +173,9 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCop
         disks=vm.disks,
         peer=transfer.destination.name,
         base="" if base is None else base.id,
-        based=tuple(d.name for d in series.disks if (d.name, d.pool, d.volume) in had),
+        based=tuple(d.name for d in series.disks if (d.name, d.pool, d.volume) in in_base),
     )
-    captured = await finish(term, transfer.source.id, capture, is_wanted)
+    captured = await await_job(term, transfer.source.id, capture, is_wanted)
     assert captured.offer is not None, "captured files are offered"
     receive = ReceiveCopy(
         vm=vm.id,
@@ -186,12 +188,12 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCop
         offer=captured.offer,
         mib_per_s=transfer.mib_per_s,
     )
-    keeping = asyncio.create_task(_keep_offered(term, transfer.source.id, capture))
+    keepalive = asyncio.create_task(_keep_offered(term, transfer.source.id, capture))
     try:
-        received = await finish(term, transfer.destination.id, receive, is_wanted)
+        received = await await_job(term, transfer.destination.id, receive, is_wanted)
     finally:
-        keeping.cancel()
-    whys = (each.why_whole for each in captured.captured if each.why_whole)
+        keepalive.cancel()
+    reasons = (disk.why_whole for disk in captured.captured if disk.why_whole)
     return StandbyCopy(
         id=copy_id,
         at=began_at,
@@ -199,7 +201,7 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCop
         generation=vm.status.generation,
         change=vm.disks.change,
         at_rest=not generation,
-        why_whole=transfer.why_whole or next(whys, ""),
+        why_whole=transfer.why_whole or next(reasons, ""),
         sent_bytes=received.bytes_total,
         took_s=round((term.clock.now() - began_at).total_seconds(), 3),
     )
@@ -208,7 +210,7 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCop
 async def _keep_offered(term: TermParts, node_id: str, capture: CaptureDisks) -> None:
     """Repeat the capture order as a keepalive: a node ends a capture that no leader polls."""
     while True:
-        await asyncio.sleep(AWAY_LIMIT_S / 4)
+        await asyncio.sleep(UNREACHABLE_LIMIT_S / 4)
         try:
             await ask_standby_node(term.sessions.ask, node_id, capture)
         except NovacronError as error:

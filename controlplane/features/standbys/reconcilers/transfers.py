@@ -18,10 +18,10 @@ from controlplane.commands.vm.backup_claims import reason_to_wait
 from controlplane.features.standbys.commands.series import ForgetSeries, NoteProblem
 from controlplane.features.standbys.reconcilers.transfer import (
     Interrupted,
+    JobFailed,
     Transfer,
-    WorkFailed,
+    await_job,
     end_capture,
-    finish,
     send_copy,
     starts_from_copy,
 )
@@ -80,9 +80,9 @@ class TransferCopies:
             while True:
                 tidied: Counter[str] = Counter()
                 for series in self._waiting():
-                    if (work := self._work_on(series, tidied)) is not None:
+                    if (job := self._next_job(series, tidied)) is not None:
                         self._known[series.id].is_busy = True
-                        tasks.create_task(self._run(series, work))
+                        tasks.create_task(self._run(series, job))
                 await asyncio.sleep(PERIOD_S)
 
     def _waiting(self) -> list[StandbySeries]:
@@ -101,7 +101,7 @@ class TransferCopies:
         )
         return sorted(free, key=lambda s: (s.copies[-1].at if s.copies else s.created_at, s.id))
 
-    def _work_on(
+    def _next_job(
         self, series: StandbySeries, tidied: Counter[str]
     ) -> Coroutine[None, None, None] | None:
         """Return the next work on a series; ``tidied`` counts this period's series by node."""
@@ -120,11 +120,11 @@ class TransferCopies:
         self._count(transfer, 1)
         return self._transfer(transfer)
 
-    async def _run(self, series: StandbySeries, work: Coroutine[None, None, None]) -> None:
+    async def _run(self, series: StandbySeries, job: Coroutine[None, None, None]) -> None:
         bind(vm=series.vm)
         known = self._known[series.id]
         try:
-            await work
+            await job
         except LeadershipLost:
             raise
         except Interrupted as interrupted:
@@ -139,8 +139,8 @@ class TransferCopies:
         cap = RETRY_CAP if standby is None else min(RETRY_CAP, timedelta(seconds=standby.every_s))
         known.not_before = self._term.clock.now() + min(cap, RETRY_FIRST * 2**known.failures)
         known.failures = min(known.failures + 1, 16)
-        is_passing = isinstance(error, WorkFailed) and error.problem.retryable
-        if is_passing and known.failures <= PASSING_FAILURES_MAX:
+        is_transient = isinstance(error, JobFailed) and error.problem.retryable
+        if is_transient and known.failures <= PASSING_FAILURES_MAX:
             log.info("the transfer of %s is repeated later: %s", series.vm, error)
             return
         log.warning("the standby of %s gets no copy: %s", series.vm, error)
@@ -165,8 +165,8 @@ class TransferCopies:
             return None
         if starts_from_copy(state, vm.id):
             return None
-        has_room = disks_to_copy(standby, vm, source, series.disks) == series.disks
-        if not has_room or not self._term.sessions.trusts(source.id):
+        has_space = disks_to_copy(standby, vm, source, series.disks) == series.disks
+        if not has_space or not self._term.sessions.trusts(source.id):
             return None
         why_whole = _why_whole(series, vm, last)
         transfer = Transfer(
@@ -204,7 +204,7 @@ class TransferCopies:
         known.is_tidy = False
         try:
             await send_copy(self._term, transfer)
-        except WorkFailed as failed:
+        except JobFailed as failed:
             known.is_broken |= failed.problem.code == DiskMissing.code and transfer.base is not None
             raise
         finally:
@@ -235,10 +235,10 @@ class TransferCopies:
         # Whatever fails here is repeated after the next transfer, and must not hold that up.
         known.is_tidy = not series.deleting
         try:
-            await finish(
+            await await_job(
                 self._term, series.node, order, lambda: series.deleting or self._may_tidy(series)
             )
-        except WorkFailed as failed:
+        except JobFailed as failed:
             known.is_broken |= failed.problem.code == DiskMissing.code
             raise
         except NovacronError:
@@ -274,11 +274,11 @@ def _is_calm(vm: Vm) -> bool:
     """
     attempt = vm.status.attempt
     runs = attempt is not None and attempt.state is AttemptState.RUNNING
-    rests = attempt is None or attempt.state is AttemptState.ENDED
+    is_stopped = attempt is None or attempt.state is AttemptState.ENDED
     if vm.deleting or vm.disks.lazy or vm.status.unproven is not None or reason_to_wait(vm):
         return False
     if vm.spec.power is Power.STOPPED:
-        return rests and not data_elsewhere(vm)
+        return is_stopped and not data_elsewhere(vm)
     return runs
 
 

@@ -18,9 +18,9 @@ from controlplane.commands.transaction import Transaction
 from controlplane.features.standbys.commands.starts import (
     STANDBY_START,
     Confirmed,
+    drop_incomplete_copy,
     journal_of,
     start_from,
-    strike_copy,
     why_no_start,
 )
 from controlplane.features.standbys.sagas.jobs import ask_standby_node, pools_of
@@ -66,7 +66,7 @@ async def _switch(context: StepContext) -> Outcome:
         context.state.get(StandbySeries, journal.series),
     )
     copies = () if stored is None else stored.record.copies
-    copy = next((each for each in copies if each.id == journal.copy), None)
+    copy = next((copy for copy in copies if copy.id == journal.copy), None)
     node = None if vm is None else context.state.find(Node, vm.status.node or "")
     if vm is None or node is None or stored is None or copy is None:
         raise StepFailed(problem("not_found", "the copy was deleted meanwhile"))
@@ -82,9 +82,9 @@ async def _switch(context: StepContext) -> Outcome:
         pools=pools_of(series),
     )
     try:
-        work = await ask_standby_node(context.nodes.ask, series.node, order)
-        if work.stage is Stage.DONE:
-            confirmed = Confirmed(series, work.chains, work.other_files)
+        job = await ask_standby_node(context.nodes.ask, series.node, order)
+        if job.stage is Stage.DONE:
+            confirmed = Confirmed(series, job.chains, job.other_files)
             effect = start_from(confirmed, context.parts.capacity.check_standby)
             # Dry-run the commit: the engine would retry a refused commit until the deadline,
             # without reporting the reason.
@@ -94,11 +94,11 @@ async def _switch(context: StepContext) -> Outcome:
         if context.is_over_limit(BEGIN_LIMIT if error.retryable else SETTLE_LIMIT):
             raise StepFailed(problem_of(error)) from error
         return await poll_again(str(error))
-    if work.stage is not Stage.FAILED:
+    if job.stage is not Stage.FAILED:
         return await poll_again("the standby's node is ending its work on the copies")
-    fault = work.problem or problem("hypervisor", "the standby's node gives no reason")
+    fault = job.problem or problem("hypervisor", "the standby's node gives no reason")
     if fault.code == DiskMissing.code:
-        return Writes(strike_copy)
+        return Writes(drop_incomplete_copy)
     if fault.retryable and not context.is_over_limit(BEGIN_LIMIT):
         return await poll_again(fault.detail)
     raise StepFailed(fault)

@@ -177,8 +177,8 @@ async def get_vm_copies(context: Context, principal: Principal, reference: str) 
     return VmCopiesView(
         standby=None if covered is None else _vm_view(context, principal, covered, checks),
         copies=tuple(
-            _copy_view(state, vm, kept, now)
-            for kept in usable_copies(state.standby_series_of(vm.id))
+            _copy_view(state, vm, copy_ref, now)
+            for copy_ref in usable_copies(state.standby_series_of(vm.id))
         ),
         salvaged=tuple(
             SalvagedVolumeView(
@@ -278,12 +278,14 @@ def _vm_view(
     )
 
 
-def _copy_view(state: ClusterState, vm: Vm, kept: StandbyCopyRef, now: datetime) -> StandbyCopyView:
-    copy, node = kept.copy, state.find(Node, vm.status.node or "")
+def _copy_view(
+    state: ClusterState, vm: Vm, copy_ref: StandbyCopyRef, now: datetime
+) -> StandbyCopyView:
+    copy, node = copy_ref.copy, state.find(Node, vm.status.node or "")
     return StandbyCopyView(
         id=copy.id,
         at=copy.at,
-        node_name=_node_name(state, kept.series.node),
+        node_name=_node_name(state, copy_ref.series.node),
         disks=tuple(disk.name for disk in copy.disks),
         missing_s=missing_time(copy, vm, node, now).total_seconds(),
         why_whole=copy.why_whole,

@@ -23,15 +23,15 @@ START = "start from standby"
 WAIT = "wait"
 
 
-def planned_start(context: Context, vm: Vm, own: Node, kept: StandbyCopyRef) -> PlannedVm:
+def planned_start(context: Context, vm: Vm, own: Node, copy_ref: StandbyCopyRef) -> PlannedVm:
     """Return a VM's start from a copy, with the time and the disks that would be missing."""
-    copy, there = kept.copy, context.state.find(Node, kept.series.node)
+    copy, there = copy_ref.copy, context.state.find(Node, copy_ref.series.node)
     missing = missing_time(copy, vm, own, context.clock.now())
     snapshots = ", and its snapshots would stay behind" if vm.disks.snapshots else ""
     lost = f"{missing_words(copy.at, copy.at + missing)} would be missing{snapshots}"
     return replace(
         planned_vm(context, vm, START, None),
-        target=kept.series.node,
+        target=copy_ref.series.node,
         target_name=None if there is None else there.name,
         missing_s=missing.total_seconds(),
         notes=(lost, *disk_notes(vm, own, copy)),

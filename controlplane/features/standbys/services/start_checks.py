@@ -64,9 +64,9 @@ async def check_nodes(context: Context, nodes: Iterable[Node]) -> StartChecks:
     return await _check(context, batch) if batch else {}
 
 
-async def check_start(context: Context, vm: Vm, own: Node, kept: StandbyCopyRef) -> StartCheck:
+async def check_start(context: Context, vm: Vm, own: Node, copy_ref: StandbyCopyRef) -> StartCheck:
     """Return the check of a person's start of one VM from a copy."""
-    check = (await _check(context, [(own, [start_of(vm, kept)])]))[vm.id]
+    check = (await _check(context, [(own, [start_of(vm, copy_ref)])]))[vm.id]
     reasons = tuple(each for each in check.reasons if each.code is not ReasonCode.AFFINITY)
     return StartCheck(check.node, reasons)
 

@@ -59,12 +59,12 @@ async def plan_start_from_standby(
     vm, revision = find_vm(context, principal, reference).record, cluster_revision(state)
     request = _request(state, principal, vm, order)
     await dry_run(context, request)
-    kept = chosen_copy(vm, state.standby_series_of(vm.id), request.copy_id)
+    copy_ref = chosen_copy(vm, state.standby_series_of(vm.id), request.copy_id)
     own = state.nodes[vm.status.node or ""].record
-    check = await check_start(context, vm, own, kept)
+    check = await check_start(context, vm, own, copy_ref)
     why = why_refused(state, check, sees_nodes=principal.sees_cell)
     reasons = (ReasonView(code="unschedulable", message=why),) if why else ()
-    planned = replace(planned_start(context, vm, own, kept), reasons=reasons)
+    planned = replace(planned_start(context, vm, own, copy_ref), reasons=reasons)
     return plan_view(STANDBY_START, (planned,), revision)
 
 
@@ -82,7 +82,7 @@ def _request(
 
 def _copy_id(state: ClusterState, vm: Vm, reference: str) -> str:
     """Return the id of the copy with an id or a time. Raises ValidationFailed."""
-    copies = [kept.copy for kept in usable_copies(state.standby_series_of(vm.id))]
+    copies = [copy_ref.copy for copy_ref in usable_copies(state.standby_series_of(vm.id))]
     for copy in reversed(copies):
         if reference in (copy.id, stamp(copy.at)):
             return copy.id

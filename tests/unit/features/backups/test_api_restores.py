@@ -14,7 +14,7 @@ from controlplane.commands.vm.vms import DeleteVm
 from controlplane.features.backups.commands.backup_index import Source, put_verification
 from controlplane.features.backups.commands.restore_over import RestoreOver
 from controlplane.features.backups.commands.restores import Course
-from controlplane.features.backups.sagas.verify import PICTURES
+from controlplane.features.backups.sagas.verify import SCREENSHOTS
 from shared.errors import StateConflict
 from shared.messages.vault import KeepFile
 from shared.model import DEFAULT_TENANT, ObservedPower
@@ -304,7 +304,7 @@ async def test_the_picture_of_a_checked_guest_comes_from_the_vault(cell: Cell) -
     assert "--boot" in (await cell.get(path, 409))["detail"]
     (stored,) = cell.state.all_of(BackupSeries)
     source = Source(series=stored.record.id, backup=cell.backup)
-    kept = KeepFile(target=TARGET.id, kind=PICTURES, name="a.png", data=b"PNG")
+    kept = KeepFile(target=TARGET.id, kind=SCREENSHOTS, name="a.png", data=b"PNG")
     cell.vaults.at[VAULT.address].answer(kept)
     cell.apply(PutVerification(source, Verification(at=BORN, booted=True, screenshot="a.png")))
 

@@ -179,9 +179,9 @@ async def test_failures_are_counted_until_a_backup_is_good() -> None:
 
 async def test_backup_waits_for_a_busy_vault_until_its_time_limit() -> None:
     world = BackupWorld()
-    world.vault.turn_s = 300.0
+    world.vault.queue_s = 300.0
     assert (await world.back_up()).state is OperationState.SUCCEEDED
-    world.vault.turn_s = 3000.0
+    world.vault.queue_s = 3000.0
     assert (await world.back_up()).state is OperationState.FAILED
     assert "still works on earlier backups" in reason(world)
 
@@ -196,13 +196,13 @@ async def test_a_vm_of_a_lost_node_is_not_waited_for() -> None:
     assert "the VM's node is off" in reason(world)
 
 
-@pytest.mark.parametrize("turn_s", [0.0, 600.0])
-async def test_a_backup_ends_soon_after_its_node_was_lost(turn_s: float) -> None:
+@pytest.mark.parametrize("queue_s", [0.0, 600.0])
+async def test_a_backup_ends_soon_after_its_node_was_lost(queue_s: float) -> None:
     """Its VM may have to start elsewhere."""
     loop = asyncio.get_running_loop()
     for moment in range(12):
         world = BackupWorld()
-        world.vault.turn_s, world.vault.transfer_s = turn_s, 600.0
+        world.vault.queue_s, world.vault.transfer_s = queue_s, 600.0
         loop.call_later(moment / 4, node_off, world)
         began_s = loop.time()
         assert (await world.back_up()).state is OperationState.FAILED

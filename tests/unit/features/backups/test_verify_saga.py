@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from controlplane.commands.sagas import CancelOperation
-from controlplane.features.backups.sagas.verify import PICTURES
+from controlplane.features.backups.sagas.verify import SCREENSHOTS
 from shared.derived.problems import problem
 from shared.model import OperationState, Problem
 from shared.records.backups import Backup, BackupSeries, Verification
@@ -114,7 +114,7 @@ async def test_a_guest_of_the_backup_starts_without_a_network_and_has_its_pictur
 
     assert ended.state is OperationState.SUCCEEDED, ended.error
     assert result(there).booted
-    kept = there.vaults.at[VAULT.address].files[TARGET.id, PICTURES]
+    kept = there.vaults.at[VAULT.address].files[TARGET.id, SCREENSHOTS]
     assert kept == {result(there).screenshot: b"PNG"}
     assert there.pictures == [trial]
     assert list(there.state.vms) == [there.vm_id]

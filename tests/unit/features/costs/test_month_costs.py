@@ -235,12 +235,12 @@ def test_unused_room_leaves_out_gaps_and_days_whose_room_is_unknown():
         replace(second, gaps=(Gap(second.start_s, second.end_s - 10),)),
     ]
     costs = report(days)
-    assert (costs.unused[0].used, costs.days_without_room) == (80, 1)
+    assert (costs.unused[0].used, costs.days_without_capacity) == (80, 1)
 
 
 def test_report_of_one_tenant_has_nothing_of_the_nodes():
     costs = report([whole_day(NOVEMBER, WEB)], tenant="red")
-    assert (costs.unused, costs.days_without_room) == (None, 0)
+    assert (costs.unused, costs.days_without_capacity) == (None, 0)
 
 
 def test_a_volume_counts_for_its_labels_but_pays_no_surcharge():

@@ -16,7 +16,7 @@ from controlplane.features.forecast.amounts import (
     amounts_of,
 )
 from controlplane.features.forecast.cpu_use import QUARTERS, NodeUse, cpu_use_of
-from controlplane.features.forecast.outlook import Step, drawn_dates, outlook_of, steady_dates
+from controlplane.features.forecast.outlook import Step, outlook_of, simulated_dates, steady_dates
 from controlplane.features.forecast.simulation import Series, accuracy_of, simulate_paths
 from shared.records.ledger import ONE_DAY, NodeCapacity, PoolRoom
 
@@ -73,7 +73,7 @@ def test_forecast_looks_half_of_the_ledger_and_half_a_year_ahead(days: int, hori
 
 
 def test_steady_growth_is_full_as_its_trend_and_half_of_it_say() -> None:
-    earliest, probable = drawn_dates(line(400, 1000, 2), 1100, Step())
+    earliest, probable = simulated_dates(line(400, 1000, 2), 1100, Step())
 
     # One future in ten grows by 1.3 times the trend or more, and one in two by half of it.
     assert 36 <= (earliest - LAST).days <= 41
@@ -92,7 +92,7 @@ def test_date_that_moves_by_less_than_a_week_stays() -> None:
     series = line(120, 1000, 2, noise=2)
     days = [series.before(days_ago) for days_ago in range(11, -1, -1)]
 
-    drawn = [drawn_dates(each, 1080, Step())[0] for each in days]
+    drawn = [simulated_dates(each, 1080, Step())[0] for each in days]
     shown = [steady_dates(each, 1080, Step())[0] for each in days]
 
     assert any(0 < abs((b - a).days) < 7 for a, b in pairwise(drawn))
@@ -103,7 +103,7 @@ def test_date_that_moves_by_less_than_a_week_stays() -> None:
 def test_no_date_is_shown_beyond_the_horizon() -> None:
     series, late = line(60, 1000, 0), Step(LAST + 33 * ONE_DAY, 500)
 
-    assert drawn_dates(series, 1100, late) == (late.on, late.on)
+    assert simulated_dates(series, 1100, late) == (late.on, late.on)
     assert steady_dates(series, 1100, late) == (None, None)
 
 

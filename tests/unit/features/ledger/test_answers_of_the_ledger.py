@@ -39,7 +39,7 @@ def context_of(world, **parts):
 
 async def end_day(world, number):
     """Go to the noon after a day, which is closed by then."""
-    await world.a.ledger.rooms.reconcile()
+    await world.a.ledger.capacity_watch.reconcile()
     world.go_to(24 * (number + 1))
     await world.lead(world.a)
     await world.copy_and_trim()

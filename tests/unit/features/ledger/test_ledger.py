@@ -197,9 +197,9 @@ async def test_a_day_is_closed_six_hours_after_its_end_and_stays_as_it_was_shown
 
 async def test_a_day_has_the_room_of_its_fullest_hour(world):
     vm_id = world.running()
-    await world.a.ledger.rooms.reconcile()
+    await world.a.ledger.capacity_watch.reconcile()
     world.stop(vm_id)
-    await world.a.ledger.rooms.reconcile()
+    await world.a.ledger.capacity_watch.reconcile()
     world.go_to(18)
     await world.lead(world.a)
 
@@ -270,7 +270,7 @@ async def test_a_day_waits_for_a_silent_node_for_seven_days_at_most(world):
 
 def test_a_stored_file_opens_and_is_made_again_with_its_digest():
     stored = decoded(day(0), (STORED / "2026-11-01.ledger").read_bytes())
-    sheet = stored.sheet()
+    sheet = stored.replayed_day()
 
     assert [(x.holding.name, x.held_s, x.run_s) for x in sheet.day.lines] == [
         ("web-1", 12 * HOUR, 12 * HOUR)

@@ -101,7 +101,7 @@ def create(
     line = f"{name} created: {events} of the {'cluster' if cluster else 'tenant'} go to {made.url}"
     is_made = shape == "standard" and secret_file is None
     _print(invocation, output, answer, line, has_secret=is_made)
-    tell_warnings(invocation, made.delivery)
+    print_warnings(invocation, made.delivery)
 
 
 @webhook.command("test")
@@ -117,7 +117,7 @@ def send_test(invocation: Invocation, names: tuple[str, ...]) -> None:
         answer = invocation.client.post(path_of("webhooks", name, "actions", "test"), {})
         seen = answer.decode(WebhookView)
         invocation.terminal.print(f"{name}: the test has reached {seen.url}")
-        tell_warnings(invocation, seen.delivery)
+        print_warnings(invocation, seen.delivery)
 
     for_each(names, send)
 
@@ -204,7 +204,7 @@ def rotate_secret(
     _print(invocation, output, answer, line, has_secret=secret_file is None)
 
 
-def tell_warnings(invocation: Invocation, delivery: DeliveryView) -> None:
+def print_warnings(invocation: Invocation, delivery: DeliveryView) -> None:
     """Print what keeps some or all events from a receiver that may well pass a test."""
     no_match = delivery.why if delivery.phase == "no_match" else None
     for text in filter(None, (no_match, *delivery.warnings)):

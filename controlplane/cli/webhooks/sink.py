@@ -17,8 +17,8 @@ from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.core.passwords import read_password
 from controlplane.cli.identity.field_errors import naming_options
-from controlplane.cli.outbound.webhook import SinceOption, problem_of, tell_warnings
 from controlplane.cli.vm.options import Size
+from controlplane.cli.webhooks.webhook import SinceOption, print_warnings, problem_of
 from shared.text.units import MIB
 
 _OPTION_OF_POINTER = {
@@ -97,7 +97,7 @@ def create(
         output.names([made.name])
     else:
         output.line(f"{made.name} created: {_entries(made)} go to {_destination(made)}")
-    tell_warnings(invocation, made.delivery)
+    print_warnings(invocation, made.delivery)
 
 
 @sink.command("test")
@@ -114,7 +114,7 @@ def send_test(invocation: Invocation, names: tuple[str, ...]) -> None:
         seen = answer.decode(EventSinkView)
         result = "is ready" if seen.stream else "has read the test"
         invocation.terminal.print(f"{name}: {_destination(seen)} {result}")
-        tell_warnings(invocation, seen.delivery)
+        print_warnings(invocation, seen.delivery)
 
     for_each(names, send)
 
