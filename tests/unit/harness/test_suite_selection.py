@@ -33,7 +33,7 @@ def test_target_contains_its_cases_but_no_test_with_a_longer_name():
 
 
 def test_budget_takes_the_default_suite_then_the_concerned_modules_then_all_others():
-    concerned = {"tests/system/test_site.py", "tests/unit/core/commands/test_flavors.py"}
+    concerned = {"tests/system/test_site.py", "tests/unit/core/commands/resources/test_flavors.py"}
     default, first, others = selection.budget_stages(MODULES, concerned, "commit")
     assert default == selection.default_suite(MODULES)
     assert first == ["tests/system/test_site.py"]

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/agent/libvirt/test_domain_xml.py``."""
+"""Shares the fixtures of ``tests/unit/agent/libvirt/xml/test_domain.py``."""
 
 from __future__ import annotations
 

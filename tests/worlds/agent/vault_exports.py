@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/agent/relay/test_vault_exports.py``."""
+"""Shares the fixtures of ``tests/unit/agent/relay/test_exports.py``."""
 
 from __future__ import annotations
 

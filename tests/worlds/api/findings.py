@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/core/services/test_findings.py``."""
+"""Shares the fixtures of ``tests/unit/core/services/checks/test_findings.py``."""
 
 from __future__ import annotations
 

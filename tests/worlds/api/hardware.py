@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/core/services/test_hardware.py``."""
+"""Shares the fixtures of ``tests/unit/core/services/spec/test_hardware.py``."""
 
 from __future__ import annotations
 

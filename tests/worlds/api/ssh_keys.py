@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/core/services/test_ssh_keys.py``."""
+"""Shares the fixtures of ``tests/unit/core/services/resources/test_ssh_keys.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/core/services/test_summary.py``."""
+"""Shares the fixtures of ``tests/unit/core/services/cluster/test_summary.py``."""
 
 from __future__ import annotations
 

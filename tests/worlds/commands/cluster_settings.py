@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/core/commands/test_cluster_settings.py``."""
+"""Shares the fixtures of ``tests/unit/core/commands/cluster/test_settings.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/core/commands/test_flavors.py``."""
+"""Shares the fixtures of ``tests/unit/core/commands/resources/test_flavors.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/core/cluster_backup/test_backup_format.py``."""
+"""Shares the fixtures of ``tests/unit/core/cluster_backup/test_format.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/core/reconcilers/test_recovery.py``."""
+"""Shares the fixtures of ``tests/unit/core/reconcilers/cluster/test_recovery.py``."""
 
 from __future__ import annotations
 

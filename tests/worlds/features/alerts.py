@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/features/alerts/test_alerts.py``."""
+"""Shares the fixtures of ``tests/unit/features/alerts/reconcilers/test_alerts.py``."""
 
 from __future__ import annotations
 

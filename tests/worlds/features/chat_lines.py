@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/features/alerts/test_chat_lines.py``."""
+"""Shares the fixtures of ``tests/unit/features/alerts/test_chat.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/features/webhooks/test_chat_sender.py``."""
+"""Shares the fixtures of ``tests/unit/features/webhooks/reconcilers/test_chat_sender.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/features/costs/test_month_costs.py``."""
+"""Shares the fixtures of ``tests/unit/features/costs/test_month.py``."""
 
 from __future__ import annotations
 

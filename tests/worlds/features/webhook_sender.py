@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/features/webhooks/test_webhook_sender.py``."""
+"""Shares the fixtures of ``tests/unit/features/webhooks/reconcilers/test_webhook_sender.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/unit/core/scheduler/test_make_capacity.py``."""
+"""Shares the fixtures of ``tests/unit/core/scheduler/balance/test_make_capacity.py``."""
 
 from __future__ import annotations
 
