@@ -1,8 +1,13 @@
-"""Backs up a VM's disks: its node opens them to a vault, which reads what has changed.
+"""The saga that backs up a VM's disks to a vault (a backup server).
 
-The vault alone knows whether it has all data. Only then the backup is recorded, and only after that
-the checkpoint of the one before goes. So whatever dies in between, the next backup reads more, and
-none is wrong.
+The saga claims the VM and starts two jobs: the node exports the disks, and the vault reads them. An
+incremental backup reads only the blocks that changed since its *base*, the previous backup; a
+libvirt checkpoint tracks those blocks in dirty bitmaps. The requests that start the jobs are
+idempotent, so the steps poll by repeating them, and a new leader does the same.
+
+Only the vault knows whether it has all data. The backup is recorded after the vault confirms that,
+and the base's checkpoint is deleted after the backup is recorded. A crash in between can make the
+next backup read more, but cannot make any backup incorrect.
 """
 
 from __future__ import annotations
@@ -16,11 +21,11 @@ from controlplane.features.backups.commands.backups import (
     add_backup,
     backup_blocker,
     claim_vm,
+    fall_back_to_full,
     give_up,
     journal_of,
     no_backup_slot,
     note_opened,
-    read_everything,
     retained_checkpoints,
 )
 from controlplane.sagas.context import (
@@ -57,19 +62,21 @@ from shared.text.units import GIB
 
 # Parameters.
 
-# A node that reboots is back by then.
-SILENT_LIMIT = timedelta(minutes=5)
-# A busy libvirtd takes a minute; guests are frozen for less than a second of it.
+# How long to wait for an unreachable node: long enough for a reboot.
+NODE_UNREACHABLE_LIMIT = timedelta(minutes=5)
+# A busy libvirtd needs a minute to export the disks; the guest is frozen for less than a second.
 OPEN_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
-# Of a vault or an agent that does not answer when the backup begins. The next try comes soon.
+# How long vault or agent may fail to answer at the start. Short, because the next try comes soon.
 ANSWER_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
-# A deletion in a large repository goes on for minutes after its answer.
+# How long to queue at the vault. In a large repository, a deletion continues for minutes after the
+# vault has acknowledged it.
 QUEUE_LIMIT = timedelta(minutes=20)
-# A vault reports that it reads within moments after the node has opened the disks to it.
+# The vault starts reading moments after the export. A job that waits longer means a vault restart.
 READ_LIMIT = timedelta(seconds=30) * TIMEOUT_FACTOR
-# The data needs no replica: it goes on while only these cannot reach the vault.
-AWAY_LIMIT = timedelta(minutes=15)
-# What cannot be ended now ends by itself when the connections between vault and node do.
+# How long the vault may be unreachable during the transfer. The data bypasses the control plane, so
+# the transfer may well be continuing.
+VAULT_UNREACHABLE_LIMIT = timedelta(minutes=15)
+# How long to attempt cleanup. Leftover jobs end when the connections between vault and node close.
 CLEAN_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 
 # Actions and undos, in the order of the steps.
@@ -82,12 +89,12 @@ async def _admit(context: StepContext) -> Outcome:
     if why := backup_blocker(vm):
         raise StepFailed(problem("backup_blocked", f"cannot back up {vm.name!r}: {why}"))
     waits = reason_to_wait(vm)
-    # A change of disks does not end while its node is lost.
-    if (not waits or disks_change(vm)) and (why := _lost_node(context, vm)):
+    # A pending disk change cannot finish on a lost node, so waiting for it would never end.
+    if (not waits or disks_change(vm)) and (why := _why_node_lost(context, vm)):
         raise StepFailed(problem("node_lost", why, retryable=True))
     if waits:
         return await poll_again(waits)
-    if why := _no_place(context, vm, vault):
+    if why := _why_queued(context, vm, vault):
         return await poll_again(why)
     return Done(claim_vm)
 
@@ -97,16 +104,16 @@ async def _undo_admit(context: StepContext) -> Outcome:
 
 
 async def _prepare(context: StepContext) -> Outcome:
-    """Wait until the vault expects the disks."""
+    """Start the vault's job, and wait until the vault is ready for the disks."""
     vm, journal = _claimed(context)
     vault = vault_of(context, journal.target)
-    state = await _vault_work(context, vault, _save(context, vm, journal))
+    state = await _vault_job(context, vault, _save_request(context, vm, journal))
     if isinstance(state, NovacronError):
         if context.is_over_limit(ANSWER_LIMIT):
             raise StepFailed(problem_of(state))
         return await poll_again(str(state))
     if state.base_missing:
-        return Writes(read_everything("the target no longer has the last backup"))
+        return Writes(fall_back_to_full("the target no longer has the last backup"))
     if state.stage is Stage.FAILED:
         raise StepFailed(_fault(state))
     if state.tokens or state.stage is Stage.DONE:
@@ -121,34 +128,34 @@ async def _prepare(context: StepContext) -> Outcome:
 async def _undo_prepare(context: StepContext) -> Outcome:
     """Have the vault discard an unfinished backup."""
     over = context.is_over_limit(CLEAN_LIMIT)
-    if over or await _ended_at_vault(context, journal_of(context.operation)):
+    if over or await _end_vault_job(context, journal_of(context.operation)):
         return Done(unchanged)
     return await poll_again("the vault does not answer")
 
 
 async def _open(context: StepContext) -> Outcome:
-    """Wait until the node has opened the disks to the vault."""
+    """Start the node's job, and wait until the disks are exported to the vault."""
     vm, journal = _claimed(context)
     vault = vault_of(context, journal.target)
-    state = await _vault_work(context, vault, _save(context, vm, journal))
+    state = await _vault_job(context, vault, _save_request(context, vm, journal))
     if isinstance(state, NovacronError):
         if context.is_over_limit(ANSWER_LIMIT):
             raise StepFailed(problem_of(state))
         return await poll_again(str(state))
     if state.stage is Stage.FAILED or state.base_missing:
         raise StepFailed(_fault(state))
-    work = await _sent(context, vm, journal, vault, state)
-    if work is not None and work.stage is Stage.FAILED and state.stage is not Stage.DONE:
-        # The node's work also ends when everything was read.
-        state = await _vault_work(context, vault, _save(context, vm, journal))
+    job = await _poll_export(context, vm, journal, vault, state)
+    if job is not None and job.stage is Stage.FAILED and state.stage is not Stage.DONE:
+        # The node's job also ends when the vault has read everything, so ask the vault again.
+        state = await _vault_job(context, vault, _save_request(context, vm, journal))
         if isinstance(state, NovacronError) or state.stage is not Stage.DONE:
-            raise StepFailed(_fault(work))
-    if state.stage is Stage.DONE or (work is not None and work.stage is Stage.DONE):
-        opened = work or BackupJobState(stage=Stage.DONE)
+            raise StepFailed(_fault(job))
+    if state.stage is Stage.DONE or (job is not None and job.stage is Stage.DONE):
+        opened = job or BackupJobState(stage=Stage.DONE)
         return Done(note_opened(opened))
     _check_node(context, journal)
-    if context.is_over_limit(ANSWER_LIMIT if work is None else OPEN_LIMIT):
-        why = "did not open the disks" if work is not None else "does not answer"
+    if context.is_over_limit(ANSWER_LIMIT if job is None else OPEN_LIMIT):
+        why = "did not open the disks" if job is not None else "does not answer"
         raise StepFailed(
             problem("disks_not_opened", f"the VM's node {why} in time", retryable=True)
         )
@@ -156,26 +163,26 @@ async def _open(context: StepContext) -> Outcome:
 
 
 async def _undo_open(context: StepContext) -> Outcome:
-    """Have the node close the disks, and keep the checkpoints of earlier backups."""
+    """Have the node end the export, retaining the checkpoints of earlier backups."""
     over = context.is_over_limit(CLEAN_LIMIT)
-    if over or await _ended_on_node(context, journal_of(context.operation)):
+    if over or await _end_node_job(context, journal_of(context.operation)):
         return Done(unchanged)
     return await poll_again("the VM's node is ending the backup")
 
 
 async def _transfer(context: StepContext) -> Outcome:
-    """Wait until the vault has all data."""
+    """Wait until the vault has all data, then record the backup."""
     vm, journal = _claimed(context)
     vault = vault_of(context, journal.target)
-    state = await _vault_work(context, vault, _save(context, vm, journal))
+    state = await _vault_job(context, vault, _save_request(context, vm, journal))
     if isinstance(state, NovacronError):
         return await _await_vault(context, vault, state)
     if state.stage is Stage.DONE and state.backup is not None:
         return Done(add_backup(state.backup))
     _check_node(context, journal)
-    work = await _sent(context, vm, journal, vault, state)
-    if work is not None and work.stage is Stage.FAILED:
-        return await _complete_after_all(context, vm, journal, vault, _fault(work))
+    job = await _poll_export(context, vm, journal, vault, state)
+    if job is not None and job.stage is Stage.FAILED:
+        return await _fail_unless_complete(context, vm, journal, vault, _fault(job))
     if state.stage is Stage.FAILED or state.base_missing:
         raise StepFailed(_fault(state))
     if state.stage is Stage.WAITING and context.is_over_limit(READ_LIMIT):
@@ -188,11 +195,11 @@ async def _transfer(context: StepContext) -> Outcome:
 
 
 async def _undo_transfer(context: StepContext) -> Outcome:
-    """Keep a backup that was complete after all."""
+    """Record the backup instead of rolling back if the vault has completed it meanwhile."""
     vm, journal = _vm(context), journal_of(context.operation)
     try:
         vault = vault_of(context, journal.target)
-        state = await _vault_work(context, vault, _save(context, vm, journal))
+        state = await _vault_job(context, vault, _save_request(context, vm, journal))
     except StepFailed:
         return Done(unchanged)
     if isinstance(state, NovacronError):
@@ -205,9 +212,9 @@ async def _undo_transfer(context: StepContext) -> Outcome:
 
 
 async def _finish(context: StepContext) -> Outcome:
-    """Have the node close the disks and drop the checkpoint of the backup before."""
+    """Have the node end the export and delete the base's checkpoint, then release the VM."""
     journal = journal_of(context.operation)
-    if context.is_over_limit(CLEAN_LIMIT) or await _ended_on_node(context, journal):
+    if context.is_over_limit(CLEAN_LIMIT) or await _end_node_job(context, journal):
         return Done(free_vm)
     return await poll_again("the VM's node is ending the backup")
 
@@ -217,17 +224,19 @@ async def _finish(context: StepContext) -> Outcome:
 BACKING_UP = Saga(
     kind=BACKUP,
     steps=(
-        # Guards against migrations and changes of disks: the transaction checks the VM again, and
-        # from then on each of them finds the claim.
+        # Guards against a concurrent migration or disk change: the transaction checks the VM again,
+        # and the claim locks both out afterwards.
         Step(name="admit", action=_admit, undo=_undo_admit),
-        # Guards against a vault that has lost the base: then everything is read.
+        # Guards against a vault that has lost the base: the saga falls back to a full backup.
         Step(name="prepare", action=_prepare, undo=_undo_prepare),
-        # Guards against disks whose changes are not marked: the node says so, and they are read
-        # whole.
+        # Guards against missing dirty bitmaps: the node reports the affected disks, and the vault
+        # reads them in full.
         Step(name="open", action=_open, undo=_undo_open),
-        # Guards against a backup that completes while it fails or is cancelled: the vault decides.
+        # Guards against completion racing with a failure or cancellation: the undo asks the vault,
+        # and a complete backup is recorded.
         Step(name="transfer", action=_transfer, undo=_undo_transfer, no_return=True),
-        # Guards against a node that is away: its next backup drops the checkpoints that are left.
+        # Guards against an unreachable node: the step gives up after CLEAN_LIMIT, and the VM's next
+        # backup deletes the leftover checkpoints.
         Step(name="finish", action=_finish, why="the backup is complete"),
     ),
 )
@@ -236,7 +245,7 @@ BACKING_UP = Saga(
 
 
 def _vm(context: StepContext) -> Vm:
-    """Return the VM. Raises StepFailed if it was deleted: its operation has ended with it."""
+    """Return the VM. Raises StepFailed if the VM was deleted."""
     vm = context.state.find(Vm, context.operation.target)
     if vm is None:
         raise StepFailed(problem("not_found", "the VM was deleted"))
@@ -252,15 +261,15 @@ def _claimed(context: StepContext) -> tuple[Vm, BackupJournal]:
     return vm, journal_of(context.operation)
 
 
-def _lost_node(context: StepContext, vm: Vm) -> str:
-    """Return why a VM's node will not be back soon; empty if it is there, or may be."""
+def _why_node_lost(context: StepContext, vm: Vm) -> str:
+    """Return why the VM's node counts as lost; empty if it is online or may return soon."""
     node = context.state.find(Node, vm.status.node or "")
     if node is None or node.is_off:
         return "the VM's node is off: back the VM up once it runs again"
     if node.unreachable_since is None:
         return ""
     since = max(node.unreachable_since, context.operation.created_at, context.parts.since)
-    if context.parts.clock.now() - since > SILENT_LIMIT:
+    if context.parts.clock.now() - since > NODE_UNREACHABLE_LIMIT:
         return f"node {node.name!r} does not answer: back the VM up once it does"
     return ""
 
@@ -271,20 +280,20 @@ def _check_node(context: StepContext, journal: BackupJournal) -> None:
         raise StepFailed(problem("node_lost", "the VM's node went off during the backup"))
 
 
-def _no_place(context: StepContext, vm: Vm, vault: Vault) -> str:
-    """Return why the VM's node, or the vault, cannot begin now; empty if both can."""
+def _why_queued(context: StepContext, vm: Vm, vault: Vault) -> str:
+    """Return why the backup must wait for its node or for a slot; empty if it can start."""
     node_id = vm.status.node
     assert node_id is not None, "its node is settled"
     if not context.nodes.trusts(node_id):
         return "the VM's node is not connected"
     state, cluster = context.state, context.state.cluster()
-    operations = (state.operations[each].record for each in state.saga_ids())
+    operations = (state.operations[saga_id].record for saga_id in state.saga_ids())
     others = [
-        each.saga
-        for each in operations
-        if isinstance(each.saga, BackupJournal)
-        and each.id != context.operation.id
-        and not each.undoing
+        operation.saga
+        for operation in operations
+        if isinstance(operation.saga, BackupJournal)
+        and operation.id != context.operation.id
+        and not operation.undoing
     ]
 
     def vault_id_of(target_id: str) -> str | None:
@@ -295,7 +304,7 @@ def _no_place(context: StepContext, vm: Vm, vault: Vault) -> str:
     return no_backup_slot(others, node_id, vault.id, vault_id_of, slots)
 
 
-def _save(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveDisks:
+def _save_request(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveDisks:
     tenant = context.state.find(Tenant, vm.tenant)
     archived = ArchivedVm(vm=vm, tenant_name="" if tenant is None else tenant.name)
     return SaveDisks(
@@ -309,10 +318,10 @@ def _save(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveDisks:
     )
 
 
-async def _sent(
+async def _poll_export(
     context: StepContext, vm: Vm, journal: BackupJournal, vault: Vault, state: VaultJobState
 ) -> BackupJobState | None:
-    """Return the state of the node's work, which this begins once."""
+    """Start or poll the node's export job. Returns None if the node does not answer."""
     base = checkpoint_name(journal.base) if journal.base else ""
     attempt = vm.status.attempt
     runs = attempt is not None and attempt.state is AttemptState.RUNNING
@@ -325,17 +334,17 @@ async def _sent(
         disks=vm.disks,
         checkpoint=checkpoint_name(journal.backup),
         base=base,
-        keep=tuple(each for each in _checkpoints(context, vm) if each != base),
+        keep=tuple(name for name in _checkpoints(context, vm) if name != base),
         vault=VaultPlace(name=vault.name, address=vault.address),
         tokens=state.tokens,
     )
-    return await _node_work(context, journal.node, order)
+    return await _node_job(context, journal.node, order)
 
 
-async def _vault_work(
+async def _vault_job(
     context: StepContext, vault: Vault, request: SaveDisks
 ) -> VaultJobState | NovacronError:
-    """Return the state of the vault's work, or why it cannot tell now. Raises StepFailed."""
+    """Start or poll the vault's job; return a transient error as a value. Raises StepFailed."""
     try:
         return await ask_vault(context, vault, request, VaultJobState)
     except StepFailed:
@@ -344,10 +353,10 @@ async def _vault_work(
         return error
 
 
-async def _node_work(
+async def _node_job(
     context: StepContext, node_id: str, order: BackupOrder
 ) -> BackupJobState | None:
-    """Return the state of the node's work; None while it does not answer. Raises StepFailed."""
+    """Send an order; return the job's state, or None without an answer. Raises StepFailed."""
     try:
         return await ask_node(context, node_id, order)
     except StepFailed:
@@ -357,35 +366,38 @@ async def _node_work(
 
 
 def _checkpoints(context: StepContext, vm: Vm) -> tuple[str, ...]:
-    """Return the checkpoints that the next backups of a VM need, to whichever target."""
+    """Return the checkpoints that the VM's next incremental backups need, across all targets."""
     targets = (stored.record.id for stored in context.state.all_of(BackupTarget))
     found = (context.state.find(BackupSeries, series_id(vm.id, target)) for target in targets)
     return retained_checkpoints([series for series in found if series is not None], vm)
 
 
 async def _await_vault(context: StepContext, vault: Vault, error: NovacronError) -> Outcome:
-    """Wait for a vault that was reading; the operation says since when."""
+    """Wait for a vault that became unreachable. The limit runs from when the delay was noted."""
     why = f"vault {vault.name!r} does not answer; the backup goes on if it still reads"
     if why not in context.operation.notes:
         return Writes(note_delay(why))
     since = max(context.operation.updated_at, context.parts.since)
-    if context.parts.clock.now() - since > AWAY_LIMIT:
+    if context.parts.clock.now() - since > VAULT_UNREACHABLE_LIMIT:
         raise StepFailed(problem_of(error))
     return await poll_again(why)
 
 
-async def _complete_after_all(
+async def _fail_unless_complete(
     context: StepContext, vm: Vm, journal: BackupJournal, vault: Vault, fault: Problem
 ) -> Outcome:
-    """Look at the vault again: the node's work also ends when everything was read."""
-    state = await _vault_work(context, vault, _save(context, vm, journal))
+    """Fail with the node's ``fault`` unless the vault has completed the backup.
+
+    The node's job also ends when the vault has read everything, which can look like a failure.
+    """
+    state = await _vault_job(context, vault, _save_request(context, vm, journal))
     if isinstance(state, NovacronError) or state.stage is not Stage.DONE or state.backup is None:
         raise StepFailed(fault)
     return Done(add_backup(state.backup))
 
 
-async def _ended_at_vault(context: StepContext, journal: BackupJournal) -> bool:
-    """Return whether the vault has ended the work, or can have none."""
+async def _end_vault_job(context: StepContext, journal: BackupJournal) -> bool:
+    """Ask the vault to end its job; return False if the request must be repeated."""
     try:
         vault = vault_of(context, journal.target)
         await ask_vault(context, vault, EndJob(work=journal.backup), Accepted)
@@ -396,8 +408,8 @@ async def _ended_at_vault(context: StepContext, journal: BackupJournal) -> bool:
     return True
 
 
-async def _ended_on_node(context: StepContext, journal: BackupJournal) -> bool:
-    """Return whether the node has closed the disks, or cannot have any open."""
+async def _end_node_job(context: StepContext, journal: BackupJournal) -> bool:
+    """Ask the node to end the export; return False if the request must be repeated."""
     if context.is_off(journal.node) or journal.node not in context.state.nodes:
         return True
     vm = _vm(context)
@@ -408,10 +420,10 @@ async def _ended_on_node(context: StepContext, journal: BackupJournal) -> bool:
         keep=_checkpoints(context, vm),
     )
     try:
-        work = await _node_work(context, journal.node, order)
+        job = await _node_job(context, journal.node, order)
     except StepFailed:
         return True
-    return work is not None and work.stage is Stage.DONE
+    return job is not None and job.stage is Stage.DONE
 
 
 def _fault(state: VaultJobState | BackupJobState) -> Problem:

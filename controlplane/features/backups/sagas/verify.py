@@ -1,8 +1,11 @@
-"""Checks a backup: reads all of it, and starts a VM of it that has no network.
+"""The saga that verifies a backup.
 
-A backup is damaged only if the vault has found data that is wrong, or missing in a target that is
-there. That is a result, which is recorded. Whatever else keeps a check from its end says nothing
-about the backup: the check has failed. Whatever happens, the VM is deleted.
+The vault compares all data with its checksums. If a boot test was requested, the saga then
+live-restores the backup as a *trial* VM without NICs, waits for a sign of life, and stores a
+screenshot. The trial VM is deleted after success and failure alike.
+
+A backup is recorded as damaged only if the vault finds corrupt data, or misses data in a target
+that it can reach. Any other error fails the verification and says nothing about the backup.
 """
 
 from __future__ import annotations
@@ -22,13 +25,13 @@ from controlplane.features.backups.commands.restores import FOLLOW, PLACE, Cours
 from controlplane.features.backups.commands.verification import (
     VERIFY,
     end_trial,
-    found,
-    found_damage,
-    guest_was_silent,
     journal_of,
     make_trial,
+    note_boot,
+    note_damage,
     note_failure,
     note_result,
+    note_unresponsive_guest,
 )
 from controlplane.features.backups.sagas.restore import RESTORING
 from controlplane.sagas.context import (
@@ -68,16 +71,17 @@ log = logging.getLogger("controlplane.sagas.verify")
 
 # Parameters.
 
-AWAY_LIMIT = timedelta(minutes=10)
-# Other restores come first, and a full cluster has no room for a trial.
+UNREACHABLE_LIMIT = timedelta(minutes=10)
+# The trial VM may wait long for a node: other restores come first, and the cluster may be full.
 PLACE_LIMIT = timedelta(minutes=30)
 # Without KVM, a guest with many services takes several minutes.
 BOOT_LIMIT = timedelta(minutes=10) * TIMEOUT_FACTOR
-# What a guest writes to its serial port once its services run, or for a login.
+# Serial console output that shows that the guest has started its services or a login prompt.
 SIGNS_OF_LIFE = re.compile(rb"login:|Reached target|Startup finished")
 CONSOLE_BYTES = 65536
-PICTURES, SCREENSHOTS_RETAINED = "screenshots", 100
-# Of the trial's name: the VM's own, and characters that no other one has. Names have at most 63.
+SCREENSHOTS, SCREENSHOTS_RETAINED = "screenshots", 100
+# A trial VM's name has this many characters of the original name and of the operation's id, to stay
+# within the limit of 63.
 NAME_PART, UNIQUE = 40, 8
 
 # Actions and undos, in the order of the steps.
@@ -91,10 +95,12 @@ async def _read(context: StepContext) -> Outcome:
     )
     try:
         state = await ask_vault(context, vault_of(context, journal.target), request, VaultJobState)
-    except Unavailable as away:
-        if context.is_over_limit(AWAY_LIMIT):
-            raise StepFailed(problem(away.code, str(away), retryable=True)) from away
-        return await poll_again(str(away))
+    except Unavailable as unavailable:
+        if context.is_over_limit(UNREACHABLE_LIMIT):
+            raise StepFailed(
+                problem(unavailable.code, str(unavailable), retryable=True)
+            ) from unavailable
+        return await poll_again(str(unavailable))
     fault = state.problem
     is_damaged = fault is not None and fault.code == BackupDamaged.code
     if state.stage is Stage.FAILED and not is_damaged:
@@ -102,22 +108,22 @@ async def _read(context: StepContext) -> Outcome:
     if state.stage not in (Stage.DONE, Stage.FAILED):
         context.report_progress(state.bytes_done, state.bytes_total)
         return await poll_again("the vault is reading the backup")
-    await _end_work(context)
-    return Done(unchanged if fault is None else found_damage(fault.detail))
+    await _end_job(context)
+    return Done(unchanged if fault is None else note_damage(fault.detail))
 
 
 async def _stop_reading(context: StepContext) -> Outcome:
-    await _end_work(context)
+    await _end_job(context)
     return Done(note_failure)
 
 
 async def _boot(context: StepContext) -> Outcome:
-    """Start a VM without NICs from the backup; what it does not read is never copied."""
+    """Live-restore the backup as the trial VM. Blocks that it does not read are never copied."""
     journal = journal_of(context.operation)
     if not journal.boots or journal.problem:
         return Done(unchanged)
     if not journal.restore:
-        if context.is_over_limit(AWAY_LIMIT):
+        if context.is_over_limit(UNREACHABLE_LIMIT):
             raise StepFailed(problem("trial_failed", "no VM could be made of the backup in time"))
         return Writes(make_trial(await _trial(context, journal)))
     restore = context.state.find(Operation, journal.restore)
@@ -132,7 +138,7 @@ async def _boot(context: StepContext) -> Outcome:
 
 
 async def _delete_trial(context: StepContext) -> Outcome:
-    """Delete the VM, or what there is of it."""
+    """Delete the trial VM, even if it is only partly restored."""
     journal = journal_of(context.operation)
     vm = context.state.find(Vm, journal.trial)
     if vm is None or (vm.deleting and vm.status.node is None):
@@ -140,8 +146,8 @@ async def _delete_trial(context: StepContext) -> Outcome:
     return Waits("the VM is being deleted") if vm.deleting else Writes(end_trial)
 
 
-async def _poll(context: StepContext) -> Outcome:
-    """Wait for a sign of life, and keep a picture of the screen."""
+async def _await_boot(context: StepContext) -> Outcome:
+    """Wait for a sign of life from the trial VM, and store a screenshot."""
     journal = journal_of(context.operation)
     if not journal.boots or journal.problem:
         return Done(unchanged)
@@ -150,13 +156,16 @@ async def _poll(context: StepContext) -> Outcome:
         raise StepFailed(problem("trial_failed", "somebody has deleted the VM of the backup"))
     attempt = vm.status.attempt
     runs = attempt is not None and attempt.state is AttemptState.RUNNING
-    if runs and await _answers(context, vm):
-        return Done(found(booted=True, screenshot=await _store_screenshot(context, journal, vm)))
+    if runs and await _has_booted(context, vm):
+        return Done(
+            note_boot(booted=True, screenshot=await _store_screenshot(context, journal, vm))
+        )
     if not context.is_over_limit(BOOT_LIMIT):
         return await poll_again("the guest has not answered yet")
     if runs:
-        # Many guests have neither an agent nor a serial console. People see more in the picture.
-        return Done(guest_was_silent(await _store_screenshot(context, journal, vm)))
+        # Not a failure: many guests have neither a guest agent nor a serial console. The user can
+        # judge by the screenshot.
+        return Done(note_unresponsive_guest(await _store_screenshot(context, journal, vm)))
     fault = vm.status.fault
     why = "" if fault is None else f": {fault.detail}"
     node = context.state.find(Node, vm.status.node or "")
@@ -165,8 +174,8 @@ async def _poll(context: StepContext) -> Outcome:
     raise StepFailed(problem("trial_failed", detail, retryable=True))
 
 
-async def _judge(context: StepContext) -> Outcome:
-    """Record the result; the operation of a damaged backup fails, so that nobody overlooks it."""
+async def _record_result(context: StepContext) -> Outcome:
+    """Record the result. A damaged backup also fails the operation, so that it gets noticed."""
     journal = journal_of(context.operation)
     if not journal.noted:
         return Writes(note_result)
@@ -183,12 +192,12 @@ VERIFYING = Saga(
     kind=VERIFY,
     steps=(
         Step(name="read", action=_read, undo=_stop_reading),
-        # Guards against a guest that does its work twice: it has no NIC. The restore's claim keeps
-        # backups and migrations away from it.
+        # Guards against the trial guest acting as a second original: it has no NIC. The restore's
+        # claim locks out backups and migrations of the trial VM.
         Step(name="boot", action=_boot, undo=_delete_trial),
-        Step(name="look", action=_poll, why="it only reads"),
+        Step(name="look", action=_await_boot, why="it only reads"),
         Step(name="clean", action=_delete_trial, why="the undo of boot does the same"),
-        Step(name="judge", action=_judge, why="what was found remains true"),
+        Step(name="judge", action=_record_result, why="what was found remains true"),
     ),
 )
 
@@ -196,13 +205,13 @@ VERIFYING = Saga(
 
 
 def _unchecked(fault: Problem | None) -> Problem:
-    """Return the problem of a check that could not be made."""
+    """Return the retryable problem for a verification that could not be carried out."""
     if fault is None:
         return problem("check_failed", "the vault gives no reason", retryable=True)
     return replace(fault, detail=f"the backup could not be checked: {fault.detail}", retryable=True)
 
 
-async def _end_work(context: StepContext) -> None:
+async def _end_job(context: StepContext) -> None:
     journal = journal_of(context.operation)
     try:
         vault = vault_of(context, journal.target)
@@ -212,7 +221,7 @@ async def _end_work(context: StepContext) -> None:
 
 
 async def _trial(context: StepContext, journal: VerifyJournal) -> RestoreAsVm:
-    """Return the command for a VM like the backed-up one, but alone in the world."""
+    """Return the command that live-restores an isolated copy of the backed-up VM."""
     request = ReadRecord(target=journal.target, vm=journal.vm, backup=journal.backup)
     answer = await ask_vault(context, vault_of(context, journal.target), request, RecordRead)
     archived = msgspec.json.decode(answer.record, type=ArchivedVm).vm
@@ -221,7 +230,7 @@ async def _trial(context: StepContext, journal: VerifyJournal) -> RestoreAsVm:
         name=f"{archived.name[:NAME_PART]}-verify-{context.operation.id[-UNIQUE:]}",
         tenant=archived.tenant,
         labels={},
-        spec=lonely(archived.spec),
+        spec=isolated_spec(archived.spec),
         by=Author(context.operation.by, trace=context.operation.trace),
     )
     course = Course(
@@ -233,11 +242,11 @@ async def _trial(context: StepContext, journal: VerifyJournal) -> RestoreAsVm:
     return RestoreAsVm(source=source, vm=vm, course=course, uefi_variables=archived.uefi_variables)
 
 
-def lonely(spec: VmSpec) -> VmSpec:
-    """Return the spec of a VM that reaches nothing, and that others do not reckon with."""
+def isolated_spec(spec: VmSpec) -> VmSpec:
+    """Return the spec without NICs, CD-ROMs, devices, volume links, affinity and HA restart."""
     return replace(
         spec,
-        disks=tuple(replace(each, source=None, volume=None) for each in spec.disks),
+        disks=tuple(replace(disk, source=None, volume=None) for disk in spec.disks),
         nics=(),
         cdroms=(),
         devices=(),
@@ -257,8 +266,8 @@ def _why_no_trial(context: StepContext, journal: VerifyJournal) -> str:
     return f"no VM could be made of the backup: see {journal.restore}"
 
 
-async def _answers(context: StepContext, vm: Vm) -> bool:
-    """Return whether the guest's agent answers, or its console shows that it has started."""
+async def _has_booted(context: StepContext, vm: Vm) -> bool:
+    """Return whether the guest agent answers, or the serial console shows a finished boot."""
     if vm.status.node is None:
         return False
     try:
@@ -269,7 +278,7 @@ async def _answers(context: StepContext, vm: Vm) -> bool:
             vm.status.node, _query(context, vm, QueryKind.CONSOLE_LOG)
         )
     except NovacronError:
-        return False  # It is asked again.
+        return False  # The next poll asks again.
     return SIGNS_OF_LIFE.search(console) is not None
 
 
@@ -285,12 +294,12 @@ def _query(context: StepContext, vm: Vm, kind: QueryKind) -> Query:
 
 
 async def _store_screenshot(context: StepContext, journal: VerifyJournal, vm: Vm) -> str:
-    """Return the name of the picture in the target; empty if there is none, which is no fault."""
+    """Store a screenshot in the target, best effort; return its name, or empty on failure."""
     name = f"{journal.backup}.png"
     try:
-        picture = await context.parts.screenshot(vm)
+        png = await context.parts.screenshot(vm)
         request = KeepFile(
-            target=journal.target, kind=PICTURES, name=name, data=picture, keep=SCREENSHOTS_RETAINED
+            target=journal.target, kind=SCREENSHOTS, name=name, data=png, keep=SCREENSHOTS_RETAINED
         )
         await ask_vault(context, vault_of(context, journal.target), request, Accepted)
     except NovacronError as error:

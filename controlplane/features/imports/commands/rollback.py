@@ -1,6 +1,9 @@
-"""Begins the way back of an import, and hands the right to run back to its old guest.
+"""The transactions that roll an import back to the old guest at its source.
 
-The functions below ``GoBack`` are effects of the steps in ``sagas/import_back.py``.
+``RollBackImport`` creates the operation; the effects below it are committed by the steps of
+``sagas/rollback.py``. ``Import.runs`` says which guest may run. It becomes ``NEITHER`` when the
+imported VM is proven to have stopped, and ``OLD`` when the old VM has been released, so the two
+guests are never permitted to run together.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.vms import ActOnVm
 from controlplane.features.imports.commands.copies import note_failure
-from controlplane.features.imports.commands.starts import by_hand
+from controlplane.features.imports.commands.starts import manual_start_advice
 from controlplane.features.imports.commands.status import (
     BACK,
     check_all_known,
@@ -36,11 +39,14 @@ from shared.model import AttemptState, Node, Operation, Power, Vm, VmPhase
 from shared.records.imports import Import, Runs
 
 # Each step has a shorter limit of its own.
-BACK_DEADLINE = timedelta(hours=3)
+ROLLBACK_DEADLINE = timedelta(hours=3)
 
 
-class GoBack(Struct, frozen=True, kw_only=True, tag="import_back"):
-    """Returns the operation's id, also that of one under way. Raises NotFound, StateConflict."""
+class RollBackImport(Struct, frozen=True, kw_only=True, tag="import_back"):
+    """Starts a rollback, or joins one in progress, and returns the operation's id.
+
+    Raises NotFound, StateConflict.
+    """
 
     import_id: str
     shutdown_s: int
@@ -50,10 +56,10 @@ class GoBack(Struct, frozen=True, kw_only=True, tag="import_back"):
 
     def decide(self, transaction: Transaction) -> str:
         record = transaction.resource(Import, self.import_id)
-        under_way = transaction.find(Operation, record.operation)
-        if under_way is not None and under_way.kind == BACK and not under_way.undoing:
-            return under_way.id
-        if why := why_busy(transaction, record) or _why_no_way(transaction, record):
+        in_progress = transaction.find(Operation, record.operation)
+        if in_progress is not None and in_progress.kind == BACK and not in_progress.undoing:
+            return in_progress.id
+        if why := why_busy(transaction, record) or _why_no_rollback(transaction, record):
             raise StateConflict(f"cannot take {record.name!r} back: {why}")
         check_all_known(transaction)
         operation = new_saga(
@@ -64,7 +70,7 @@ class GoBack(Struct, frozen=True, kw_only=True, tag="import_back"):
             steps=self.steps,
             no_return=self.no_return,
             by=self.by,
-            within=BACK_DEADLINE,
+            within=ROLLBACK_DEADLINE,
             journal=WayBackJournal(shutdown_s=self.shutdown_s),
         )
         open_saga(transaction, operation)
@@ -73,7 +79,7 @@ class GoBack(Struct, frozen=True, kw_only=True, tag="import_back"):
         return operation.id
 
 
-def _why_no_way(transaction: Transaction, record: Import) -> str:
+def _why_no_rollback(transaction: Transaction, record: Import) -> str:
     vm = transaction.find(Vm, record.vm)
     if record.runs is Runs.OLD and hold_of(vm) is not Hold.RESTORED:
         return "its old guest has the right to run already"
@@ -96,7 +102,7 @@ def journal_of(operation: Operation) -> WayBackJournal:
 
 
 def why_not_ended(records: Records, vm: Vm | None, now: datetime) -> str:
-    """Return why a VM's guest may still run, or start late; empty if it is proven to have ended."""
+    """Return why a VM's guest may still run or start late; empty if it is proven stopped."""
     if vm is None:
         return ""
     attempt, status = vm.status.attempt, vm.status
@@ -114,8 +120,8 @@ def why_not_ended(records: Records, vm: Vm | None, now: datetime) -> str:
     return "its node may still carry out a start that had failed"
 
 
-def stop_here(transaction: Transaction, operation: Operation) -> Operation:
-    """Have the VM here shut down, as ``vm shutdown`` does. Raises StateConflict."""
+def stop_imported_vm(transaction: Transaction, operation: Operation) -> Operation:
+    """Request the imported VM's shutdown, as ``vm shutdown`` does. Raises StateConflict."""
     journal, vm = journal_of(operation), _vm(transaction, operation)
     is_to_run = vm is not None and not vm.deleting and vm.spec.power is not Power.STOPPED
     if vm is not None and is_to_run and not (vm.status.backup and vm.status.backup.restores):
@@ -129,11 +135,11 @@ def stop_here(transaction: Transaction, operation: Operation) -> Operation:
     return replace(operation, saga=replace(journal, asked=True))
 
 
-def run_here_again(transaction: Transaction, operation: Operation) -> Operation:
-    """Have the VM here run again, if the way back has stopped it."""
+def restart_imported_vm(transaction: Transaction, operation: Operation) -> Operation:
+    """Restart the imported VM if the rollback stopped it."""
     vm = _vm(transaction, operation)
     if vm is not None and journal_of(operation).was_running and vm.spec.power is Power.STOPPED:
-        # Its room may have been given away.
+        # Have the scheduler check the VM again: its capacity may have gone to another VM.
         status = without_condition(vm.status, PLACED)
         spec = replace(vm.spec, power=Power.RUNNING)
         put_vm(transaction, replace(vm, spec=spec, request=None, status=status))
@@ -141,21 +147,21 @@ def run_here_again(transaction: Transaction, operation: Operation) -> Operation:
 
 
 def hand_back(transaction: Transaction, operation: Operation) -> Operation:
-    """Take the right to start from the VM here, for good. Raises StateConflict while it may run."""
+    """Bar the imported VM from starting, permanently. Raises StateConflict while it may run."""
     record, vm = transaction.resource(Import, operation.target), _vm(transaction, operation)
     if why := why_not_ended(transaction, vm, transaction.now):
         raise StateConflict(why)
     if vm is not None:
         held = with_hold(vm, Hold.BACK)
         put_vm(transaction, replace(held, spec=replace(vm.spec, power=Power.STOPPED)))
-    # The old guest is to run from now on: also a later start that fails owes it that.
+    # The old guest should run from now on, so a later cutover that fails must restart it too.
     record = replace(record, runs=Runs.NEITHER, was_running=True)
     transaction.put(replace(record, rest="", old_runs_since=None))
     return replace(operation, notes=())
 
 
-def is_back(note: str) -> Effect:
-    """Record that the old VM has no lock any more."""
+def note_rolled_back(note: str) -> Effect:
+    """Record that the old VM is unlocked and may run."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         record = transaction.resource(Import, operation.target)
@@ -166,12 +172,12 @@ def is_back(note: str) -> Effect:
     return effect
 
 
-def leave_to_a_person(why: str) -> Effect:
-    """End the operation as failed: it cannot be undone any more, nor reach the source."""
+def fail_with_instructions(why: str) -> Effect:
+    """Fail a rollback that is past its point of no return, with instructions for the user."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         record = transaction.resource(Import, operation.target)
-        fault = problem("old_not_started", by_hand(transaction, record, why))
+        fault = problem("old_not_started", manual_start_advice(transaction, record, why))
         failed = note_failure(transaction, replace(operation, error=fault, notes=()))
         end_operation(transaction, failed, OperationEvent.FAILED, fault)
         return operation

@@ -1,8 +1,13 @@
-"""Starts an imported VM: stops its old guest, copies the rest, and restores that copy.
+"""The saga that cuts an imported VM over from its source hypervisor to this cluster.
 
-One transaction, that of ``use``, gives the new guest the right to start, right after the source has
-said that the old one is off. Whatever fails before that starts the old one again; nothing does
-afterwards. docs/decisions/0047-imports.md has the reasons.
+The *old guest* is the original at the source. The saga places the new VM, shuts down and locks the
+old guest, copies the final changes to a vault, and restores that copy with the steps of the restore
+saga. The old guest's *stamp* changes when it runs, which reveals an outdated copy.
+
+The two guests must never run together. One transaction, in the step ``use``, permits the new guest
+to start, right after the source has confirmed that the old guest is off. For plain files or a dead
+source, the user confirms that instead. A failure before this transaction restarts the old guest if
+it was running; a later failure never does. See docs/decisions/0047-imports.md.
 """
 
 from __future__ import annotations
@@ -11,20 +16,20 @@ from datetime import timedelta
 
 from controlplane.commands.sagas import note_delay, unchanged
 from controlplane.features.backups.commands.restores import FETCH, FOLLOW, PLACE, journal_of
-from controlplane.features.backups.sagas.restore import RESTORING, check_place
+from controlplane.features.backups.sagas.restore import RESTORING, check_destination
 from controlplane.features.imports.commands.starts import (
-    asked,
-    forget,
+    discard_new_vm,
     hand_over,
     handover_of,
-    old_is_free,
-    old_is_left,
-    touch,
-    went_off,
+    note_initial_state,
+    note_old_released,
+    note_old_stopped,
+    note_release_failed,
+    note_shutdown_request,
 )
 from controlplane.features.imports.commands.status import START, why_unstoppable
-from controlplane.features.imports.sagas.copy import copied, copy_ended
-from controlplane.features.imports.sagas.source_jobs import SourceCalls, is_waiting, waited_for
+from controlplane.features.imports.sagas.copy import await_copy, end_copy
+from controlplane.features.imports.sagas.source_jobs import SourceCalls, await_source, is_waiting
 from controlplane.sagas.context import (
     Done,
     Outcome,
@@ -48,24 +53,27 @@ from shared.records.imports import Import, SourceKind
 
 # Parameters.
 
-# The plan has found room a moment ago; a VM that has no node by now has lost it to another.
+# The plan has just found capacity. If the VM has no node by then, another VM has used it up.
 PLACE_LIMIT = timedelta(minutes=2)
-# For a vault or source that does not answer. Meanwhile no guest runs, but the undo needs both, too.
-AWAY_LIMIT = timedelta(minutes=2)
-# A guest that boots does not hear its power button, and Windows only wakes its screen at first.
-ASK_AGAIN = timedelta(seconds=20)
-# With the disks on the node, a person gets time to say that a silent source is off.
-ASK_LIMIT = timedelta(minutes=10)
-# A guest that was asked to shut down may still do so for this long, and is started again then.
+# How long to wait for an unreachable vault or source. Neither guest runs meanwhile, but failing
+# sooner would not help: the undo needs vault and source too.
+UNREACHABLE_LIMIT = timedelta(minutes=2)
+# The shutdown request is repeated: a booting guest ignores the power button, and Windows only wakes
+# its screen at the first press.
+SHUTDOWN_RETRY = timedelta(seconds=20)
+# Once the disks are on the node, the user has this long to confirm that an unreachable source is
+# off.
+CONFIRM_LIMIT = timedelta(minutes=10)
+# A guest may obey a shutdown request late. The undo watches for this long, to restart the guest.
 WATCH_LIMIT = timedelta(minutes=10)
-# A source that reboots is back by then.
+# How long the undo tries to unlock the old VM: long enough for the source to reboot.
 RELEASE_LIMIT = timedelta(minutes=10)
 
 # Actions and undos, in the order of the steps.
 
 
 async def _place(context: StepContext) -> Outcome:
-    """Wait until the VM has a node, and that is connected."""
+    """Wait until the VM is placed on a connected node."""
     vm = context.state.find(Vm, context.operation.target)
     if vm is None or (vm.status.node is not None and context.nodes.trusts(vm.status.node)):
         return await RESTORING.step(PLACE).action(context)
@@ -76,8 +84,8 @@ async def _place(context: StepContext) -> Outcome:
     raise StepFailed(problem("unschedulable", f"the old guest was left alone, since {why}"))
 
 
-async def _forget(context: StepContext) -> Outcome:
-    return Done(forget)
+async def _undo_place(context: StepContext) -> Outcome:
+    return Done(discard_new_vm)
 
 
 async def _stop(context: StepContext) -> Outcome:
@@ -85,93 +93,97 @@ async def _stop(context: StepContext) -> Outcome:
     handover = handover_of(context.operation)
     if handover.without_source:
         return Done(unchanged)
-    visit = SourceCalls(context)
-    check_place(context, journal_of(context.operation))
+    calls = SourceCalls(context)
+    check_destination(context, journal_of(context.operation))
     try:
         if not handover.touched:
-            guest = await visit.look()
-            _check_untouched(visit, handover, guest)
-            return Writes(touch(guest))
-        if visit.record.was_running and handover.asked_at is None:
-            return await _ask_to_shut_down(visit)
-        return await _locked(context, visit, handover)
-    except Unavailable as away:
-        if waits := await waited_for(context, away, AWAY_LIMIT):
+            guest = await calls.poll_guest()
+            _check_stoppable(calls, handover, guest)
+            return Writes(note_initial_state(guest))
+        if calls.record.was_running and handover.asked_at is None:
+            return await _ask_to_shut_down(calls)
+        return await _lock_when_off(context, calls, handover)
+    except Unavailable as unavailable:
+        if waits := await await_source(context, unavailable, UNREACHABLE_LIMIT):
             return waits
-        raise StepFailed(problem_of(away)) from away
+        raise StepFailed(problem_of(unavailable)) from unavailable
 
 
 async def _start_old(context: StepContext) -> Outcome:
-    """Unlock the old VM, and start its guest if it ran; also one that goes off only now."""
-    handover, visit = handover_of(context.operation), SourceCalls(context)
-    record, source = visit.record, visit.source
+    """Unlock the old VM and restart its guest if it was running, even if it shuts down late."""
+    handover, calls = handover_of(context.operation), SourceCalls(context)
+    record, source = calls.record, calls.source
     if not handover.touched:
         return Done(note_delay(""))
     if source.kind is SourceKind.FILES:
-        # Its copy stays the one at rest, unless the failure says that the files were in use.
+        # The final copy stays valid, unless the failure shows that the files were in use.
         fault = context.operation.error
         has_run = fault is not None and fault.code == "old_guest_runs"
-        return Done(old_is_free(f"nothing runs here: {to_start(source, record)}", has_run=has_run))
+        return Done(
+            note_old_released(f"nothing runs here: {to_start(source, record)}", has_run=has_run)
+        )
     try:
-        guest = await visit.release(start=record.was_running)
+        guest = await calls.release(start=record.was_running)
     except (Unavailable, StepFailed) as error:
         advice = f"to start the old guest by hand, {to_start(source, record)}"
-        # A person who says that it is off does not wait for this source.
+        # Do not wait for a source that the user has confirmed to be off.
         limit = timedelta() if handover.confirmed else RELEASE_LIMIT
-        return await waited_for(context, error, limit, advice) or Done(old_is_left(str(error)))
+        return await await_source(context, error, limit, advice) or Done(
+            note_release_failed(str(error))
+        )
     if not record.was_running:
-        return Done(old_is_free("", has_run=guest.stamp != handover.stamp))
+        return Done(note_old_released("", has_run=guest.stamp != handover.stamp))
     if handover.is_off or guest.stamp != handover.stamp:
-        return Done(old_is_free("the old guest was started again"))
+        return Done(note_old_released("the old guest was started again"))
     if context.is_over_limit(WATCH_LIMIT):
-        return Done(old_is_free("the old guest has run all the time"))
+        return Done(note_old_released("the old guest has run all the time"))
     watching = "the old guest still runs; if it goes off within 10 minutes, it is started again"
     if watching not in context.operation.notes:
         return Writes(note_delay(watching))
     return await poll_again(watching)
 
 
-async def _rest(context: StepContext) -> Outcome:
-    """Copy what has changed since the last copy."""
+async def _final_copy(context: StepContext) -> Outcome:
+    """Copy what has changed since the last copy, now that the old guest is off."""
     if handover_of(context.operation).without_source:
         return Done(unchanged)
     journal = journal_of(context.operation)
-    check_place(context, journal)
-    return await copied(context, journal.backup, AWAY_LIMIT, at_rest=True)
+    check_destination(context, journal)
+    return await await_copy(context, journal.backup, UNREACHABLE_LIMIT, at_rest=True)
 
 
-async def _end_rest(context: StepContext) -> Outcome:
-    return await copy_ended(context, journal_of(context.operation).backup)
+async def _end_final_copy(context: StepContext) -> Outcome:
+    return await end_copy(context, journal_of(context.operation).backup)
 
 
 async def _use(context: StepContext) -> Outcome:
-    """Hand over, if the old guest is still off and has not run since it was copied."""
-    handover, visit = handover_of(context.operation), SourceCalls(context)
-    check_place(context, journal_of(context.operation))
+    """Permit the new guest to start, if the old guest is off and has not run since the copy."""
+    handover, calls = handover_of(context.operation), SourceCalls(context)
+    check_destination(context, journal_of(context.operation))
     try:
-        guest = await visit.look()
-    except Unavailable as away:
-        if handover.confirmed and away.code == SourceUnreachable.code:
+        guest = await calls.poll_guest()
+    except Unavailable as unavailable:
+        if handover.confirmed and unavailable.code == SourceUnreachable.code:
             return Done(hand_over)
         advice = (
             "if that machine is dead and stays off, say so: novacron import start "
-            f"{visit.record.name} --confirm-off"
+            f"{calls.record.name} --confirm-off"
         )
-        if waits := await waited_for(context, away, ASK_LIMIT, advice):
+        if waits := await await_source(context, unavailable, CONFIRM_LIMIT, advice):
             return waits
-        raise StepFailed(problem_of(away)) from away
+        raise StepFailed(problem_of(unavailable)) from unavailable
     if handover.without_source:
-        why = f"{visit.source.name!r} answers again: start without --confirm-off"
+        why = f"{calls.source.name!r} answers again: start without --confirm-off"
         raise StepFailed(problem("source_answers", why))
-    if not _is_off(visit, handover, guest) or guest.stamp != handover.stamp:
+    if not _is_off(calls, handover, guest) or guest.stamp != handover.stamp:
         why = "somebody has started or unlocked the old guest since it was stopped"
         if guest.power is OldPower.UNKNOWN and guest.stamp == handover.stamp:
-            why = f"{visit.source.name!r} cannot tell any more that the old guest is off"
+            why = f"{calls.source.name!r} cannot tell any more that the old guest is off"
         raise StepFailed(problem("old_guest_runs", why))
     return Done(hand_over)
 
 
-async def _use_not(context: StepContext) -> Outcome:
+async def _undo_use(context: StepContext) -> Outcome:
     return Done(note_delay(""))
 
 
@@ -180,16 +192,17 @@ async def _use_not(context: StepContext) -> Outcome:
 STARTING = Saga(
     kind=START,
     steps=(
-        # Guards against a guest that is stopped for nothing: name, addresses and room are taken.
-        Step(name=PLACE, action=_place, undo=_forget),
-        # Guards against a start by somebody who has not heard of the move: the lock.
+        # Guards against needless downtime: name, addresses and capacity are reserved before the old
+        # guest is stopped.
+        Step(name=PLACE, action=_place, undo=_undo_place),
+        # Guards against someone at the source restarting the old guest: the step locks the old VM.
         Step(name="stop", action=_stop, undo=_start_old),
-        # Guards against whatever happened to earlier copies: each part is compared with the disk.
-        Step(name="rest", action=_rest, undo=_end_rest),
+        # Guards against stale or damaged earlier copies: every part is compared with the disk.
+        Step(name="rest", action=_final_copy, undo=_end_final_copy),
         RESTORING.step(FETCH),
-        # Guards against both guests: question and transaction are one step, so that a new leader
-        # asks again instead of acting on an old answer.
-        Step(name="use", action=_use, undo=_use_not, no_return=True),
+        # Guards against both guests running: the check at the source and the commit are one step,
+        # so a new leader checks again instead of acting on a stale answer.
+        Step(name="use", action=_use, undo=_undo_use, no_return=True),
         RESTORING.step("run"),
         RESTORING.step(FOLLOW),
     ),
@@ -198,33 +211,34 @@ STARTING = Saga(
 # Parts of the actions.
 
 
-def _is_off(visit: SourceCalls, handover: Handover, guest: OldGuest) -> bool:
-    """Return whether an old guest is off and locked. For files, a person's word stands for both."""
-    if visit.source.kind is SourceKind.FILES:
+def _is_off(calls: SourceCalls, handover: Handover, guest: OldGuest) -> bool:
+    """Return whether the old guest is off and locked. For files, the user must confirm it."""
+    if calls.source.kind is SourceKind.FILES:
         return handover.confirmed and guest.power in (OldPower.OFF, OldPower.UNKNOWN)
     return guest.power is OldPower.OFF and guest.locked
 
 
-def _check_untouched(visit: SourceCalls, handover: Handover, guest: OldGuest) -> None:
-    """Raise StepFailed for an old guest that must be left alone."""
-    if why := why_unstoppable(visit.source, visit.record, guest, confirmed=handover.confirmed):
+def _check_stoppable(calls: SourceCalls, handover: Handover, guest: OldGuest) -> None:
+    """Raise StepFailed if the saga must not stop the old guest."""
+    if why := why_unstoppable(calls.source, calls.record, guest, confirmed=handover.confirmed):
         raise StepFailed(problem("old_guest_runs", why))
 
 
-async def _ask_to_shut_down(visit: SourceCalls) -> Outcome:
-    request = ShutDownGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
-    return Writes(asked(visit.guest_in(await visit.ask(request, GuestsSeen))))
+async def _ask_to_shut_down(calls: SourceCalls) -> Outcome:
+    request = ShutDownGuest(place=calls.source.place, key=calls.record.key, decided=calls.decided)
+    return Writes(note_shutdown_request(calls.guest_in(await calls.ask(request, GuestsSeen))))
 
 
-async def _locked(context: StepContext, visit: SourceCalls, handover: Handover) -> Outcome:
-    request = LockGuest(place=visit.source.place, key=visit.record.key, decided=visit.decided)
-    found = await visit.vm(request)
-    if _is_off(visit, handover, found.guest):
-        _check_unchanged(visit.record, found)
-        return Done(went_off(found.guest, found.uefi_variables))
+async def _lock_when_off(context: StepContext, calls: SourceCalls, handover: Handover) -> Outcome:
+    """Try to lock the old VM; until its guest is off, repeat the shutdown request and poll."""
+    request = LockGuest(place=calls.source.place, key=calls.record.key, decided=calls.decided)
+    found = await calls.vm(request)
+    if _is_off(calls, handover, found.guest):
+        _check_unchanged(calls.record, found)
+        return Done(note_old_stopped(found.guest, found.uefi_variables))
     if found.guest.power is OldPower.OFF and found.obstacles:
-        # Its host does not let it be locked.
-        _check_unchanged(visit.record, found)
+        # The guest is off, but the source refuses the lock: fail with the reported obstacles.
+        _check_unchanged(calls.record, found)
     if is_waiting(context):
         return Writes(note_delay(""))
     if handover.asked_at is None:
@@ -235,13 +249,13 @@ async def _locked(context: StepContext, visit: SourceCalls, handover: Handover) 
             "give it more time (--shutdown-timeout), or shut it down yourself first"
         )
         raise StepFailed(problem("old_guest_runs", why))
-    if context.parts.clock.now() - handover.asked_at > ASK_AGAIN:
-        return await _ask_to_shut_down(visit)
+    if context.parts.clock.now() - handover.asked_at > SHUTDOWN_RETRY:
+        return await _ask_to_shut_down(calls)
     return await poll_again("the old guest is shutting down")
 
 
 def _check_unchanged(record: Import, found: FoundVm) -> None:
-    """Raise StepFailed for a VM that is not the planned one any more, now that it is off."""
+    """Raise StepFailed if the stopped VM has obstacles, or other or larger disks than planned."""
     if found.obstacles:
         raise StepFailed(problem("source_failed", "; ".join(o.message for o in found.obstacles)))
     sizes = {disk.ref: disk.size_bytes for disk in record.blueprint.disks}

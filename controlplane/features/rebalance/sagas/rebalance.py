@@ -1,8 +1,12 @@
-"""Rebalances the cluster: plans once, then migrates VM after VM, each checked again at its turn.
+"""The saga that rebalances the cluster by a series of migrations.
 
-The journal has the plan and the state of each move, so a new leader goes on where the last one
-stopped. A move and its migration begin in one transaction and end in one. Each migration belongs
-to itself: whatever becomes of the run, it ends with its guest on one node. No undo moves a VM back.
+A *run* plans its *moves* once, and checks each move against the current cluster before starting it
+as a child migration. A run with ``order.for_vm`` frees capacity for that VM on one node
+(``journal.room_on``), and reserves the capacity until the VM is placed.
+
+The journal stores the plan and each move's state, so a new leader resumes the run. A move and its
+migration start in one transaction and end in one. Each migration is an independent saga that leaves
+its guest on one node, whatever happens to the run. No undo moves a VM back.
 """
 
 from __future__ import annotations
@@ -23,8 +27,8 @@ from controlplane.features.rebalance.commands.moves import (
     note_pause,
     note_plan,
     waits_for_slot,
-    why_away,
-    why_void,
+    why_obsolete,
+    why_unreachable,
     withdraw_move,
 )
 from controlplane.features.rebalance.commands.requests import has_place, why_no_capacity_needed
@@ -51,10 +55,10 @@ from shared.model import Node, Operation, Problem, Vm
 
 # Parameters.
 
-# An agent or libvirtd that is restarted is back within this time, and its migrations go on.
-AWAY_LIMIT = timedelta(seconds=60)
-# The scheduler places a VM within seconds once it fits, and a source deletes the copied disks
-# within minutes. After this the room is not kept from other VMs any longer.
+# Long enough for an agent or libvirtd to restart, after which the node's migrations continue.
+UNREACHABLE_LIMIT = timedelta(seconds=60)
+# How long freed capacity stays reserved. The scheduler places a VM within seconds once it fits, and
+# a source node deletes the migrated disks within minutes.
 PLACE_LIMIT = timedelta(minutes=10)
 
 # Actions and undos, in the order of the steps.
@@ -65,7 +69,7 @@ async def _plan(context: StepContext) -> Outcome:
     order = journal_of(context.operation).order
     if _why_finished(context):
         return Done(note_plan((), "", left_out=not order.for_vm))
-    if held := _held(context):
+    if held := _wait_if_paused(context):
         return held
     situation = await _situation(context)
     plan = await context.parts.offload(lambda: plan_balance(situation))
@@ -88,24 +92,28 @@ async def _move(context: StepContext) -> Outcome:
         return Writes(drop_moves(reasons, left_out=not journal.order.for_vm))
     if not finished and (why := _why_capacity_stays_used(context)):
         raise StepFailed(_no_capacity(context, why))
-    if tended := _tend_migrations(context):
-        return tended
+    if released := _release_stuck_migration(context):
+        return released
     if not any(move.state in OPEN for move in journal.moves):
         return Done(note_end) if finished or not journal.room_on else _await_place(context)
     if not waiting:
         return Waits("its last migrations are under way")
-    void = {at: why for at, move in waiting.items() if (why := why_void(context.state, move))}
-    return _held(context) or (Writes(drop_moves(void)) if void else await _begin_next(context))
+    obsolete = {
+        at: why for at, move in waiting.items() if (why := why_obsolete(context.state, move))
+    }
+    return _wait_if_paused(context) or (
+        Writes(drop_moves(obsolete)) if obsolete else await _begin_next(context)
+    )
 
 
-async def _let_finish(context: StepContext) -> Outcome:
-    """Drop the moves that wait, and wait for those under way."""
+async def _undo_move(context: StepContext) -> Outcome:
+    """Drop the moves that have not started, and wait for the running migrations."""
     journal, error = journal_of(context.operation), context.operation.error
     if waiting := dict(_in_state(journal, MoveState.WAITING)):
         why = f"the run has ended early ({'' if error is None else error.title.lower()})"
         return Writes(drop_moves(dict.fromkeys(waiting, why), left_out=True))
-    if tended := _tend_migrations(context):
-        return tended
+    if released := _release_stuck_migration(context):
+        return released
     if any(move.state in OPEN for move in journal.moves):
         return Waits("its migrations must end first")
     return Done(note_end)
@@ -117,17 +125,17 @@ REBALANCING = Saga(
     kind=REBALANCE,
     steps=(
         Step(name="plan", action=_plan, why="a plan changes nothing"),
-        # Guards against all that has changed since the plan: each move is checked against the
-        # cluster as it is, then in the transaction that requests it, and then by its migration.
-        Step(name="move", action=_move, undo=_let_finish),
+        # Guards against a stale plan: each move is checked against the current cluster, again in
+        # the transaction that requests its migration, and finally by the migration itself.
+        Step(name="move", action=_move, undo=_undo_move),
     ),
 )
 
 # The next move.
 
 
-def _held(context: StepContext) -> Outcome | None:
-    """Return what to do while nothing may be planned or begun; None if it may."""
+def _wait_if_paused(context: StepContext) -> Outcome | None:
+    """Return the outcome that waits during a pause or for reconnecting nodes; otherwise None."""
     why = why_paused(context.state.cluster(), _now(context))
     if context.operation.notes != ((why,) if why else ()):
         return Writes(note_pause(why))
@@ -138,7 +146,7 @@ def _held(context: StepContext) -> Outcome | None:
 
 
 async def _begin_next(context: StepContext) -> Outcome:
-    """Check the first move that has a slot and waits for no earlier one."""
+    """Start, defer or drop the first due move for which a migration slot is free."""
     moves, parts = journal_of(context.operation).moves, context.parts
     if any(_is_unsettled(context, move, child) for _, move, child in _migrations(context)):
         return Waits("a migration has yet to book its room, or to end")
@@ -152,7 +160,7 @@ async def _begin_next(context: StepContext) -> Outcome:
             steps, check = (MIGRATION.names, MIGRATION.no_return), parts.capacity.check_move
             return Writes(begin_move(position, *steps, parts.limits, check))
         if context.unconnected():
-            break  # The check has taken such a node for silent.
+            break  # The check counted a node as unreachable that may still connect.
         return Writes(defer_move(position, waits_for) if waits_for else drop_moves({position: why}))
     return Waits("its moves wait for slots, or for earlier moves")
 
@@ -168,14 +176,17 @@ async def _situation(context: StepContext) -> Situation:
     return situation_of(context.state, parts.capacity.planner(), order, _now(context), *figures)
 
 
-# Migrations under way.
+# Migrations in progress.
 
 
-def _tend_migrations(context: StepContext) -> Outcome | None:
-    """Let go of a migration that hangs on a node, or that waits in the queue with its VM locked."""
+def _release_stuck_migration(context: StepContext) -> Outcome | None:
+    """Abandon a migration stuck on an unreachable node, or withdraw one that is queued.
+
+    A queued migration would keep its VM locked for as long as it waits.
+    """
     for position, move, child in _migrations(context):
         if _hangs(context, move):
-            return Writes(abandon_move(position, why_away(context.state, move)))
+            return Writes(abandon_move(position, why_unreachable(context.state, move)))
         if waits_for_slot(child):
             queue = MigrationQueue(context.state, context.parts.limits)
             if context.operation.undoing or queue.describe(child.id):
@@ -184,26 +195,27 @@ def _tend_migrations(context: StepContext) -> Outcome | None:
 
 
 def _hangs(context: StepContext, move: PlannedMove) -> bool:
-    nodes = (context.state.find(Node, each) for each in (move.source, move.destination))
-    return any(node is not None and _is_long_away(context, node) for node in nodes)
+    nodes = (context.state.find(Node, node_id) for node_id in (move.source, move.destination))
+    return any(node is not None and _is_long_unreachable(context, node) for node in nodes)
 
 
-def _is_long_away(context: StepContext, node: Node) -> bool:
+def _is_long_unreachable(context: StepContext, node: Node) -> bool:
     since = node.unreachable_since
-    return since is not None and _now(context) - max(since, context.parts.since) > AWAY_LIMIT
+    return since is not None and _now(context) - max(since, context.parts.since) > UNREACHABLE_LIMIT
 
 
 def _is_unsettled(context: StepContext, move: PlannedMove, child: Operation) -> bool:
-    """Return whether the next move would be judged without what a migration is about to record.
+    """Return whether a migration is about to record something that affects the next move.
 
-    That is its VM's room on the destination, or its failure: an undo frees the slot before it ends.
+    That is either its reservation on the destination or its failure: an undo frees the migration
+    slot before the operation ends. The run waits at most UNREACHABLE_LIMIT for it.
     """
     vm = context.state.find(Vm, move.vm)
     claim = None if vm is None else vm.status.migration
     goes_well = claim is not None and claim.generation and claim.stage not in IDLE_STAGES
-    if (goes_well and not child.undoing) or why_away(context.state, move):
+    if (goes_well and not child.undoing) or why_unreachable(context.state, move):
         return False
-    return _now(context) - child.updated_at <= AWAY_LIMIT
+    return _now(context) - child.updated_at <= UNREACHABLE_LIMIT
 
 
 def _migrations(context: StepContext) -> Iterator[tuple[int, PlannedMove, Operation]]:
@@ -212,13 +224,13 @@ def _migrations(context: StepContext) -> Iterator[tuple[int, PlannedMove, Operat
             yield position, move, child
 
 
-# The ends of a run.
+# Ending a run.
 
 
 def _why_finished(context: StepContext) -> str:
-    """Return why a run needs no further move; empty while it does.
+    """Return why the run needs no further move; empty if it should continue.
 
-    Raises StepFailed when the VM that it makes room for no longer wants any.
+    Raises StepFailed if the VM of ``order.for_vm`` was deleted or no longer needs capacity.
     """
     order = journal_of(context.operation).order
     if not order.for_vm:
@@ -227,12 +239,12 @@ def _why_finished(context: StepContext) -> str:
     if vm is not None and has_place(context.state, vm):
         return f"{vm.name!r} has its place"
     if why := "it was deleted" if vm is None else why_no_capacity_needed(context.state, vm):
-        raise StepFailed(problem("superseded", f"{_wanting(context)} needs no room now: {why}"))
+        raise StepFailed(problem("superseded", f"{_vm_name(context)} needs no room now: {why}"))
     return ""
 
 
 def _why_capacity_stays_used(context: StepContext) -> str:
-    """Return why the planned room will not be free; further moves would be in vain."""
+    """Return why further moves cannot free the planned capacity; empty if they still can."""
     journal = journal_of(context.operation)
     if not journal.room_on:
         return ""
@@ -242,22 +254,22 @@ def _why_capacity_stays_used(context: StepContext) -> str:
         if stays and move.state in (MoveState.DROPPED, MoveState.FAILED):
             return f"{move.name!r} did not move: {move.outcome}"
     node = context.state.find(Node, journal.room_on)
-    if node is None or node.cordoned or _is_long_away(context, node):
+    if node is None or node.cordoned or _is_long_unreachable(context, node):
         return f"node {journal.room_on if node is None else node.name} takes no VMs at present"
     return ""
 
 
 def _await_place(context: StepContext) -> Waits:
-    """Keep the room until the scheduler has given it to the order's VM. Raises StepFailed."""
+    """Hold the freed capacity until the scheduler places the order's VM. Raises StepFailed."""
     if _now(context) - max(context.operation.updated_at, context.parts.since) > PLACE_LIMIT:
         raise StepFailed(_no_capacity(context, "it still does not fit after the moves"))
-    return Waits(f"{_wanting(context)} has yet to get its place")
+    return Waits(f"{_vm_name(context)} has yet to get its place")
 
 
 def _no_capacity(context: StepContext, why: str) -> Problem:
     return problem(
         "room_not_made",
-        f"no room was made for {_wanting(context)}: {why.rstrip('.')}; novacron vm explain says "
+        f"no room was made for {_vm_name(context)}: {why.rstrip('.')}; novacron vm explain says "
         "what it lacks",
     )
 
@@ -274,7 +286,7 @@ def _failed(journal: RebalanceJournal) -> Problem:
     return problem("rebalance_failed", detail, errors[-FAILURES_MAX:])
 
 
-def _wanting(context: StepContext) -> str:
+def _vm_name(context: StepContext) -> str:
     vm_id = journal_of(context.operation).order.for_vm
     vm = context.state.find(Vm, vm_id)
     return vm_id if vm is None else repr(vm.name)

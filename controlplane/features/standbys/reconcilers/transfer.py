@@ -1,8 +1,12 @@
-"""Brings one copy of a VM's disks to its standby's node, and has that node tidy its files.
+"""Runs one replication transfer, which adds a copy of a VM's disks on the standby node.
 
-Nothing is written before the copy is whole, and then one record. Whatever dies before that, the
-earlier copies and the marks of what has changed since the last one stay, and the next transfer has
-all. The leader's memory alone knows of a transfer: both agents clean up what a dead leader leaves.
+The VM's node *captures* the blocks that changed since the *base* (the previous copy) into files.
+The standby node fetches these files, the leader records the new copy, and the VM's node deletes the
+capture. Orders to agents are idempotent, so the leader polls by repeating them.
+
+The only commit happens after the copy is complete. A crash before it leaves the earlier copies and
+the base's dirty bitmaps intact, so the next transfer includes all changes. A transfer in progress
+has no record in etcd; if the leader dies, both agents clean up by themselves.
 """
 
 from __future__ import annotations
@@ -40,18 +44,18 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger("controlplane.reconcilers.standby.transfer")
 
-# Most transfers take a second or two, so nodes are asked often at first.
+# Most transfers take a second or two, so polling starts fast and backs off.
 POLL_FIRST_S = 0.05
 POLL_MAX_S = 1.0
 POLL_GROWTH = 1.3
-# Work that tells no progress for so long hangs in a pool or a link; a flush may take minutes.
+# A job without progress for this long is stuck on storage or network. A flush may take minutes.
 STALL_LIMIT_S = 300.0 * TIMEOUT_FACTOR
-# An agent that restarts has lost its work, but one that was only cut off for a moment has not.
-AWAY_LIMIT_S = 20.0 * TIMEOUT_FACTOR
+# Rides out a brief disconnection. A longer wait gains little: a restarted agent has lost its job.
+UNREACHABLE_LIMIT_S = 20.0 * TIMEOUT_FACTOR
 
 
-class WorkFailed(HypervisorError):
-    """A node has given its part of a transfer up."""
+class JobFailed(HypervisorError):
+    """A node reported that its part of a transfer failed."""
 
     def __init__(self, problem: Problem) -> None:
         super().__init__(problem.detail)
@@ -63,8 +67,10 @@ class Interrupted(StateConflict):
 
 
 class Transfer(Struct, frozen=True, kw_only=True):
-    """The records as they were when the transfer was decided. ``base`` is the copy that it goes on
-    from; without one, ``why_whole`` has the reason. ``keep`` copies count afterwards.
+    """The parameters of a transfer, with the records as they were when it was scheduled.
+
+    ``base`` is the copy on which an incremental transfer builds. Without a base, ``why_whole`` says
+    why a full copy is needed. ``keep`` is the number of copies to retain afterwards.
     """
 
     vm: Vm
@@ -78,8 +84,8 @@ class Transfer(Struct, frozen=True, kw_only=True):
 
 
 def starts_from_copy(state: ClusterState, vm_id: str) -> bool:
-    """Return whether a VM's start from a copy is in progress, which needs the copies unchanged."""
-    sagas = (state.operations[each].record.saga for each in state.operation_ids_on(vm_id))
+    """Return whether the VM is failing over to a copy; its copies must not change meanwhile."""
+    sagas = (state.operations[saga_id].record.saga for saga_id in state.operation_ids_on(vm_id))
     return any(isinstance(saga, StandbyJournal) for saga in sagas)
 
 
@@ -87,49 +93,52 @@ async def send_copy(term: TermParts, transfer: Transfer) -> None:
     """Make a copy and record it. Raises NovacronError."""
     vm, base = transfer.vm, transfer.base
     copy_id = term.ids.new("copy")
-    # Until the new copy counts, the next one has to go on from the last.
-    marks = () if base is None else (base.id,)
+    # Retain the base's dirty bitmaps until the new copy is recorded: a retry needs them.
+    bitmaps = () if base is None else (base.id,)
     try:
         copy = await _copy(term, transfer, copy_id)
         await _record(term, RecordCopy(series_id=transfer.series.id, copy=copy, keep=transfer.keep))
-        marks = (copy.id,)
+        bitmaps = (copy.id,)
     except LeadershipLost:
         raise
     except NovacronError:
-        await end_capture(term, vm, marks)
+        await end_capture(term, vm, bitmaps)
         raise
-    await end_capture(term, vm, marks)
+    await end_capture(term, vm, bitmaps)
 
 
-async def end_capture(term: TermParts, vm: Vm, marks: tuple[str, ...]) -> None:
-    """Have a VM's node delete what it has captured; one that misses this does so by itself."""
-    order = EndCapture(vm=vm.id, domain_name=vm.domain_name, keep=marks)
+async def end_capture(term: TermParts, vm: Vm, bitmaps: tuple[str, ...]) -> None:
+    """Have the VM's node delete its capture, retaining the dirty bitmaps named in ``bitmaps``.
+
+    This is best effort: a node that misses the order deletes the capture by itself.
+    """
+    order = EndCapture(vm=vm.id, domain_name=vm.domain_name, keep=bitmaps)
     try:
-        await finish(term, vm.status.node or "", order)
+        await await_job(term, vm.status.node or "", order)
     except NovacronError as error:
         log.info("%s: its node has not ended its capture: %s", vm.name, error, extra={"vm": vm.id})
 
 
-async def finish(
+async def await_job(
     term: TermParts, node_id: str, order: StandbyOrder, is_wanted: Callable[[], bool] = lambda: True
 ) -> StandbyJobState:
-    """Repeat an order until it is done. Raises WorkFailed, Interrupted, NodeUnreachable."""
+    """Poll an order until its job is done. Raises JobFailed, Interrupted, NodeUnreachable."""
     loop = asyncio.get_running_loop()
-    pause_s, work = POLL_FIRST_S, StandbyJobState(stage=Stage.WAITING)
-    heard_s = moved_s = loop.time()
+    pause_s, job = POLL_FIRST_S, StandbyJobState(stage=Stage.WAITING)
+    answered_s = progressed_s = loop.time()
     while is_wanted():
         try:
-            before, work = work, await ask_standby_node(term.sessions.ask, node_id, order)
-            heard_s = loop.time()
-            moved_s = moved_s if work.bytes_done == before.bytes_done else heard_s
+            before, job = job, await ask_standby_node(term.sessions.ask, node_id, order)
+            answered_s = loop.time()
+            progressed_s = progressed_s if job.bytes_done == before.bytes_done else answered_s
         except (NodeUnreachable, Overloaded):
-            if loop.time() - heard_s > AWAY_LIMIT_S:
+            if loop.time() - answered_s > UNREACHABLE_LIMIT_S:
                 raise
-        if work.stage is Stage.DONE:
-            return work
-        if work.problem is not None and work.stage is Stage.FAILED:
-            raise WorkFailed(work.problem)
-        if loop.time() - moved_s > STALL_LIMIT_S:
+        if job.stage is Stage.DONE:
+            return job
+        if job.problem is not None and job.stage is Stage.FAILED:
+            raise JobFailed(job.problem)
+        if loop.time() - progressed_s > STALL_LIMIT_S:
             raise HypervisorError(f"nothing was copied for {STALL_LIMIT_S / 60:.0f} minutes")
         await asyncio.sleep(pause_s)
         pause_s = min(POLL_MAX_S, pause_s * POLL_GROWTH)
@@ -137,22 +146,24 @@ async def finish(
 
 
 async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCopy:
-    """Have the VM's node capture its disks, and the other one fetch them."""
+    """Have the VM's node capture the disks, and the standby node fetch the captured files."""
     vm, series, base = transfer.vm, transfer.series, transfer.base
     attempt = vm.status.attempt
     generation = attempt.generation if attempt and attempt.state is AttemptState.RUNNING else 0
     began_at = term.clock.now()
 
     def is_wanted() -> bool:
-        now, kept = term.state.find(Vm, vm.id), term.state.find(StandbySeries, series.id)
-        if now is None or kept is None or kept.superseded or kept.deleting:
+        latest_vm, latest = term.state.find(Vm, vm.id), term.state.find(StandbySeries, series.id)
+        if latest_vm is None or latest is None or latest.superseded or latest.deleting:
             return False
         if starts_from_copy(term.state, vm.id):
             return False
-        source = term.state.find(Node, now.status.node or "")
+        source = term.state.find(Node, latest_vm.status.node or "")
         return source is not None and source.id == transfer.source.id and not source.is_off
 
-    had = set() if base is None else {(each.name, each.pool, each.volume) for each in base.disks}
+    in_base = (
+        set() if base is None else {(disk.name, disk.pool, disk.volume) for disk in base.disks}
+    )
     capture = CaptureDisks(
         vm=vm.id,
         copy=copy_id,
@@ -162,9 +173,9 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCop
         disks=vm.disks,
         peer=transfer.destination.name,
         base="" if base is None else base.id,
-        based=tuple(d.name for d in series.disks if (d.name, d.pool, d.volume) in had),
+        based=tuple(d.name for d in series.disks if (d.name, d.pool, d.volume) in in_base),
     )
-    captured = await finish(term, transfer.source.id, capture, is_wanted)
+    captured = await await_job(term, transfer.source.id, capture, is_wanted)
     assert captured.offer is not None, "captured files are offered"
     receive = ReceiveCopy(
         vm=vm.id,
@@ -177,12 +188,12 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCop
         offer=captured.offer,
         mib_per_s=transfer.mib_per_s,
     )
-    keeping = asyncio.create_task(_keep_offered(term, transfer.source.id, capture))
+    keepalive = asyncio.create_task(_keep_offered(term, transfer.source.id, capture))
     try:
-        received = await finish(term, transfer.destination.id, receive, is_wanted)
+        received = await await_job(term, transfer.destination.id, receive, is_wanted)
     finally:
-        keeping.cancel()
-    whys = (each.why_whole for each in captured.captured if each.why_whole)
+        keepalive.cancel()
+    reasons = (disk.why_whole for disk in captured.captured if disk.why_whole)
     return StandbyCopy(
         id=copy_id,
         at=began_at,
@@ -190,16 +201,16 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCop
         generation=vm.status.generation,
         change=vm.disks.change,
         at_rest=not generation,
-        why_whole=transfer.why_whole or next(whys, ""),
+        why_whole=transfer.why_whole or next(reasons, ""),
         sent_bytes=received.bytes_total,
         took_s=round((term.clock.now() - began_at).total_seconds(), 3),
     )
 
 
 async def _keep_offered(term: TermParts, node_id: str, capture: CaptureDisks) -> None:
-    """Repeat a capture's order until cancelled: its node ends one that no leader asks for."""
+    """Repeat the capture order as a keepalive: a node ends a capture that no leader polls."""
     while True:
-        await asyncio.sleep(AWAY_LIMIT_S / 4)
+        await asyncio.sleep(UNREACHABLE_LIMIT_S / 4)
         try:
             await ask_standby_node(term.sessions.ask, node_id, capture)
         except NovacronError as error:
@@ -207,7 +218,7 @@ async def _keep_offered(term: TermParts, node_id: str, capture: CaptureDisks) ->
 
 
 async def _record(term: TermParts, command: RecordCopy) -> None:
-    """Commit until the outcome is known: only then may a node delete anything."""
+    """Retry the commit until its outcome is known, which decides the bitmaps to retain."""
     while True:
         try:
             return await term.applier.submit(command)

@@ -1,4 +1,12 @@
-"""Starts a VM from a copy of its standby: the node confirms the copy, then one commit binds it."""
+"""The saga that fails a VM over to a standby copy, after the VM's node is proven off.
+
+The standby node first confirms that it has all files of the copy. One transaction then binds the VM
+to that node, with the copy as its disks. The VM is unchanged until that commit, so a failure needs
+no undo, and a new leader simply asks the node again.
+
+The copy lacks whatever the guest wrote after it was made. The VM's old disks are therefore
+*salvaged*: they become volumes, which the user can attach to recover newer data.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +18,9 @@ from controlplane.commands.transaction import Transaction
 from controlplane.features.standbys.commands.starts import (
     STANDBY_START,
     Confirmed,
+    drop_incomplete_copy,
     journal_of,
     start_from,
-    strike_copy,
     why_no_start,
 )
 from controlplane.features.standbys.sagas.jobs import ask_standby_node, pools_of
@@ -36,13 +44,14 @@ from shared.records.standbys import StandbySeries
 from shared.records.volumes import Volume
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
-# An agent that restarts is back by then.
+# How long to retry transient errors: long enough for an agent to restart.
 BEGIN_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
-# The leader ends the attempts and migrations of a node within moments of the proof that it is off.
+# How long to retry other errors. Once a node is proven off, the leader needs a moment to end the
+# node's attempts and migrations, which block the commit.
 SETTLE_LIMIT = timedelta(seconds=5)
-# Most guests run within seconds. The VM has its new disks, whatever keeps this one from running.
+# Most guests run within seconds. After this limit the operation still succeeds, with a note.
 START_LIMIT = timedelta(minutes=5) * TIMEOUT_FACTOR
-# Any node that shares the pool salvages a disk within seconds, but there may be none.
+# Any node that shares the pool salvages a disk within seconds, but there may be no such node.
 SALVAGE_LIMIT = timedelta(seconds=15) * TIMEOUT_FACTOR
 
 
@@ -57,7 +66,7 @@ async def _switch(context: StepContext) -> Outcome:
         context.state.get(StandbySeries, journal.series),
     )
     copies = () if stored is None else stored.record.copies
-    copy = next((each for each in copies if each.id == journal.copy), None)
+    copy = next((copy for copy in copies if copy.id == journal.copy), None)
     node = None if vm is None else context.state.find(Node, vm.status.node or "")
     if vm is None or node is None or stored is None or copy is None:
         raise StepFailed(problem("not_found", "the copy was deleted meanwhile"))
@@ -73,22 +82,23 @@ async def _switch(context: StepContext) -> Outcome:
         pools=pools_of(series),
     )
     try:
-        work = await ask_standby_node(context.nodes.ask, series.node, order)
-        if work.stage is Stage.DONE:
-            confirmed = Confirmed(series, work.chains, work.other_files)
+        job = await ask_standby_node(context.nodes.ask, series.node, order)
+        if job.stage is Stage.DONE:
+            confirmed = Confirmed(series, job.chains, job.other_files)
             effect = start_from(confirmed, context.parts.capacity.check_standby)
-            # The engine would repeat a refused commit until the deadline, and tell no reason.
+            # Dry-run the commit: the engine would retry a refused commit until the deadline,
+            # without reporting the reason.
             effect(Transaction(context.state, _DraftIds(), context.parts.clock.now()), operation)
             return Done(effect)
     except NovacronError as error:
         if context.is_over_limit(BEGIN_LIMIT if error.retryable else SETTLE_LIMIT):
             raise StepFailed(problem_of(error)) from error
         return await poll_again(str(error))
-    if work.stage is not Stage.FAILED:
+    if job.stage is not Stage.FAILED:
         return await poll_again("the standby's node is ending its work on the copies")
-    fault = work.problem or problem("hypervisor", "the standby's node gives no reason")
+    fault = job.problem or problem("hypervisor", "the standby's node gives no reason")
     if fault.code == DiskMissing.code:
-        return Writes(strike_copy)
+        return Writes(drop_incomplete_copy)
     if fault.retryable and not context.is_over_limit(BEGIN_LIMIT):
         return await poll_again(fault.detail)
     raise StepFailed(fault)
@@ -126,7 +136,8 @@ def _awaits_salvage(context: StepContext, vm: Vm) -> bool:
 STARTING_FROM_STANDBY = Saga(
     kind=STANDBY_START,
     steps=(
-        # Guards against a node that returns and a copy that changes: the transaction checks both.
+        # Guards against the VM's node returning, or the copy changing, after the confirmation: the
+        # transaction checks both again.
         Step(name="switch", action=_switch, undo=_nothing, no_return=True),
         Step(name="run", action=_run, why="the VM has its new disks in any case"),
     ),
@@ -134,7 +145,7 @@ STARTING_FROM_STANDBY = Saga(
 
 
 class _DraftIds:
-    """Makes the ids of a transaction that is never committed."""
+    """Generates placeholder ids for a dry-run transaction."""
 
     def __init__(self) -> None:
         self._numbers = itertools.count()
