@@ -43,7 +43,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "standalone/simulated": "the incarnations of what shares this process",
     },
     "threading": {
-        "controlplane/features/webhooks/lookups.py": "a slow lookup must not block others",
+        "controlplane/features/alerts/lookups.py": "a slow lookup must not block others",
         "agent/libvirt/connection.py": "libvirt's event loop wants a thread",
         "agent/libvirt/connection_pool.py": "libvirt's calls block, and share connections",
         "agent/libvirt/node/networks.py": "one thread makes a network while another removes some",
@@ -69,7 +69,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "controlplane/api/app.py": "the prefix of a process's request ids; no decision reads them",
     },
     "socket": {
-        "controlplane/features/webhooks/lookups.py": "asks the system's resolver",
+        "controlplane/features/alerts/lookups.py": "asks the system's resolver",
         "controlplane/api/server.py": "uvicorn hands its sockets over",
         "agent/relay/": "a relay is two sockets, and a connection is handed to its process",
         "shared/relay/": "a relay is two sockets",
@@ -95,6 +95,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "controlplane/api/server.py": "the API's own TLS",
         "controlplane/features/alerts/": "mail servers have certificates",
         "controlplane/http_client.py": "image servers, webhooks and a Prometheus have certificates",
+        "controlplane/http_connection.py": "hands the context to httpx",
         "controlplane/images/download.py": "says which certificate is not trusted",
         "controlplane/features/sign_on/network.py": "the same",
         "controlplane/cli/core/client.py": "the command checks the API's certificate",
@@ -111,6 +112,8 @@ RESERVED: dict[str, dict[str, str]] = {
         "agent/ovn_host.py": "asks ovn-controller for its release",
         "agent/relay/node.py": "has its certificate read, which would leave OpenSSL in its memory",
     },
+    "httpx": {"controlplane/http_connection.py": "loaded with the first outbound connection"},
+    "httpcore": {"controlplane/http_connection.py": "the same"},
     "nats": {"controlplane/features/webhooks/jetstream.py": "the adapter, loaded only for a sink"},
     "sqlite3": {
         "controlplane/store/history.py": "the projection's file",

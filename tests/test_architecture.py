@@ -130,7 +130,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.store.repair",
         "shared",
     ),
-    "controlplane/images": ("controlplane.http_client", "shared"),
+    "controlplane/images": ("controlplane.http_client", "controlplane.http_connection", "shared"),
     # Opens the passwords of power devices.
     "controlplane/power": ("controlplane.encryption", "shared"),
     "controlplane/sessions": (
@@ -238,6 +238,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.encryption",
         # Sends to webhooks.
         "controlplane.http_client",
+        "controlplane.http_connection",
         "controlplane.telemetry",
         "shared",
     ),

@@ -9,22 +9,18 @@ from __future__ import annotations
 import ssl
 from collections.abc import AsyncGenerator, Callable
 from http import HTTPStatus
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
-from controlplane.http_client import (
-    SILENCE_S,
-    Connection,
-    HttpAnswer,
-    connect,
-    exchange,
-    resolve,
-    tls_trusting,
-)
+from controlplane.http_client import connect, exchange, resolve, tls_trusting
 from controlplane.images.addresses import is_outside
 from controlplane.images.settings import ImageSettings
 from controlplane.images.source_url import SourceUrl
 from shared.errors import Disconnected, SourceFailed, SourceRefused
 
+if TYPE_CHECKING:
+    from controlplane.http_connection import Connection, HttpResponse
+
+CONNECT_LIMIT_S = 30.0
 REDIRECTS_MAX = 5
 _REDIRECTS = frozenset({301, 302, 303, 307, 308})
 
@@ -66,19 +62,19 @@ class Download:
         for _ in range(REDIRECTS_MAX + 1):
             connection = await self._connect(url)
             headers = self._headers(url, start)
-            async with exchange(connection, f"GET {url.target}", headers) as answer:
-                if answer.status not in _REDIRECTS:
-                    self._take_head(answer, start)
-                    async for part in answer.body():
+            async with exchange(connection, "GET", url.target, headers) as response:
+                if response.status not in _REDIRECTS:
+                    self._accept_head(response, start)
+                    async for part in response.body():
                         yield part
                     return
-                location = answer.headers.get("location", "")
+                location = response.headers.get("location", "")
             url = url.followed(location, self._settings)
         raise SourceFailed(f"the server redirected the request more than {REDIRECTS_MAX} times")
 
-    def _take_head(self, answer: HttpAnswer, start: int) -> None:
+    def _accept_head(self, response: HttpResponse, start: int) -> None:
         """Raise SourceFailed for a wrong response, Disconnected for one that may be right later."""
-        status = answer.status
+        status = response.status
         if start and status == HTTPStatus.OK:
             self._version = ""
             raise Disconnected("the image at the URL has changed during the download")
@@ -86,17 +82,17 @@ class Download:
             raise Disconnected(f"the server answered with status {status}")
         if status != (HTTPStatus.PARTIAL_CONTENT if start else HTTPStatus.OK):
             raise SourceFailed(f"the server answered with status {status}")
-        if start and not answer.headers.get("content-range", "").startswith(f"bytes {start}-"):
+        if start and not response.headers.get("content-range", "").startswith(f"bytes {start}-"):
             raise SourceFailed("the server sent another part of the image than requested")
-        if answer.headers.get("content-encoding", "identity") != "identity":
+        if response.headers.get("content-encoding", "identity") != "identity":
             raise SourceFailed("the server compressed the image, which was not requested")
-        length = answer.headers.get("content-length", "")
-        if not length and answer.headers.get("transfer-encoding", "") != "chunked":
+        length = response.headers.get("content-length", "")
+        if not length and response.headers.get("transfer-encoding", "") != "chunked":
             raise SourceFailed("the server did not send the image's size (Content-Length)")
         self.size_bytes = start + int(length) if length.isdigit() else 0
         # A weak tag does not identify exact bytes.
-        tag = answer.headers.get("etag", "")
-        has_ranges = start > 0 or answer.headers.get("accept-ranges") == "bytes"
+        tag = response.headers.get("etag", "")
+        has_ranges = start > 0 or response.headers.get("accept-ranges") == "bytes"
         self._version = tag if tag.startswith('"') and has_ranges else ""
 
     def _headers(self, url: SourceUrl, start: int) -> dict[str, str]:
@@ -115,7 +111,7 @@ class Download:
     async def _connect(self, url: SourceUrl) -> Connection:
         addresses = await self._addresses(url)
         try:
-            return await connect(url, addresses, self._tls, SILENCE_S)
+            return await connect(url, addresses, self._tls, CONNECT_LIMIT_S)
         except ssl.SSLCertVerificationError as error:
             raise SourceFailed(
                 f"the certificate of {url.host} is not trusted: {error.verify_message}"

@@ -186,7 +186,7 @@ class PrometheusQuery:
             token = self._settings.token_file.read_text(encoding="ascii").strip()
             headers["Authorization"] = f"Bearer {token}"
         connection = await connect(self._url, (self._url.host,), self._tls)
-        async with exchange(connection, f"POST {self._url.target}", headers, form) as answer:
+        async with exchange(connection, "POST", self._url.target, headers, form) as answer:
             body = bytearray()
             async for piece in answer.body():
                 body += piece

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.audit_chain import ChainCheck, end_at, linked
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.webhooks import syslog_connection
-from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers import outage, syslog_sender
 from controlplane.features.webhooks.reconcilers.syslog_sender import message_of
 from controlplane.features.webhooks.sink_client import try_sink

@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.alerts.webhook import secret_text
-from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from shared.runtime.clock import SystemClock
 from tests.integration.replica_api import until

@@ -11,10 +11,11 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from controlplane.features.alerts import lookups, webhook_client
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.alerts.webhook import signature
-from controlplane.features.webhooks import lookups, webhook_transport
-from controlplane.features.webhooks.port import NotDelivered, WebhookConnection
+from controlplane.features.webhooks.port import WebhookConnection
 from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from shared.runtime.clock import SystemClock
 from tests.closed_port import closed_port
@@ -98,8 +99,10 @@ async def test_each_key_signs_and_without_one_there_is_no_signature(receiver, li
         (b"HTTP/1.0 200 OK\r\nContent-Length: 0\r\n\r\n", 3),
         (b"HTTP/1.1 200 OK\r\n\r\nwithout an end", 3),
         (TAKEN + b"and more", 3),
+        (TAKEN + answer(500), 3),
+        (CHUNKED + b"1\r\nx\r\n" * 200 + b"0\r\n\r\n", 3),
     ],
-    ids=range(12),
+    ids=range(14),
 )
 async def test_a_connection_is_kept_only_after_a_whole_answer(receiver, line, reply, connections):
     receiver.reply = reply
@@ -109,7 +112,7 @@ async def test_a_connection_is_kept_only_after_a_whole_answer(receiver, line, re
 
 
 async def test_a_body_that_never_ends_does_not_undo_the_status(receiver, line, monkeypatch):
-    monkeypatch.setattr(webhook_transport, "BODY_LIMIT_S", 0.02)
+    monkeypatch.setattr(webhook_client, "BODY_LIMIT_S", 0.02)
     receiver.reply = TAKEN[:-1]
     await post(line)
     await all_closed(receiver)
@@ -127,7 +130,7 @@ async def test_messages_at_a_time_have_a_connection_each_until_the_line_is_close
 
 
 async def test_an_idle_connection_is_closed(receiver, line, monkeypatch):
-    monkeypatch.setattr(webhook_transport, "IDLE_S", 0.02)
+    monkeypatch.setattr(webhook_client, "IDLE_S", 0.02)
     await post(line)
     await all_closed(receiver)
 
@@ -180,7 +183,7 @@ async def test_a_refusal_has_its_status_and_pause(receiver, line, status, header
 )
 async def test_a_message_without_an_answer_has_reached(receiver, line, monkeypatch, reply, why):
     await post(line)
-    monkeypatch.setattr(webhook_transport, "TIME_LIMIT_S", 0.1 if reply == SILENCE else 20)
+    monkeypatch.setattr(webhook_client, "TIME_LIMIT_S", 0.1 if reply == SILENCE else 20)
     receiver.reply = reply
     failure = await failure_of(line)
     assert (failure.is_reached, failure.status, why in str(failure)) == (True, 0, True)
@@ -211,7 +214,7 @@ async def test_only_a_valid_certificate_of_a_trusted_ca_gets_messages(tmp_path, 
 
 
 async def test_handshakes_take_turns_but_wait_for_no_receiver(tmp_path, receiver, monkeypatch):
-    monkeypatch.setattr(webhook_transport, "HANDSHAKE_GAP_S", 0.03)
+    monkeypatch.setattr(webhook_client, "HANDSHAKE_GAP_S", 0.03)
     certificates, began_s = Certificates(tmp_path), time.monotonic()
     wire = HttpWebhooks(AlertSettings(ca=certificates.ca), SystemClock())
     # It speaks no TLS, and waits for the end of a request.
@@ -265,7 +268,7 @@ async def test_slow_names_hold_up_no_other(receiver, monkeypatch):
         await asyncio.sleep(0)
         with contextlib.closing(line_to(f"localhost:{receiver.port}", wire)) as line:
             await post(line)
-        monkeypatch.setattr(webhook_transport, "TIME_LIMIT_S", 0.02)
+        monkeypatch.setattr(webhook_client, "TIME_LIMIT_S", 0.02)
         assert not (await failure_of(lines[0])).is_reached
         monkeypatch.setattr(lookups, "LOOKUPS_MAX", 40)
         assert "too many" in str(await failure_of(line_to("more.example:80", wire)))

@@ -28,6 +28,30 @@ class DeliveryFailed(NovacronError):
         self.is_gone = is_gone
 
 
+class NotDelivered(DeliveryFailed):
+    """A webhook or sink has not accepted a message. ``status`` is 0 without an HTTP response.
+
+    ``is_reached``: the message was sent, so it may itself be the cause. For a tenant's webhook, the
+    tenant's users see the error text.
+    """
+
+    status = 0
+    is_reached = False
+
+    def __init__(
+        self,
+        why: str,
+        *,
+        status: int = 0,
+        is_reached: bool = False,
+        pause_s: float = 0.0,
+        is_gone: bool = False,
+    ) -> None:
+        super().__init__(why, pause_s=pause_s, is_gone=is_gone)
+        self.status = status
+        self.is_reached = is_reached or status > 0
+
+
 class DeliveredInPart(DeliveryFailed):
     """The mail server refuses some of a route's addresses for the moment; the others are served.
 

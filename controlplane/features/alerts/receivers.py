@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ssl
 from collections.abc import Iterator, Mapping
 
@@ -18,7 +19,8 @@ from controlplane.features.alerts.messages import (
 from controlplane.features.alerts.port import DeliveredInPart, DeliveryFailed
 from controlplane.features.alerts.route_secret import key_of
 from controlplane.features.alerts.settings import AlertSettings, MailSettings
-from controlplane.features.alerts.webhook import WebhookRefused, Webhooks, allowed_origin, target_of
+from controlplane.features.alerts.webhook import WebhookRefused, allowed_origin, target_of
+from controlplane.features.alerts.webhook_client import ConnectionPool, WebhookClient
 from shared.errors import ConfigInvalid, FieldError, NovacronError
 from shared.records.alerts import AlertRoute
 from shared.records.webhooks import Form
@@ -35,7 +37,7 @@ class ConfiguredReceivers:
             raise ConfigInvalid("of alerts", faults)
         self._settings = settings
         self._encryptor = encryptor
-        self._webhooks = Webhooks(settings, tls, clock)
+        self._webhooks = WebhookClient(tls, clock, "route")
         self._mailer = None if settings.mail is None else Mailer(settings.mail, tls)
 
     def faults(self, route: AlertRoute) -> Iterator[FieldError]:
@@ -60,11 +62,20 @@ class ConfiguredReceivers:
         except NovacronError as error:
             raise DeliveryFailed(str(error)) from error
         if route.form is Form.STANDARD:
-            await self._webhooks.post(route.webhook, key, message.id, webhook_body(message))
+            await self._post(route.webhook, key, message.id, webhook_body(message))
         else:
             body = chat_body(route.form, *chat_line(message))
-            await self._webhooks.post(key.decode(), b"", message.id, body)
+            await self._post(key.decode(), b"", message.id, body)
         return ""
+
+    async def _post(self, url: str, key: bytes, message_id: str, body: bytes) -> None:
+        try:
+            target = target_of(url, self._settings)
+        except WebhookRefused as refused:
+            raise DeliveryFailed(f"the URL {refused}") from refused
+        # Alerts are too rare to keep a connection open for the next one.
+        with contextlib.closing(ConnectionPool(self._webhooks, lambda: target)) as pool:
+            await pool.post((key,) if key else (), message_id, body)
 
     async def _mail(self, route: AlertRoute, message: Message) -> str:
         if self._mailer is None or self._settings.mail is None:

@@ -1,37 +1,19 @@
-"""Sends messages to webhooks, signed as Standard Webhooks 1.0.0 says.
-
-A URL's host has to be in the configuration. Its name is resolved once for each message, and the
-connection goes to an address that passed the check. Redirects are never followed.
-"""
+"""Parses and checks webhook URLs, and signs messages as Standard Webhooks 1.0.0 specifies."""
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import hashlib
 import hmac
 import re
-import ssl
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from urllib.parse import SplitResult, urlsplit
 
-from controlplane.features.alerts.port import DeliveryFailed
 from controlplane.features.alerts.settings import AlertSettings
-from controlplane.http_client import (
-    PORTS,
-    Connection,
-    HttpAnswer,
-    HttpUrl,
-    connect,
-    exchange,
-    is_usable,
-    resolve,
-)
-from shared.errors import Disconnected, SourceFailed
-from shared.runtime.clock import Clock
+from controlplane.http_client import PORTS, HttpUrl
 from shared.version import VERSION
 
 # For the whole exchange: Standard Webhooks advises 15 to 30 s.
@@ -131,77 +113,10 @@ def message_headers(
     return headers
 
 
-def pause_after(answer: HttpAnswer, now: datetime) -> float:
-    """Return the seconds for which a receiver that has not taken a message is left alone."""
-    pause_s = _pause_s(answer.headers.get("retry-after", ""), now)
-    return max(pause_s, SLOW_PAUSE_S) if answer.status in _OVERLOADED else pause_s
-
-
-class Webhooks:
-    def __init__(self, settings: AlertSettings, tls: ssl.SSLContext, clock: Clock) -> None:
-        self._settings = settings
-        self._tls = tls
-        self._clock = clock
-
-    async def post(self, url: str, key: bytes, message_id: str, body: bytes) -> None:
-        """Return when the receiver has taken a message. Raises DeliveryFailed."""
-        try:
-            target = target_of(url, self._settings)
-        except WebhookRefused as refused:
-            raise DeliveryFailed(f"the URL {refused}") from refused
-        try:
-            async with asyncio.timeout(TIME_LIMIT_S):
-                answer = await self._exchange(target, key, message_id, body)
-        except TimeoutError:
-            raise DeliveryFailed(
-                f"{target.origin} has not answered within {TIME_LIMIT_S:g} s"
-            ) from None
-        except (OSError, UnicodeError, Disconnected, SourceFailed) as error:
-            raise DeliveryFailed(f"{target.origin}: {error}") from error
-        self._check(target, answer)
-
-    async def _exchange(
-        self, target: HttpUrl, key: bytes, message_id: str, body: bytes
-    ) -> HttpAnswer:
-        connection = await self._connect(target)
-        keys = (key,) if key else ()
-        headers = message_headers(target, keys, message_id, self._clock.now(), body)
-        async with exchange(connection, f"POST {target.target}", headers, body) as answer:
-            return answer
-
-    async def _connect(self, target: HttpUrl) -> Connection:
-        addresses = await resolve(target)
-        usable = [address for address in addresses if is_usable(target.host, address)]
-        if not usable:
-            raise OSError(
-                f"the name means {', '.join(addresses)}, an address that only this machine or its "
-                "network segment has: use that address in the URL, and in hosts, if it is meant"
-            )
-        try:
-            return await connect(target, usable, self._tls, CONNECT_LIMIT_S)
-        except ssl.SSLCertVerificationError as error:
-            raise DeliveryFailed(
-                f"the certificate of {target.origin} is not trusted ({error.verify_message}): "
-                "name the file with its CA as ca in [alerts] of the replicas' configuration"
-            ) from error
-        except TimeoutError:
-            raise OSError(f"{usable[-1]} does not answer") from None
-
-    def _check(self, target: HttpUrl, answer: HttpAnswer) -> None:
-        """Raise DeliveryFailed unless the receiver has taken the message."""
-        status = answer.status
-        if HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
-            return
-        if status == HTTPStatus.GONE:
-            raise DeliveryFailed(
-                f"{target.origin} wants no more messages (status 410): delete the route, or mend "
-                "the receiver and test the route",
-                is_gone=True,
-            )
-        why = f"{target.origin} answered with status {status}"
-        if HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.BAD_REQUEST:
-            why += ", a redirect, which is not followed: create the route with the final URL"
-        raise DeliveryFailed(why, pause_s=pause_after(answer, self._clock.now()))
+def pause_after(status: int, retry_after: str, now: datetime) -> float:
+    """Return the seconds to wait after an error response with this ``Retry-After`` header."""
+    pause_s = _pause_s(retry_after, now)
+    return max(pause_s, SLOW_PAUSE_S) if status in _OVERLOADED else pause_s
 
 
 def _has_more(parts: SplitResult) -> bool:

@@ -25,7 +25,7 @@ ANSWER_BYTES_MAX = MIB
 
 
 class NetworkTransport:
-    """Implements ``Wire``."""
+    """Implements ``ProviderTransport``."""
 
     async def fetch(self, call: HttpCall) -> HttpReply:
         url = parse_url(call.url)
@@ -69,10 +69,9 @@ async def _exchange(url: HttpUrl, call: HttpCall) -> HttpReply:
         headers["Authorization"] = call.authorization
     if call.form is not None:
         headers["Content-Type"] = "application/x-www-form-urlencoded"
-    request = f"{'GET' if call.form is None else 'POST'} {url.target}"
-    async with exchange(
-        connection, request, headers, urlencode(call.form or {}).encode()
-    ) as answer:
+    method = "GET" if call.form is None else "POST"
+    form = urlencode(call.form or {}).encode()
+    async with exchange(connection, method, url.target, headers, form) as answer:
         body = b""
         try:
             async for part in answer.body():

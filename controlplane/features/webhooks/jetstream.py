@@ -16,8 +16,8 @@ from nats.aio.client import Client
 from nats.js import api
 from nats.js.errors import APIError, NoStreamResponseError, NotFoundError, ServiceUnavailableError
 
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.webhook import TIME_LIMIT_S
-from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.sink_messages import subject_matches
 from controlplane.features.webhooks.sink_port import StreamEnd, StreamMoved
 from controlplane.features.webhooks.sink_urls import SinkUrl, origin_of

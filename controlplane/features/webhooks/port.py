@@ -5,34 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from controlplane.features.alerts.port import DeliveryFailed
+from controlplane.features.alerts.port import NotDelivered
 
 # The hosts that a tenant's webhook may have; None for the cluster's own, which has those of alerts.
 Hosts = tuple[str, ...] | None
-
-
-class NotDelivered(DeliveryFailed):
-    """A receiver has not taken a message. ``status`` is that of its answer; 0 without one.
-
-    ``is_reached``: the message was sent, so it may itself be the cause. The text of a tenant's
-    webhook is for the tenant's users.
-    """
-
-    status = 0
-    is_reached = False
-
-    def __init__(
-        self,
-        why: str,
-        *,
-        status: int = 0,
-        is_reached: bool = False,
-        pause_s: float = 0.0,
-        is_gone: bool = False,
-    ) -> None:
-        super().__init__(why, pause_s=pause_s, is_gone=is_gone)
-        self.status = status
-        self.is_reached = is_reached or status > 0
 
 
 class WebhookConnection(Protocol):

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from datetime import datetime
 
 from controlplane.encryption import Encryptor
-from controlplane.features.webhooks.port import NotDelivered
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.webhooks.sink_messages import EVENT, position_in, syslog_message
 from controlplane.features.webhooks.sink_port import SinkTransport, StreamConnection
 from controlplane.features.webhooks.sink_secret import sink_password

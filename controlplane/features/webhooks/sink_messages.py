@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from controlplane.features.webhooks.port import NotDelivered
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.webhooks.sink_port import StreamEnd
 from shared.records.event_sinks import EventSink
 from shared.records.webhooks import Position

@@ -12,10 +12,10 @@ import ssl
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from controlplane.features.alerts.lookups import NameLookups, Resolver, system_resolver
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.alerts.webhook import CONNECT_LIMIT_S, TIME_LIMIT_S
-from controlplane.features.webhooks.lookups import NameLookups, Resolver, system_resolver
-from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.sink_port import StreamConnection, SyslogConnection
 from controlplane.features.webhooks.sink_urls import SinkRefused, SinkUrl, is_loopback, sink_target
 from controlplane.features.webhooks.syslog_connection import TcpSyslog

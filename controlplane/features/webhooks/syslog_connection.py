@@ -8,8 +8,8 @@ import ssl
 from collections.abc import AsyncIterator, Sequence
 from typing import cast
 
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.webhook import TIME_LIMIT_S
-from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.sink_urls import SinkUrl
 
 

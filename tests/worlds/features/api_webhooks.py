@@ -10,9 +10,10 @@ import msgspec
 
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.webhook import secret_text
 from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
-from controlplane.features.webhooks.port import Hosts, NotDelivered, WebhookTransport
+from controlplane.features.webhooks.port import Hosts, WebhookTransport
 from controlplane.tokens import Token
 from shared.records.identity import Role, Tenant
 from shared.records.webhooks import Backlog, FailedDelivery, ReceiverOutage, Webhook

@@ -8,7 +8,7 @@ import random
 from contextlib import asynccontextmanager
 from datetime import timedelta
 
-from controlplane.features.webhooks.port import NotDelivered
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.dispatcher import SendEvents
 from controlplane.features.webhooks.reconcilers.sender import SenderDependencies
 from controlplane.features.webhooks.secrets import WebhookSecret, with_secret

@@ -11,15 +11,15 @@ import logging
 from http import HTTPStatus
 
 from controlplane.features.alerts.chat import chat_body
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.sender import GROUP_S
 from controlplane.features.webhooks.digest import Digest
+from controlplane.features.webhooks.endpoint import message_id
 from controlplane.features.webhooks.event_text import EVENTS_PAGE
-from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.feed import before
 from controlplane.features.webhooks.reconcilers.http_sender import HttpSender
 from controlplane.features.webhooks.reconcilers.sender import SenderDependencies
 from controlplane.features.webhooks.reconcilers.window import may_be_message_fault
-from controlplane.features.webhooks.webhook_client import message_id
 from controlplane.reconcilers.term_parts import TermParts
 from shared.model import DEFAULT_TENANT, Node
 from shared.records.history_entries import Event

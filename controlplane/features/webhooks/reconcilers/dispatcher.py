@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.webhooks.commands.deliveries import NotePositions
-from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.chat_sender import ChatSender
 from controlplane.features.webhooks.reconcilers.sender import Sender, SenderDependencies
 from controlplane.features.webhooks.reconcilers.stream_sender import StreamSender

@@ -7,11 +7,11 @@ import asyncio
 import contextlib
 from zlib import crc32
 
-from controlplane.features.webhooks.port import NotDelivered
+from controlplane.features.alerts.port import NotDelivered
+from controlplane.features.webhooks.endpoint import WebhookEndpoint, hosts_for
 from controlplane.features.webhooks.reconcilers.outage import SHOWN_AFTER_S, Outage
 from controlplane.features.webhooks.reconcilers.sender import Sender, SenderDependencies
 from controlplane.features.webhooks.services.selection import selection_of
-from controlplane.features.webhooks.webhook_client import WebhookClient, hosts_for
 from controlplane.reconcilers.term_parts import TermParts
 from shared.records.webhooks import ReceiverOutage, Webhook
 
@@ -28,7 +28,7 @@ class HttpSender(Sender):
     def __init__(self, term: TermParts, outside: SenderDependencies, webhook: Webhook) -> None:
         super().__init__(term, outside, webhook, selection_of(webhook))
         self._webhook = webhook
-        self._client = WebhookClient(term.state, outside.webhooks, term.encryptor)
+        self._client = WebhookEndpoint(term.state, outside.webhooks, term.encryptor)
         self._probes = Outage(term.clock, None)
         # A new leader starts all senders at once; their probes must not queue before messages.
         self._probe_at_s = _now_s() + PROBE_AFTER_S * (0.5 + crc32(webhook.id.encode()) / 2**33)

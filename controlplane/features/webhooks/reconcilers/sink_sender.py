@@ -6,7 +6,7 @@ import abc
 import asyncio
 import contextlib
 
-from controlplane.features.webhooks.port import NotDelivered
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.feed import GATHER_S, Entry, Selects
 from controlplane.features.webhooks.reconcilers.sender import Sender, SenderDependencies
 from controlplane.reconcilers.term_parts import TermParts

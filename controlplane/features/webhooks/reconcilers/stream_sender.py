@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from datetime import timedelta
 
 from controlplane.commands.read_barrier import ReadBarrier
-from controlplane.features.webhooks.port import NotDelivered
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.feed import Entry
 from controlplane.features.webhooks.reconcilers.sender import SenderDependencies
 from controlplane.features.webhooks.reconcilers.sink_sender import SinkSender

@@ -13,7 +13,7 @@ from http import HTTPStatus
 from msgspec import Struct
 
 from controlplane.features.alerts.notifications import PAUSES_S
-from controlplane.features.webhooks.port import NotDelivered
+from controlplane.features.alerts.port import NotDelivered
 from shared.records.history_entries import Event
 
 # If so many different messages fail in a row, the receiver takes none.

@@ -28,6 +28,12 @@ from controlplane.features.webhooks.commands.webhooks import (
     RotateWebhookSecret,
     listed_letters,
 )
+from controlplane.features.webhooks.endpoint import (
+    WebhookEndpoint,
+    hosts_for,
+    message_id,
+    standard_body,
+)
 from controlplane.features.webhooks.port import WebhookTransport
 from controlplane.features.webhooks.secrets import WebhookSecret, secret_of, with_secret
 from controlplane.features.webhooks.services.selection import kinds_for
@@ -35,12 +41,6 @@ from controlplane.features.webhooks.services.state import (
     DeliveryView,
     delivery_view,
     recording_failure,
-)
-from controlplane.features.webhooks.webhook_client import (
-    WebhookClient,
-    hosts_for,
-    message_id,
-    standard_body,
 )
 from controlplane.services.authentication import still_allows
 from controlplane.services.context import (
@@ -201,7 +201,7 @@ async def send_webhook_test(context: Context, principal: Principal, reference: s
     name = message_id("" if cluster is None else cluster.cell, test_id)
     body = _test_body(context, principal, webhook, test_id)
     with closing(
-        WebhookClient(context.state, context.ports[WebhookTransport], context.encryptor)
+        WebhookEndpoint(context.state, context.ports[WebhookTransport], context.encryptor)
     ) as client:
         async with recording_failure(context, webhook):
             try:

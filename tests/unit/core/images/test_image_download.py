@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from controlplane import http_client
+from controlplane import http_connection
 from controlplane.images import download
 from controlplane.images.download import fetcher
 from controlplane.images.settings import ImageSettings
@@ -58,7 +58,7 @@ async def serving() -> AsyncIterator[Published]:
 @pytest.fixture(autouse=True)
 def _loopback_is_outside(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(download, "is_outside", lambda address: address == "127.0.0.1")
-    monkeypatch.setattr(http_client, "SILENCE_S", 0.2)
+    monkeypatch.setattr(http_connection, "READ_TIMEOUT_S", 0.2)
 
 
 async def test_a_body_is_read_however_it_comes() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import json
 from datetime import timedelta
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import Any
 import pytest
 
 from controlplane.encryption import KEY_BYTES, KeyRing
-from controlplane.features.alerts import mail, webhook
+from controlplane.features.alerts import mail, webhook_client
 from controlplane.features.alerts.messages import (
     Message,
     MessageType,
@@ -159,7 +160,8 @@ async def test_delivery_fails_when_a_webhook_does_not_answer_with_success(
     answer: str, why: str, pause_s: float, is_gone: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if not answer:
-        monkeypatch.setattr(webhook, "TIME_LIMIT_S", 0.2)
+        importlib.import_module("controlplane.http_connection")  # may take longer than the limit
+        monkeypatch.setattr(webhook_client, "TIME_LIMIT_S", 0.2)
     async with hook(answer) as server:
         to_them = receivers(hosts=(server.origin,), allow_http=True)
         with pytest.raises(DeliveryFailed, match=why) as failed:

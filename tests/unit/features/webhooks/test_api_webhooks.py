@@ -9,11 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.encryption import KEY_BYTES, KeyRing
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.webhook import secret_text
 from controlplane.features.webhooks.checks import seconds_behind
 from controlplane.features.webhooks.commands.deliveries import NotePositions
 from controlplane.features.webhooks.commands.webhooks import REPLAYS_MAX
-from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.secrets import secret_of
 from controlplane.reconcilers.identity.resealing import ResealSecrets
 from controlplane.registry import SECRETS

@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.encryption import KEY_BYTES, KeyRing
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
-from controlplane.features.webhooks.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.outage import Outage
 from controlplane.features.webhooks.sink_messages import (
     position_in,

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.features.webhooks.webhook_client import hosts_for
+from controlplane.features.webhooks.endpoint import hosts_for
 from shared.errors import UpgradeUnfinished
 from shared.parts.cluster_settings import WebhookSettingsPatch
 from tests.worlds.api.world import SYSTEM, World

@@ -5,12 +5,8 @@ from __future__ import annotations
 from datetime import datetime
 
 from controlplane.encryption import Encryptor
-from controlplane.features.webhooks.port import (
-    Hosts,
-    NotDelivered,
-    WebhookConnection,
-    WebhookTransport,
-)
+from controlplane.features.alerts.port import NotDelivered
+from controlplane.features.webhooks.port import Hosts, WebhookConnection, WebhookTransport
 from controlplane.features.webhooks.secrets import WebhookSecret, secret_of
 from controlplane.state import ClusterState
 from shared.errors import NovacronError
@@ -35,7 +31,7 @@ def standard_body(kind: str, at: datetime, data: object) -> bytes:
     return to_json({"type": kind, "timestamp": at, "data": data})
 
 
-class WebhookClient:
+class WebhookEndpoint:
     """Its owner closes it."""
 
     def __init__(
