@@ -20,6 +20,7 @@ from shared.errors import Disconnected, NovacronError, RecordUnreadable
 from shared.records.admission import Issued, Renewal, RenewalAnswer
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload
+from shared.runtime.retry import backoff_delays
 
 log = logging.getLogger(__name__)
 
@@ -113,8 +114,7 @@ class CertificateRenewal:
         self._now.clear()
 
     async def _until_renewed(self, validity: Validity) -> None:
-        pause_s = RETRY_S
-        while True:
+        for pause_s in backoff_delays(RETRY_S, RETRY_MAX_S):
             try:
                 issued = await self._renewed()
             except (NovacronError, OSError) as error:
@@ -125,7 +125,6 @@ class CertificateRenewal:
                 return
             await self._pause(pause_s * self._rng.uniform(0.5, 1.0))
             self._now.clear()
-            pause_s = min(2 * pause_s, RETRY_MAX_S)
 
     async def _reload_files(self) -> None:
         """Load the files from the disk: the node may have joined again meanwhile."""

@@ -15,6 +15,7 @@ from typing import Protocol
 
 from shared.errors import DomainNotFound, GenerationMismatch, GuestSilent, HypervisorError
 from shared.parts.guests import GuestFacts
+from shared.runtime.retry import backoff_delays
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
@@ -96,9 +97,8 @@ async def frozen(agents: GuestAgents, name: str, generation: int) -> AsyncIterat
 
 
 async def _thaw(agents: GuestAgents, name: str, generation: int) -> None:
-    period_s = THAW_PERIOD_S
     try:
-        while True:
+        for period_s in backoff_delays(THAW_PERIOD_S, THAW_PERIOD_MAX_S):
             try:
                 await agents.thaw(name, generation)
                 return
@@ -107,6 +107,5 @@ async def _thaw(agents: GuestAgents, name: str, generation: int) -> None:
             except HypervisorError as error:
                 log.warning("%s is not thawed yet: %s", name, error)
             await asyncio.sleep(period_s)
-            period_s = min(2 * period_s, THAW_PERIOD_MAX_S)
     finally:
         agents.active_freezes.discard(name)

@@ -14,6 +14,7 @@ from msgspec import Struct
 from agent.config import HypervisorConfig
 from shared.errors import HypervisorError
 from shared.parts.virtualization import EMULATION, KVM, KvmCause, KvmFinding
+from shared.runtime.retry import backoff_delays
 
 log = logging.getLogger(__name__)
 
@@ -92,13 +93,12 @@ async def store_and_reprobe(
     path = probe_file(state_dir)
     found = await _first_finding(driver)
     _record_finding(path, boot_id, found)
-    wait_s = PROBE_AGAIN_S
+    delays = backoff_delays(PROBE_AGAIN_S, PROBE_AGAIN_MAX_S)
     while found.cause not in _SETTLED:
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(wait_s):
+            async with asyncio.timeout(next(delays)):
                 await asked.wait()
         asked.clear()
-        wait_s = min(2 * wait_s, PROBE_AGAIN_MAX_S)
         try:
             found = await driver.probe_again()
         except HypervisorError as error:

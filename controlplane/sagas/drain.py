@@ -66,6 +66,7 @@ from shared.errors import FieldError
 from shared.journals.migration import DrainJournal, DrainTry, MigrationClaim, VmLeft
 from shared.model import AttemptState, Node, NodeState, Power, Problem, Vm
 from shared.records.history_entries import FinishedOperation
+from shared.runtime.retry import backoff_delay
 
 # Parameters.
 
@@ -402,7 +403,7 @@ def _action_after_tries(context: StepContext, journal: DrainJournal, vm: Vm) -> 
     reason = attempt.detail or "its migration failed"
     if attempt.count >= TRIES_MAX or attempt.code in TERMINAL:
         return DrainAction(DrainActionKind.STAY, reason)
-    pause = RETRY_FIRST * 2 ** (attempt.count - 1)
+    pause = backoff_delay(attempt.count, RETRY_FIRST)
     # An end that is still to come is from a leader whose clock was wrong.
     if not attempt.ended_at <= _now(context) < attempt.ended_at + pause:
         return DrainAction(DrainActionKind.MOVE)

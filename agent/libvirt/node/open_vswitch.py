@@ -17,6 +17,7 @@ from agent.libvirt.settings import LibvirtSettings
 from agent.ovn_host import OvnHost
 from shared.errors import HypervisorError
 from shared.parts.ovn import INTEGRATION_BRIDGE, OvnFacts
+from shared.runtime.retry import backoff_delay
 
 # For so long a refused port counts as a fault, if nothing shows its cause: only another start tells
 # whether that has ended. The time doubles with each start that fails again.
@@ -30,7 +31,7 @@ class OpenVswitch:
     def __init__(self, settings: LibvirtSettings) -> None:
         self._host = None if settings.ovn is None else OvnHost(settings.ovn, settings.network_dir)
         self._checking = asyncio.Lock()
-        self._refusal_s = REFUSAL_FIRST_S
+        self._refusals = 0
         self._refused_until_s = -math.inf
 
     async def facts(self) -> OvnFacts | None:
@@ -62,5 +63,6 @@ class OpenVswitch:
         if now_s < self._refused_until_s:
             return  # begun beside the start that failed first
         is_again = now_s - self._refused_until_s < REFUSAL_MAX_S
-        self._refusal_s = min(2 * self._refusal_s, REFUSAL_MAX_S) if is_again else REFUSAL_FIRST_S
-        self._refused_until_s = now_s + self._refusal_s
+        self._refusals = self._refusals + 1 if is_again else 1
+        delay_s = backoff_delay(self._refusals, REFUSAL_FIRST_S, REFUSAL_MAX_S)
+        self._refused_until_s = now_s + delay_s

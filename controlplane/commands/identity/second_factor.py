@@ -15,12 +15,12 @@ from shared.errors import (
     Unauthenticated,
 )
 from shared.records.identity import Totp, User
+from shared.runtime.retry import backoff_delay
 
 # Wrong codes in a row before the factor is locked; each further one doubles the time.
 WRONG_CODES_MAX = 5
 FIRST_LOCK = timedelta(minutes=1)
 LONGEST_LOCK = timedelta(hours=1)
-_DOUBLINGS_MAX = 16
 
 
 class Proof(Struct, frozen=True, kw_only=True):
@@ -95,7 +95,7 @@ class NoteWrongCode(Struct, frozen=True, kw_only=True, tag="note_wrong_code"):
         over = failures - WRONG_CODES_MAX
         locked_until = totp.locked_until
         if over >= 0:
-            lock = min(FIRST_LOCK * 2 ** min(over, _DOUBLINGS_MAX), LONGEST_LOCK)
+            lock = backoff_delay(over + 1, FIRST_LOCK, LONGEST_LOCK)
             locked_until = transaction.now + lock
             transaction.audit("user.lock_second_factor", user.id, self.by)
         transaction.put(

@@ -81,6 +81,7 @@ from shared.parts.attachments import bare_address
 from shared.parts.guest_requests import RequestKind
 from shared.parts.guests import outer_addresses
 from shared.parts.ovn import NOT_CONNECTED_YET
+from shared.runtime.retry import backoff_delay
 
 # A VM that ran this long before it crashed starts a new row of back-off.
 STABLE_AFTER = timedelta(minutes=5)
@@ -527,8 +528,7 @@ def _crashed(transaction: Transaction, vm: Vm, fault: Problem | None) -> Vm:
 
 
 def _restart_delay(crashes: int) -> timedelta:
-    factor: int = 2 ** min(crashes - 1, 16)
-    return min(RESTART_CAP, RESTART_FIRST * factor)
+    return backoff_delay(crashes, RESTART_FIRST, RESTART_CAP)
 
 
 def crashed_at(status: VmStatus) -> datetime | None:

@@ -33,6 +33,7 @@ from shared.model import Operation, Vm
 from shared.parts.cluster_settings import BackupSlots
 from shared.records.backups import Backup, BackupPlan, BackupSeries, BackupTarget, Vault, series_id
 from shared.runtime.ids import created_at_of
+from shared.runtime.retry import backoff_delay
 
 log = logging.getLogger("controlplane.reconcilers.backup.backup_plans")
 
@@ -275,5 +276,4 @@ def _sagas(state: ClusterState) -> Iterable[Operation]:
 
 
 def _pause(failures: int) -> timedelta:
-    factor: int = 2 ** min(failures - 1, 8)
-    return min(RETRY_CAP, RETRY_FIRST * factor)
+    return backoff_delay(failures, RETRY_FIRST, RETRY_CAP)

@@ -33,6 +33,7 @@ from shared.errors import DiskMissing, LeadershipLost, NovacronError
 from shared.messages.standby_orders import KeepCopies
 from shared.model import AttemptState, Node, Power, Vm
 from shared.records.standbys import Standby, StandbyCopy, StandbySeries
+from shared.runtime.retry import backoff_delay
 from shared.runtime.tracing import bind
 
 log = logging.getLogger("controlplane.reconcilers.standby.transfers")
@@ -137,7 +138,8 @@ class TransferCopies:
     async def _failed(self, series: StandbySeries, known: _Known, error: NovacronError) -> None:
         standby = self._term.state.find(Standby, series.standby)
         cap = RETRY_CAP if standby is None else min(RETRY_CAP, timedelta(seconds=standby.every_s))
-        known.not_before = self._term.clock.now() + min(cap, RETRY_FIRST * 2**known.failures)
+        delay = backoff_delay(known.failures + 1, RETRY_FIRST, cap)
+        known.not_before = self._term.clock.now() + delay
         known.failures = min(known.failures + 1, 16)
         is_passing = isinstance(error, WorkFailed) and error.problem.retryable
         if is_passing and known.failures <= PASSING_FAILURES_MAX:
