@@ -11,7 +11,7 @@ from pathlib import PurePath
 
 from lxml import etree
 
-from shared.derived.adoption_ties import DIRECTORY, NODE_DISK, PASSED_FILES, TPM
+from shared.derived.adoption_ties import Tie, TieCode
 
 _ANY = "*"
 # Elements by path, with their free attributes. A star means all attributes; at the end of a path,
@@ -79,8 +79,8 @@ _DEVICES = {
     "redirdev": "spicevmc",
 }
 _DEVICE_WORDS = {
-    "filesystem": DIRECTORY,
-    "tpm": TPM,
+    "filesystem": Tie(TieCode.DIRECTORY).encode(),
+    "tpm": Tie(TieCode.TPM).encode(),
     "shmem": "it shares memory with others on its node (shmem)",
 }
 _VOLATILE_MEMORY = frozenset({"dimm", "virtio-mem", "sgx-epc"})
@@ -150,11 +150,17 @@ def _ties_of_values(root: etree._Element) -> Iterator[str]:
         yield "its memory is in a file of its node"
 
 
+def tie_of_drive(kind: str, name: str, detail: str) -> str:
+    """Return the tie of a ``<disk>`` element whose attribute ``device`` is ``kind``."""
+    code = {"disk": TieCode.DISK, "lun": TieCode.LUN}.get(kind)
+    return f"its {kind} {name} {detail}" if code is None else Tie(code, name, detail).encode()
+
+
 def tie_of_device(device: etree._Element) -> str:
     """Return what ties a device to its node, judging by the device alone; empty for nothing."""
     tag = str(device.tag)
     if tag not in _DEVICES:
-        return _DEVICE_WORDS.get(tag) or f"it has a device of its node ({tag})"
+        return _DEVICE_WORDS.get(tag) or Tie(TieCode.UNKNOWN_DEVICE, tag).encode()
     if tag == "emulator" and PurePath(device.text or "").parent.as_posix() not in _PROGRAMS:
         return f"its QEMU is {device.text}, which another node may not have"
     kind = device.get("type", "")
@@ -170,14 +176,14 @@ def tie_of_host_device(device: etree._Element, disk_controllers: Container[str])
     """Return how a physical device ties a domain; ``disk_controllers`` are by PCI address."""
     kind, address = device.get("type"), device.find("./source/address")
     if kind in ("scsi", "scsi_host"):
-        return NODE_DISK
+        return Tie(TieCode.NODE_DISK).encode()
     if kind == "pci" and address is not None:
         if pci_address(address) in disk_controllers:
-            return NODE_DISK
+            return Tie(TieCode.NODE_DISK).encode()
         return "it uses a PCI device of its node (hostdev)"
     if kind in ("usb", "mdev"):
         return f"it uses a device of its node (hostdev, {kind})"
-    return "it uses a physical device of its node (hostdev)"
+    return Tie(TieCode.UNKNOWN_HOSTDEV).encode()
 
 
 def pci_address(address: etree._Element) -> str:
@@ -195,7 +201,7 @@ def tie_of_memory(device: etree._Element) -> str:
     model = device.get("model", "?")
     if model in _VOLATILE_MEMORY:
         return f"it has a memory module ({model}), for which another node may lack room"
-    return "it has a device of its node (memory)"
+    return Tie(TieCode.UNKNOWN_DEVICE, "memory").encode()
 
 
 def tie_of_qemu_options(part: etree._Element) -> str:
@@ -205,7 +211,7 @@ def tie_of_qemu_options(part: etree._Element) -> str:
         return f"it passes options to QEMU directly (qemu:{name})"
     values = [str(each.get("value", "")) for each in part.iterchildren(etree.Element)]
     if any(word in value for value in values for word in _FILES_OF_QEMU):
-        return PASSED_FILES
+        return Tie(TieCode.QEMU_FILES).encode()
     return "it passes options to QEMU directly, but no files (qemu:commandline)"
 
 

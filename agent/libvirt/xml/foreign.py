@@ -19,6 +19,7 @@ from agent.libvirt.xml.domain_files import QEMU_NAMESPACE, FileName, file_of_sou
 from agent.libvirt.xml.domain_ties import (
     tie_of_children,
     tie_of_device,
+    tie_of_drive,
     tie_of_host_device,
     tie_of_memory,
     tie_of_qemu_options,
@@ -214,7 +215,7 @@ def _disks(
         file = file_of_source(disk.find("source")) or FileName()
         others = (use.tie for use in resources.uses.get(file, ()) if use.domain != own_name)
         if tie := _tie_of_disk(disk, device, path, resources, next(others, "")):
-            ties.append(f"its {device} {name or '?'} {tie}")
+            ties.append(tie_of_drive(device, name or "?", tie))
         facts = resources.volumes.get(path)
         if facts is not None and device == "disk":
             size_gib = max(1, -(-facts.size_bytes // GIB))

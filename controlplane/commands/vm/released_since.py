@@ -13,13 +13,15 @@ from controlplane.commands.restored import RECOVERED
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import with_condition, without_condition
 from controlplane.commands.vm.locate_vm import ReleasedDomain
-from shared.derived.adoption_ties import OLD_RECORD
+from shared.derived.adoption_ties import Tie, TieCode
 from shared.derived.states import RUNNING_POWERS
 from shared.model import Condition, ObservedPower, Power, Vm
 from shared.parts.adoption import Adoption, AdoptionStage
 
 # Its record may be older than its disks.
-_TIE = f"{OLD_RECORD}: to use it as before, release it again, and adopt its domain"
+_TIE = Tie(
+    TieCode.OLD_RECORD, detail="to use it as before, release it again, and adopt its domain"
+).encode()
 
 
 def watch_released(

@@ -12,7 +12,7 @@ from agent.pci_devices import disk_controllers
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.features.backups.commands.backups import backup_blocker
-from shared.derived.adoption_ties import data_ties
+from shared.derived.adoption_ties import Tie, TieCode, data_ties
 from shared.model import DiskSpec
 from shared.text.units import GIB
 from tests.worlds.agent.pci_files import add_device
@@ -98,6 +98,28 @@ def test_a_setting_or_a_device_without_data_stands_against_no_backup(
 def test_data_that_the_record_lacks_stand_against_a_backup(device: str, after: str) -> None:
     found = describe_xml(DOMAIN.format(device, after), NODE)
     assert len(data_ties(found.ties, {"vda"})) == 1
+
+
+STORED = {
+    "its disk vda is at /a b\n{c}": Tie(TieCode.DISK, "vda", "is at /a b\n{c}"),
+    "its lun ? is raw": Tie(TieCode.LUN, "?", "is raw"),
+    "it shares a directory of its node (filesystem)": Tie(TieCode.DIRECTORY),
+    "its TPM keeps its state on its node": Tie(TieCode.TPM),
+    "it uses a disk or a disk controller of its node (hostdev)": Tie(TieCode.NODE_DISK),
+    "it passes files to QEMU directly (qemu:commandline)": Tie(TieCode.QEMU_FILES),
+    "its record is older than its release: adopt it": Tie(TieCode.OLD_RECORD, detail="adopt it"),
+    "it has a device of its node (vsock)": Tie(TieCode.UNKNOWN_DEVICE, "vsock"),
+    "it uses a physical device of its node (hostdev)": Tie(TieCode.UNKNOWN_HOSTDEV),
+    "it passes options to QEMU directly (qemu:commandline)": Tie(TieCode.UNKNOWN_QEMU_OPTIONS),
+    "its cdrom sda is local": Tie(TieCode.OTHER, detail="its cdrom sda is local"),
+}
+
+
+@pytest.mark.parametrize("code", TieCode)
+def test_each_code_keeps_the_text_that_other_releases_store(code: TieCode) -> None:
+    (text,) = (text for text, tie in STORED.items() if tie.code is code)
+    assert Tie.decode(text) == STORED[text]
+    assert STORED[text].encode() == text
 
 
 def test_ambiguous_ties_of_earlier_agents_count_as_data() -> None:
