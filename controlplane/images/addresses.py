@@ -13,7 +13,7 @@ from ipaddress import (
     ip_address,
 )
 
-_INSIDE_4 = tuple(
+_NON_PUBLIC_4 = tuple(
     map(
         IPv4Network,
         (
@@ -36,8 +36,8 @@ _INSIDE_4 = tuple(
     )
 )
 # All blocks assigned on the Internet, and the exceptions among them.
-_OUTSIDE_6 = IPv6Network("2000::/3")
-_INSIDE_6 = tuple(
+_PUBLIC_6 = IPv6Network("2000::/3")
+_NON_PUBLIC_6 = tuple(
     map(
         IPv6Network,
         (
@@ -52,7 +52,7 @@ _INSIDE_6 = tuple(
 _HOLDING_4 = (IPv6Network("::ffff:0:0/96"), IPv6Network("64:ff9b::/96"))
 
 
-def is_outside(text: str) -> bool:
+def is_public(text: str) -> bool:
     """Return whether an address from a resolver is a public one on the Internet."""
     try:
         address = ip_address(text)
@@ -61,5 +61,5 @@ def is_outside(text: str) -> bool:
     if isinstance(address, IPv6Address) and any(address in block for block in _HOLDING_4):
         address = IPv4Address(address.packed[-4:])
     if isinstance(address, IPv4Address):
-        return not any(address in block for block in _INSIDE_4)
-    return address in _OUTSIDE_6 and not any(address in block for block in _INSIDE_6)
+        return not any(address in block for block in _NON_PUBLIC_4)
+    return address in _PUBLIC_6 and not any(address in block for block in _NON_PUBLIC_6)

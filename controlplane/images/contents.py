@@ -43,7 +43,7 @@ class ImageContents:
     def held(self) -> Mapping[str, str]:
         return self._held
 
-    async def look(self, is_copied: Callable[[str], bool]) -> None:
+    async def scan(self, is_copied: Callable[[str], bool]) -> None:
         """Read the contents that an earlier process has left.
 
         Partial copies from peers stay, since each segment can be checked; other partial files are
@@ -91,7 +91,7 @@ class ImageContents:
             self._held.pop(image_id, None)
             await self._on_disk(lambda: self._files.remove(image_id))
 
-    def begun(self) -> tuple[str, ...]:
+    def partial_ids(self) -> tuple[str, ...]:
         """Return the images with a partial content that may be continued."""
         return tuple(self._intakes)
 
@@ -155,10 +155,10 @@ class ImageContents:
         finally:
             self._in_hand.discard(image_id)
 
-    async def _on_disk(self, work: Callable[[], T]) -> T:
+    async def _on_disk(self, function: Callable[[], T]) -> T:
         """Run ``work`` in a thread, and translate the disk's errors."""
         try:
-            return await self._offload(work)
+            return await self._offload(function)
         except OSError as error:
             if error.errno in (errno.ENOSPC, errno.EDQUOT):
                 raise DiskFull(

@@ -119,7 +119,7 @@ class Copying:
         digest = hashlib.sha256()
         start, end = self._reach(number)
 
-        def take(data: bytes, offset: int) -> None:
+        def write_chunk(data: bytes, offset: int) -> None:
             check_capacity(self._files, self._settings, len(data))
             self._files.write_draft(self._image.id, offset, data)
             digest.update(data)
@@ -129,7 +129,7 @@ class Copying:
             data = await self._peers.read(holder, self._image.id, start, length)
             if len(data) != length:
                 raise Unavailable(f"received {len(data)} bytes instead of {length}")
-            await self._offload(partial(take, data, start))
+            await self._offload(partial(write_chunk, data, start))
             start += length
         return digest.digest()
 

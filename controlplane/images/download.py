@@ -12,7 +12,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Protocol
 
 from controlplane.http_client import connect, exchange, resolve, tls_trusting
-from controlplane.images.addresses import is_outside
+from controlplane.images.addresses import is_public
 from controlplane.images.settings import ImageSettings
 from controlplane.images.source_url import SourceUrl
 from shared.errors import Disconnected, SourceFailed, SourceRefused
@@ -128,14 +128,14 @@ class Download:
             raise Disconnected(f"{url.host} has no address: {error}") from error
         if self._settings.allow_private_sources:
             return addresses
-        outside = [address for address in addresses if is_outside(address)]
-        if not outside:
+        public = [address for address in addresses if is_public(address)]
+        if not public:
             found_at = "" if url.host in addresses else f" ({', '.join(addresses)})"
             raise SourceRefused(
                 f"{url.host}{found_at} has no public address: to import images from private "
                 "addresses, set allow_private_sources in [images] of the replicas' configuration"
             )
-        return outside
+        return public
 
 
 def fetcher(settings: ImageSettings) -> Callable[[SourceUrl], Download]:

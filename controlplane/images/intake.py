@@ -98,12 +98,12 @@ class Intake:
             async for piece in pieces:
                 step += piece
                 if len(step) >= STEP_BYTES:
-                    await self._take(step)
+                    await self._consume(step)
                     step = bytearray()
         except Disconnected:
-            await self._take(step)
+            await self._consume(step)
             raise
-        await self._take(step)
+        await self._consume(step)
 
     async def finish(self, sha256: str) -> Content:
         """Check the received data and make it the image's content.
@@ -114,7 +114,7 @@ class Intake:
         self.content = await self._offload(lambda: self._finish(sha256))
         return self.content
 
-    async def _take(self, step: bytearray) -> None:
+    async def _consume(self, step: bytearray) -> None:
         if step:
             await self._offload(lambda: self._write(bytes(step)))
 

@@ -63,7 +63,7 @@ def example(name: str, folder: Path, port: int) -> Iterator[None]:
 async def test_an_example_takes_each_genuine_message_once(name: str, tmp_path: Path) -> None:
     (port,), clock = free_ports(1), ShiftedClock()
     wire = HttpWebhooks(AlertSettings(allow_http=True), clock)
-    line = wire.line(f"http://127.0.0.1:{port}/", (f"127.0.0.1:{port}",))
+    line = wire.connection(f"http://127.0.0.1:{port}/", (f"127.0.0.1:{port}",))
 
     async def status(number: int, *keys: bytes, minutes: int = 0) -> int:
         clock.shift = timedelta(minutes=minutes)

@@ -43,7 +43,7 @@ async def line(receiver: Receiver) -> AsyncIterator[WebhookConnection]:
 
 
 def line_to(origin: str, wire: HttpWebhooks = WIRE, scheme: str = "http") -> WebhookConnection:
-    return wire.line(f"{scheme}://{origin}{PATH}", (origin,))
+    return wire.connection(f"{scheme}://{origin}{PATH}", (origin,))
 
 
 async def post(line: WebhookConnection) -> None:
@@ -67,7 +67,7 @@ async def all_closed(receiver: Receiver) -> None:
 
 async def test_a_probe_connects_only_to_an_allowed_host_and_sends_nothing(receiver, line):
     with pytest.raises(NotDelivered, match="not allowed"):
-        await WIRE.line(f"http://{receiver.origin}{PATH}", ()).probe()
+        await WIRE.connection(f"http://{receiver.origin}{PATH}", ()).probe()
     await line.probe()
     await post(line)
     assert (receiver.connections, len(receiver.requests)) == (2, 1)
@@ -236,7 +236,7 @@ async def test_a_name_that_leads_to_loopback_gets_no_connection(receiver, addres
     assert "may not be sent" in str(failure)
     assert LOOPBACK not in str(failure)
     with pytest.raises(NotDelivered, match=f"means {address}"):
-        await post(wire.line(f"http://{origin}", None))
+        await post(wire.connection(f"http://{origin}", None))
     assert (receiver.connections, failure.is_reached) == (0, False)
 
 
@@ -317,6 +317,8 @@ async def test_a_url_that_is_not_allowed_gets_nothing(receiver):
     wire, url = with_alert_hosts(allow_http=False), f"http://{receiver.origin}"
     assert wire.url_fault("https://pager.example.net", None) == ""
     assert "[alerts]" in wire.url_fault("https://a.example.com", None)
-    assert "https" in str(await failure_of(wire.line(url, (receiver.origin,))))
-    assert "may not reach" in str(await failure_of(wire.line(f"https://{receiver.origin}", ())))
+    assert "https" in str(await failure_of(wire.connection(url, (receiver.origin,))))
+    assert "may not reach" in str(
+        await failure_of(wire.connection(f"https://{receiver.origin}", ()))
+    )
     assert receiver.connections == 0

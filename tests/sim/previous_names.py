@@ -22,7 +22,9 @@ CLASSES: dict[str, str] = {
 }
 
 # What the previous release calls a method of a port, and today's name.
-METHODS: dict[str, str] = {}
+METHODS: dict[str, str] = {
+    "line": "connection",
+}
 
 # Today's name of a field, and the previous release's.
 FIELDS: dict[str, str] = {}

@@ -150,5 +150,5 @@ class SimWire:
     def url_fault(self, url: str, hosts: Hosts) -> str:
         return ""
 
-    def line(self, url: str, hosts: Hosts) -> WebhookConnection:
+    def connection(self, url: str, hosts: Hosts) -> WebhookConnection:
         return self.receivers[url]

@@ -21,10 +21,10 @@ VALUE_FACTOR = 2.0
 
 
 class LeaderTimes(Struct, frozen=True):
-    """When this leader took over, and since when it has heard the agents; None: not yet."""
+    """When this leader took over, and when the agents had connected; None: not yet."""
 
     began: float
-    heard: float | None
+    agents_connected: float | None
 
 
 def alerts_due(
@@ -64,9 +64,9 @@ def _is_due(fault: Fault, leader: LeaderTimes, now: float) -> bool:
     After a takeover agents need a moment to connect: what has begun since then counts only from
     when they have.
     """
-    if fault.rule == NO_LEADER or leader.heard is None:
+    if fault.rule == NO_LEADER or leader.agents_connected is None:
         return False
-    since = fault.since if fault.since < leader.began else max(fault.since, leader.heard)
+    since = fault.since if fault.since < leader.began else max(fault.since, leader.agents_connected)
     return now - since >= RULE_BY_NAME[fault.rule].for_s
 
 

@@ -25,7 +25,7 @@ from controlplane.features.alerts.rules import (
 from controlplane.telemetry.figure_table import FigureTable
 
 # Values that are kept of a window; Prometheus has more, which changes a mean or a line little.
-KEPT_OF_WINDOW = 30
+SAMPLES_PER_WINDOW = 30
 
 Labels = tuple[str, ...]
 Row = tuple[Labels, float]
@@ -59,11 +59,11 @@ class RuleEvaluator:
         With 10,000 nodes this takes tens of milliseconds: then call it in a thread.
         """
         for name, series in self._series.items():
-            series.take(figures.get(name), now)
+            series.update(figures.get(name), now)
         found: dict[tuple[str, Subject], Fault] = {}
         for rule in self._rules:
             if rule.window_s:
-                self._windows[rule.name].take(self._series[rule.figure].rows, now)
+                self._windows[rule.name].update(self._series[rule.figure].rows, now)
             for labels, value in self._broken(rule, now):
                 key = (rule.name, _subject(rule, self._series[rule.figure].labels, labels))
                 before = self.faults.get(key)
@@ -130,7 +130,7 @@ class _Series:
         # The date and value of each series that is missing now.
         self._missing: dict[Labels, tuple[float, float]] = {}
 
-    def take(self, table: FigureTable | None, now: float) -> None:
+    def update(self, table: FigureTable | None, now: float) -> None:
         present: Mapping[Labels, float] = {}
         if table is not None:
             self.labels, present = table.labels, table.rows
@@ -159,13 +159,13 @@ class _Window:
         # The last value of each belongs to the last date.
         self._values: dict[Labels, array[float]] = {}
 
-    def take(self, rows: Mapping[Labels, float], now: float) -> None:
+    def update(self, rows: Mapping[Labels, float], now: float) -> None:
         """Add values, unless the last are so new that the window would not hold its whole time."""
         if self._began is None:
             self._began = now
         while self._dates and self._dates[0] < now - self._window_s:
             self._dates.popleft()
-        if not self._dates or now - self._dates[-1] >= self._window_s / KEPT_OF_WINDOW:
+        if not self._dates or now - self._dates[-1] >= self._window_s / SAMPLES_PER_WINDOW:
             self._dates.append(now)
             before, self._values = self._values, {}
             for labels, value in rows.items():

@@ -33,25 +33,25 @@ class NameLookups:
 
     def __init__(self, resolver: Resolver = system_resolver) -> None:
         self._resolver = resolver
-        self._under_way: dict[str, asyncio.Future[_Found]] = {}
+        self._in_flight: dict[str, asyncio.Future[_Found]] = {}
 
     async def addresses(self, host: str) -> list[str]:
         """Return the addresses of a name; an address stands for itself. Raises OSError."""
         with contextlib.suppress(ValueError):
             return [str(ip_address(host))]
-        found = await asyncio.shield(self._under_way.get(host) or self._start(host))
+        found = await asyncio.shield(self._in_flight.get(host) or self._start(host))
         if isinstance(found, OSError):
             raise OSError(*found.args)
         return found
 
     def _start(self, name: str) -> asyncio.Future[_Found]:
-        if len(self._under_way) >= LOOKUPS_MAX:
+        if len(self._in_flight) >= LOOKUPS_MAX:
             raise OSError("too many names are being looked up")
         loop = asyncio.get_running_loop()
         # A daemon: a replica that ends does not wait for it.
         threading.Thread(target=self._run, args=(loop, name), name="lookup", daemon=True).start()
-        self._under_way[name] = loop.create_future()
-        return self._under_way[name]
+        self._in_flight[name] = loop.create_future()
+        return self._in_flight[name]
 
     def _run(self, loop: asyncio.AbstractEventLoop, name: str) -> None:
         found: _Found
@@ -62,4 +62,4 @@ class NameLookups:
         except UnicodeError:
             found = OSError("it is not a valid name")
         with contextlib.suppress(RuntimeError):  # the loop has ended
-            loop.call_soon_threadsafe(lambda: self._under_way.pop(name).set_result(found))
+            loop.call_soon_threadsafe(lambda: self._in_flight.pop(name).set_result(found))

@@ -29,7 +29,7 @@ from shared.text.text_files import read_text
 TIME_LIMIT_S = 30.0
 # For the mail itself: what RFC 5321 grants a server that scans it. Who gives up before sends it
 # again, and people get it several times.
-TAKE_LIMIT_S = 600.0
+ACCEPT_LIMIT_S = 600.0
 _ANSWER_MAX = 300
 _FOR_NOW = range(400, 500)
 
@@ -94,7 +94,7 @@ class Mailer:
                 await self._encrypt(client)
             if settings.user:
                 await self._log_in(client)
-            limit.reschedule(asyncio.get_running_loop().time() + TAKE_LIMIT_S)
+            limit.reschedule(asyncio.get_running_loop().time() + ACCEPT_LIMIT_S)
             refused, _ = await client.sendmail(settings.sender, recipients, mail.as_bytes())
         found = RefusedRecipients({}, {})
         for each, answer in refused.items():

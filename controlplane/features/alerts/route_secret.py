@@ -13,14 +13,14 @@ from shared.records.alerts import AlertRoute
 
 def with_key(encryptor: Encryptor | None, route: AlertRoute, key: bytes) -> AlertRoute:
     """Return a route with its signing key encrypted. Raises Unavailable without a key file."""
-    sealed = available(encryptor, "the secrets of webhooks").seal(key, _owner(route))
-    return replace(route, secret=sealed.data, key_id=sealed.key_id)
+    encrypted = available(encryptor, "the secrets of webhooks").seal(key, _owner(route))
+    return replace(route, secret=encrypted.data, key_id=encrypted.key_id)
 
 
 def key_of(encryptor: Encryptor | None, route: AlertRoute) -> bytes:
     """Return a route's signing key. Raises Unavailable without its key, RecordUnreadable."""
-    sealed = Sealed(route.key_id, route.secret)
-    return available(encryptor, "the secrets of webhooks").open(sealed, _owner(route))
+    encrypted = Sealed(route.key_id, route.secret)
+    return available(encryptor, "the secrets of webhooks").open(encrypted, _owner(route))
 
 
 def _owner(route: AlertRoute) -> str:

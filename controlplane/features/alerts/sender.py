@@ -1,9 +1,12 @@
-"""Sends each route its news, and repeats what a receiver has not taken.
+"""Sends alert notifications to their routes, and retries failed deliveries.
 
-News wait a few seconds, so that a storm is one message. A message is repeated unchanged, at growing
-intervals; further news take its place. Every route has its own turn, so that no receiver waits for
-another one. All state is in memory: what was delivered is recorded by ``Notifications``, which
-knows after a restart what is left.
+A *notice* lists the alerts that a route has yet to be notified of. The sender holds a new notice
+for ``GROUP_S``, so that a burst of alerts becomes one message. A failed message is retried
+unchanged at growing intervals, and composed again only when its set of alerts changes. Each message
+is sent in its own task, so a slow receiver delays no other route.
+
+The sender's state is in memory. ``Notifications`` records a delivery after it has happened, and
+supplies the remaining notices after a restart, so a crash may repeat a message.
 """
 
 from __future__ import annotations
@@ -37,9 +40,10 @@ GROUP_S = 10.0
 
 
 class _Batch:
-    """The news for a route, of one type, from their first sight until they are delivered.
+    """The pending notice of one route and message type, with the state of its retries.
 
-    ``failures`` counts the failed tries since the last news, ``failures_in_all`` all of them.
+    ``failures`` counts the failed tries since an alert was last added, and selects the delay.
+    ``is_shown``: the failure has been reported to ``Notifications``.
     """
 
     def __init__(self, notice: Notice, due_s: float) -> None:
@@ -47,25 +51,25 @@ class _Batch:
         self.due_s = due_s
         self.message: Message | None = None
         self.failures = 0
-        self.failures_in_all = 0
+        self.total_failures = 0
         self.quiet_until_s = 0.0
         self.is_sending = False
         self.is_shown = False
-        # Records what became of the message, once that is known.
+        # Stores the outcome. Set once the message is delivered or given up.
         self.record: Callable[[], Awaitable[None]] | None = None
 
     @property
-    def is_bound(self) -> bool:
-        """Whether its news must stay as they are."""
+    def is_frozen(self) -> bool:
+        """Whether the notice must not change: it is being sent, or its outcome is unrecorded."""
         return self.is_sending or self.record is not None
 
-    def take(self, notice: Notice, now_s: float) -> None:
-        """Take the latest news; further ones do not wait for the next try of the others."""
+    def update(self, notice: Notice, now_s: float) -> None:
+        """Replace the notice. A new alert resets the back-off, but still obeys ``Retry-After``."""
         added = notice.alerts.keys() - self.notice.alerts.keys()
         if notice.alerts.keys() != self.notice.alerts.keys():
             self.message = None
         if self.message is not None:
-            # What is recorded as told is what the message says, not what has become of it.
+            # Record the alerts as the composed message describes them, not their later state.
             notice = replace(notice, alerts=self.notice.alerts)
         self.notice = notice
         if added and self.failures:
@@ -76,54 +80,61 @@ class _Batch:
 class Sender:
     def __init__(
         self,
-        news: Notifications,
+        notifications: Notifications,
         receivers: Receivers,
         compose: Composer,
         rng: random.Random,
     ) -> None:
-        self._news = news
+        self._notifications = notifications
         self._receivers = receivers
         self._compose = compose
         self._rng = rng
         self._batches: dict[tuple[str, MessageType], _Batch] = {}
-        self._repeats = Repeats(news, self._deliver, compose, rng)
+        self._repeats = Repeats(notifications, self._deliver, compose, rng)
 
     async def run(self) -> None:
         """Send until cancelled. Raises LeadershipLost."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 now_s = asyncio.get_running_loop().time()
-                for turn in self._due(now_s):
-                    turn.is_sending = True
-                    tasks.create_task(self._send(turn))
+                for batch in self._due(now_s):
+                    batch.is_sending = True
+                    tasks.create_task(self._send(batch))
                 for key in self._repeats.due(now_s):
                     tasks.create_task(self._repeats.send(key))
                 await asyncio.sleep(POLL_S)
 
     def _due(self, now_s: float) -> list[_Batch]:
-        """Take the latest news, and return the turns that have come."""
-        turns: dict[tuple[str, MessageType], _Batch] = {}
-        for notice in self._news.notices():
+        """Update the batches from the current notices, and return those that are due."""
+        batches: dict[tuple[str, MessageType], _Batch] = {}
+        for notice in self._notifications.notices():
             key = notice.route.id, notice.type
-            turn = self._batches.get(key)
-            if turn is None:
-                turn = _Batch(notice, now_s + GROUP_S)
-            elif not turn.is_bound:
-                turn.take(notice, now_s)
-            turns[key] = turn
-        # What is under way ends by itself; its news may no longer count.
-        self._batches = {k: t for k, t in self._batches.items() if t.is_bound} | turns
-        return [t for t in self._batches.values() if not t.is_sending and t.due_s <= now_s]
+            batch = self._batches.get(key)
+            if batch is None:
+                batch = _Batch(notice, now_s + GROUP_S)
+            elif not batch.is_frozen:
+                batch.update(notice, now_s)
+            batches[key] = batch
+        # A frozen batch stays even if its notice is gone: ``_send`` still has to finish it.
+        self._batches = {
+            key: batch for key, batch in self._batches.items() if batch.is_frozen
+        } | batches
+        return [
+            batch
+            for batch in self._batches.values()
+            if not batch.is_sending and batch.due_s <= now_s
+        ]
 
-    async def _send(self, turn: _Batch) -> None:
-        notice = turn.notice
-        if turn.message is None:
-            turn.message = self._compose(notice)
+    async def _send(self, batch: _Batch) -> None:
+        """Deliver a batch and record the outcome. If only the recording fails, do not resend."""
+        notice = batch.notice
+        if batch.message is None:
+            batch.message = self._compose(notice)
         try:
-            if turn.record is None:
-                await self._try(turn, turn.message)
-            if turn.record is not None:
-                await turn.record()
+            if batch.record is None:
+                await self._try_delivery(batch, batch.message)
+            if batch.record is not None:
+                await batch.record()
                 del self._batches[notice.route.id, notice.type]
         except LeadershipLost:
             raise
@@ -133,22 +144,22 @@ class Sender:
                 notice.route.name,
                 error,
             )
-            if turn.record is not None:
-                self._wait(turn, PAUSES_S[0])
+            if batch.record is not None:
+                self._postpone(batch, PAUSES_S[0])
         finally:
-            turn.is_sending = False
+            batch.is_sending = False
 
-    async def _try(self, turn: _Batch, message: Message) -> None:
-        notice = turn.notice
+    async def _try_delivery(self, batch: _Batch, message: Message) -> None:
+        notice = batch.notice
         try:
             problem = await self._deliver(notice.route, message)
         except DeliveredInPart as refused:
-            turn.record = partial(self._news.delivered, notice, refused.problem)
+            batch.record = partial(self._notifications.delivered, notice, refused.problem)
             self._repeats.add(notice, refused)
         except DeliveryFailed as failed:
-            await self._failed(turn, failed)
+            await self._on_failure(batch, failed)
         else:
-            turn.record = partial(self._news.delivered, notice, problem)
+            batch.record = partial(self._notifications.delivered, notice, problem)
 
     async def _deliver(self, route: AlertRoute, message: Message) -> str:
         try:
@@ -159,24 +170,26 @@ class Sender:
             log.exception("cannot send to alert route %s", route.name)
             raise DeliveryFailed(f"this replica cannot send it: {error!r}") from error
 
-    async def _failed(self, turn: _Batch, failed: DeliveryFailed) -> None:
+    async def _on_failure(self, batch: _Batch, failed: DeliveryFailed) -> None:
         """Plan the next try, or give up."""
-        turn.failures += 1
-        turn.failures_in_all += 1
-        notice, why = turn.notice, str(failed)
+        batch.failures += 1
+        batch.total_failures += 1
+        notice, why = batch.notice, str(failed)
         log.warning(
             "alert route %s has not taken message %s (try %d): %s",
-            *(notice.route.name, turn.message and turn.message.id, turn.failures, why),
+            *(notice.route.name, batch.message and batch.message.id, batch.failures, why),
         )
-        if failed.is_gone or turn.failures > len(PAUSES_S):
-            turn.record = partial(self._news.given_up, notice, why, is_gone=failed.is_gone)
+        if failed.is_gone or batch.failures > len(PAUSES_S):
+            batch.record = partial(
+                self._notifications.given_up, notice, why, is_gone=failed.is_gone
+            )
             return
-        pause_s = PAUSES_S[turn.failures - 1] * self._rng.uniform(1, 1 + JITTER)
-        self._wait(turn, max(pause_s, failed.pause_s))
-        turn.quiet_until_s = asyncio.get_running_loop().time() + failed.pause_s
-        if turn.failures_in_all >= TRIES_UNTIL_SHOWN and not turn.is_shown:
-            await self._news.failing(notice, why)
-            turn.is_shown = True
+        pause_s = PAUSES_S[batch.failures - 1] * self._rng.uniform(1, 1 + JITTER)
+        self._postpone(batch, max(pause_s, failed.pause_s))
+        batch.quiet_until_s = asyncio.get_running_loop().time() + failed.pause_s
+        if batch.total_failures >= TRIES_UNTIL_SHOWN and not batch.is_shown:
+            await self._notifications.failing(notice, why)
+            batch.is_shown = True
 
-    def _wait(self, turn: _Batch, pause_s: float) -> None:
-        turn.due_s = asyncio.get_running_loop().time() + pause_s
+    def _postpone(self, batch: _Batch, pause_s: float) -> None:
+        batch.due_s = asyncio.get_running_loop().time() + pause_s

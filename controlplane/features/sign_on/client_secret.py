@@ -8,7 +8,7 @@ from shared.records.sign_on import IdentityProvider
 WHAT = "identity providers"
 
 
-def sealed_secret(encryptor: Encryptor | None, issuer: str, secret: str) -> Sealed:
+def encrypt_client_secret(encryptor: Encryptor | None, issuer: str, secret: str) -> Sealed:
     """Return a secret encrypted. Raises Unavailable without a key file."""
     return available(encryptor, WHAT).seal(secret.encode(), _owner(issuer))
 
@@ -17,8 +17,8 @@ def client_secret(encryptor: Encryptor | None, provider: IdentityProvider) -> st
     """Return a client's secret; empty without one. Raises Unavailable, RecordUnreadable."""
     if not provider.secret:
         return ""
-    sealed = Sealed(provider.key_id, provider.secret)
-    return available(encryptor, WHAT).open(sealed, _owner(provider.issuer)).decode()
+    encrypted = Sealed(provider.key_id, provider.secret)
+    return available(encryptor, WHAT).open(encrypted, _owner(provider.issuer)).decode()
 
 
 def _owner(issuer: str) -> str:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from controlplane.encryption import Encryptor
 from controlplane.feature import Feature, ReplicaSetup
 from controlplane.features.sign_on.checks import check_sign_on
-from controlplane.features.sign_on.client_secret import client_secret, sealed_secret
+from controlplane.features.sign_on.client_secret import client_secret, encrypt_client_secret
 from controlplane.features.sign_on.port import NoTransport, ProviderTransport
 from controlplane.features.sign_on.providers import Providers
 from controlplane.features.sign_on.reconcilers import CheckProviders
@@ -23,8 +23,10 @@ from shared.records.sign_on import IdentityProvider
 
 
 def _reseal(encryptor: Encryptor, provider: IdentityProvider) -> IdentityProvider:
-    sealed = sealed_secret(encryptor, provider.issuer, client_secret(encryptor, provider))
-    return replace(provider, key_id=sealed.key_id, secret=sealed.data)
+    encrypted = encrypt_client_secret(
+        encryptor, provider.issuer, client_secret(encryptor, provider)
+    )
+    return replace(provider, key_id=encrypted.key_id, secret=encrypted.data)
 
 
 def _defaults(ports: Ports) -> None:

@@ -57,10 +57,14 @@ class Issuer:
     """All methods raise ProviderFailed."""
 
     def __init__(
-        self, provider: IdentityProvider, wire: ProviderTransport, breaker: Breaker, clock: Clock
+        self,
+        provider: IdentityProvider,
+        transport: ProviderTransport,
+        breaker: Breaker,
+        clock: Clock,
     ) -> None:
         self._provider = provider
-        self._transport = wire
+        self._transport = transport
         self._breaker = breaker
         self._clock = clock
         self._endpoints: Endpoints | None = None

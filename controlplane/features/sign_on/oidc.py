@@ -102,14 +102,14 @@ class OidcClient:
         self,
         provider: IdentityProvider,
         issuer: Issuer,
-        wire: ProviderTransport,
+        transport: ProviderTransport,
         breaker: Breaker,
         clock: Clock,
         encryptor: Encryptor | None,
     ) -> None:
         self._provider = provider
         self._issuer = issuer
-        self._transport = wire
+        self._transport = transport
         self._breaker = breaker
         self._clock = clock
         self._encryptor = encryptor

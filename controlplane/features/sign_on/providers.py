@@ -23,15 +23,15 @@ class Contact:
     def __init__(
         self,
         provider: IdentityProvider,
-        wire: ProviderTransport,
+        transport: ProviderTransport,
         clock: Clock,
         encryptor: Encryptor | None,
     ) -> None:
         self.provider = provider
-        self._transport = wire
+        self._transport = transport
         self.breaker = Breaker(clock)
-        self.issuer = Issuer(provider, wire, self.breaker, clock)
-        self.oidc = OidcClient(provider, self.issuer, wire, self.breaker, clock, encryptor)
+        self.issuer = Issuer(provider, transport, self.breaker, clock)
+        self.oidc = OidcClient(provider, self.issuer, transport, self.breaker, clock, encryptor)
 
     async def reach(self) -> str:
         """Return the URL of a server of the directory that answers."""
@@ -46,7 +46,7 @@ class Contact:
         with self.breaker.step("bind"):
             return await self._transport.bind(directory, self.provider.ca, url, name, password)
 
-    async def look(self) -> None:
+    async def probe(self) -> None:
         """Ask the provider for all that needs no person."""
         if self.provider.directory is not None:
             await self.reach()
@@ -56,21 +56,23 @@ class Contact:
 
 
 class Providers:
-    def __init__(self, wire: ProviderTransport, clock: Clock, encryptor: Encryptor | None) -> None:
-        self._transport = wire
+    def __init__(
+        self, transport: ProviderTransport, clock: Clock, encryptor: Encryptor | None
+    ) -> None:
+        self._transport = transport
         self._clock = clock
         self._encryptor = encryptor
         self._contacts: dict[str, Contact] = {}
 
     @contextmanager
-    def asking(self, provider: IdentityProvider, *, anew: bool = False) -> Iterator[Contact]:
+    def asking(self, provider: IdentityProvider, *, fresh: bool = False) -> Iterator[Contact]:
         """Yield the way to a provider; a ProviderFailed gets its name.
 
-        ``anew``: nothing counts that is known of it, and this is forgotten if all goes well.
+        ``fresh``: nothing counts that is known of it, and this is forgotten if all goes well.
         """
-        known = None if anew else self._known(provider)
+        known = None if fresh else self._known(provider)
         contact = known or Contact(provider, self._transport, self._clock, self._encryptor)
-        if not anew:
+        if not fresh:
             self._contacts[provider.id] = contact
         try:
             yield contact
@@ -78,7 +80,7 @@ class Providers:
             raise ProviderFailed(
                 f"the provider {provider.name} does not work: {failed}"
             ) from failed
-        if anew:
+        if fresh:
             self._contacts[provider.id] = contact
 
     def problem(self, provider: IdentityProvider) -> str:
@@ -86,7 +88,7 @@ class Providers:
         known = self._known(provider)
         return "" if known is None else known.breaker.problem
 
-    def keep(self, ids: Collection[str]) -> None:
+    def retain(self, ids: Collection[str]) -> None:
         """Forget all other providers."""
         self._contacts = {each: known for each, known in self._contacts.items() if each in ids}
 

@@ -24,10 +24,10 @@ class CheckProviders:
 
     async def reconcile(self) -> None:
         known = [each.record for each in self._state.all_of(IdentityProvider)]
-        self._providers.keep({each.id for each in known})
+        self._providers.retain({each.id for each in known})
         await asyncio.gather(*map(self._check, known))
 
     async def _check(self, provider: IdentityProvider) -> None:
         # The cause is kept for findings.
         with suppress(ProviderFailed), self._providers.asking(provider) as contact:
-            await contact.look()
+            await contact.probe()

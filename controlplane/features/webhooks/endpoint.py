@@ -32,42 +32,42 @@ def standard_body(kind: str, at: datetime, data: object) -> bytes:
 
 
 class WebhookEndpoint:
-    """Its owner closes it."""
+    """Caches a webhook's decrypted secret and its connection. The owner calls ``close``."""
 
     def __init__(
-        self, state: ClusterState, wire: WebhookTransport, encryptor: Encryptor | None
+        self, state: ClusterState, transport: WebhookTransport, encryptor: Encryptor | None
     ) -> None:
         self._state = state
-        self._transport = wire
+        self._transport = transport
         self._encryptor = encryptor
         self._secret: tuple[bytes, WebhookSecret] | None = None
-        self._line: tuple[Hosts, WebhookConnection] | None = None
+        self._connection: tuple[Hosts, WebhookConnection] | None = None
 
     async def post(self, webhook: Webhook, now: datetime, name: str, body: bytes) -> None:
         """Return when the receiver has taken the message with the id ``name``.
 
         Raises NotDelivered.
         """
-        keys = self._opened(webhook).keys(webhook, now)
-        await self._line_to(webhook).post(keys, name, body)
+        keys = self._decrypted_secret(webhook).keys(webhook, now)
+        await self._connection_to(webhook).post(keys, name, body)
 
     async def probe(self, webhook: Webhook) -> None:
         """Do all that a message needs, up to the connection. Raises NotDelivered."""
-        await self._line_to(webhook).probe()
+        await self._connection_to(webhook).probe()
 
     def close(self) -> None:
-        if self._line is not None:
-            self._line[1].close()
-            self._line = None
+        if self._connection is not None:
+            self._connection[1].close()
+            self._connection = None
 
-    def _line_to(self, webhook: Webhook) -> WebhookConnection:
-        secret, hosts = self._opened(webhook), hosts_for(self._state, webhook.tenant)
-        if self._line is None or self._line[0] != hosts:
+    def _connection_to(self, webhook: Webhook) -> WebhookConnection:
+        secret, hosts = self._decrypted_secret(webhook), hosts_for(self._state, webhook.tenant)
+        if self._connection is None or self._connection[0] != hosts:
             self.close()
-            self._line = hosts, self._transport.line(secret.url, hosts)
-        return self._line[1]
+            self._connection = hosts, self._transport.connection(secret.url, hosts)
+        return self._connection[1]
 
-    def _opened(self, webhook: Webhook) -> WebhookSecret:
+    def _decrypted_secret(self, webhook: Webhook) -> WebhookSecret:
         if self._secret is None or self._secret[0] != webhook.secret:
             try:
                 self._secret = webhook.secret, secret_of(self._encryptor, webhook)

@@ -82,15 +82,18 @@ class JetStream:
                 info = await self._streams.add_stream(self._config())
             self._check(info.config)
             limits = (self._client.max_payload, info.config.max_msg_size, info.config.max_bytes)
-            room = min(each for each in limits if each and each > 0) - HEADERS_BYTES
+            body_bytes_max = min(each for each in limits if each and each > 0) - HEADERS_BYTES
             try:
                 last = await self._streams.get_last_msg(sink.stream, sink.subject)
             except NotFoundError:
-                return StreamEnd(number=info.state.last_seq, room=room)
+                return StreamEnd(number=info.state.last_seq, body_bytes_max=body_bytes_max)
         # A message that came between the two questions makes the next one fail, as it should.
         headers = last.headers or {}
         return StreamEnd(
-            number=info.state.last_seq, headers=headers, found=last.seq or 0, room=room
+            number=info.state.last_seq,
+            headers=headers,
+            found=last.seq or 0,
+            body_bytes_max=body_bytes_max,
         )
 
     async def append(self, after: int, headers: Mapping[str, str], body: bytes) -> None:

@@ -12,7 +12,7 @@ Hosts = tuple[str, ...] | None
 
 
 class WebhookConnection(Protocol):
-    """Connections to one URL that stay open; each message under way has one for itself."""
+    """Connections to one URL that stay open; each message in flight has one for itself."""
 
     async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
         """Return when the receiver has taken a message, signed with each key.
@@ -35,8 +35,8 @@ class WebhookTransport(Protocol):
         """Return why nothing may be sent to a URL, and what to change; empty if it may."""
         ...
 
-    def line(self, url: str, hosts: Hosts) -> WebhookConnection:
-        """Return a line, which connects when it is used, and checks the URL then."""
+    def connection(self, url: str, hosts: Hosts) -> WebhookConnection:
+        """Return a lazy connection: it checks the URL and connects at its first use."""
         ...
 
 
@@ -46,7 +46,7 @@ class NoWebhooks:
     def url_fault(self, url: str, hosts: Hosts) -> str:
         return ""
 
-    def line(self, url: str, hosts: Hosts) -> WebhookConnection:
+    def connection(self, url: str, hosts: Hosts) -> WebhookConnection:
         return self
 
     async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:

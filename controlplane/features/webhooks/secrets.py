@@ -32,14 +32,14 @@ class WebhookSecret(Struct, frozen=True, kw_only=True):
 
 def with_secret(encryptor: Encryptor | None, webhook: Webhook, secret: WebhookSecret) -> Webhook:
     """Return a webhook with its secret encrypted. Raises Unavailable without a key file."""
-    sealed = available(encryptor, _WHAT).seal(pack(secret), _owner(webhook))
-    return replace(webhook, secret=sealed.data, key_id=sealed.key_id)
+    encrypted = available(encryptor, _WHAT).seal(pack(secret), _owner(webhook))
+    return replace(webhook, secret=encrypted.data, key_id=encrypted.key_id)
 
 
 def secret_of(encryptor: Encryptor | None, webhook: Webhook) -> WebhookSecret:
     """Return a webhook's secret. Raises Unavailable without its key, RecordUnreadable."""
-    sealed = Sealed(webhook.key_id, webhook.secret)
-    return unpack(available(encryptor, _WHAT).open(sealed, _owner(webhook)), WebhookSecret)
+    encrypted = Sealed(webhook.key_id, webhook.secret)
+    return unpack(available(encryptor, _WHAT).open(encrypted, _owner(webhook)), WebhookSecret)
 
 
 def _owner(webhook: Webhook) -> str:

@@ -17,28 +17,28 @@ from shared.records.event_sinks import EventSink, SinkType
 
 @contextlib.asynccontextmanager
 async def open_stream(
-    wire: SinkTransport, encryptor: Encryptor | None, sink: EventSink
+    transport: SinkTransport, encryptor: Encryptor | None, sink: EventSink
 ) -> AsyncIterator[StreamConnection]:
     """Yield a connection to a sink's stream. Raises NotDelivered."""
     try:
         password = sink_password(encryptor, sink)
     except NovacronError as error:
         raise NotDelivered(f"this replica cannot read the sink's password: {error}") from error
-    line = await wire.stream(sink, password)
+    connection = await transport.stream(sink, password)
     try:
-        yield line
+        yield connection
     finally:
-        await line.close()
+        await connection.close()
 
 
 async def try_sink(
-    wire: SinkTransport, encryptor: Encryptor | None, sink: EventSink, cell: str, now: datetime
+    transport: SinkTransport, encryptor: Encryptor | None, sink: EventSink, cell: str, now: datetime
 ) -> None:
     """Send a log server a message; check a stream, which gets none. Raises NotDelivered."""
     if sink.type is SinkType.NATS:
-        async with open_stream(wire, encryptor, sink) as stream:
+        async with open_stream(transport, encryptor, sink) as stream:
             position_in(await stream.end(), cell, sink)
         return
-    with contextlib.closing(await wire.syslog(sink.url)) as line:
-        await line.send([syslog_message(EVENT, now, cell, "test", {"sink": sink.name})])
-        await line.finish()
+    with contextlib.closing(await transport.syslog(sink.url)) as connection:
+        await connection.send([syslog_message(EVENT, now, cell, "test", {"sink": sink.name})])
+        await connection.finish()

@@ -38,13 +38,13 @@ def syslog_message(priority: int, at: datetime, cell: str, word: str, content: o
     return head + fitted(content, SYSLOG_BYTES_MAX - len(head))
 
 
-def fitted(view: object, room: int) -> bytes:
+def fitted(view: object, body_bytes_max: int) -> bytes:
     """Return an event or audit record as JSON; if it is too long, ``left_out`` names what it lacks.
 
     The largest parts of ``data`` or ``changes`` go first.
     """
     whole = to_json(view)
-    if len(whole) <= room:
+    if len(whole) <= body_bytes_max:
         return whole
     content: dict[str, Any] = msgspec.json.decode(whole)
     field = "changes" if "changes" in content else "data"
@@ -55,28 +55,32 @@ def fitted(view: object, room: int) -> bytes:
         part = parts.pop(key)
         left_out.append(f"{field}.{part['field'] if is_list else key}"[:_NAME_CHARS_MAX])
         content[field] = list(parts.values()) if is_list else parts
-        if len(shorter := to_json(content)) <= room:
+        if len(shorter := to_json(content)) <= body_bytes_max:
             return shorter
     content[field], content["left_out"] = [] if is_list else {}, [field]
     for name, value in list(content.items()):
-        if isinstance(value, str) and len(value) > _TEXT_CHARS_MAX and len(to_json(content)) > room:
+        if (
+            isinstance(value, str)
+            and len(value) > _TEXT_CHARS_MAX
+            and len(to_json(content)) > body_bytes_max
+        ):
             content[name] = ""
             content["left_out"].append(name)
     return to_json(content)
 
 
-def batches(views: Sequence[object], room: int) -> Iterator[tuple[int, bytes]]:
-    """Yield JSON arrays of at most ``room`` bytes, each with the number of events so far."""
-    room = min(room, BATCH_BYTES_MAX)
+def batches(views: Sequence[object], body_bytes_max: int) -> Iterator[tuple[int, bytes]]:
+    """Yield JSON arrays of at most ``body_bytes_max`` bytes, each with the number of events so far."""
+    body_bytes_max = min(body_bytes_max, BATCH_BYTES_MAX)
     whole = to_json(views)
-    if len(whole) <= room:
+    if len(whole) <= body_bytes_max:
         yield len(views), whole
         return
     parts: list[bytes] = []
     size = 1
     for count, view in enumerate(views):
-        part = fitted(view, room - 2)
-        if parts and size + len(part) + 1 > room:
+        part = fitted(view, body_bytes_max - 2)
+        if parts and size + len(part) + 1 > body_bytes_max:
             yield count, b"[%b]" % b",".join(parts)
             parts, size = [], 1
         parts.append(part)

@@ -40,13 +40,13 @@ class StreamEnd(Struct, frozen=True, kw_only=True):
     """``number`` is that of the last message that a stream ever took; 0 if it is new.
 
     ``headers`` are those of its newest message with the sink's subject, which has the number
-    ``found``; None if it has none. A body may have ``room`` bytes.
+    ``found``; None if it has none. A body may have ``body_bytes_max`` bytes.
     """
 
     number: int
     headers: Mapping[str, str] | None = None
     found: int = 0
-    room: int
+    body_bytes_max: int
 
 
 class StreamConnection(Protocol):

@@ -12,8 +12,8 @@ _WHAT = "the passwords of sinks"
 
 def with_sink_password(encryptor: Encryptor | None, sink: EventSink, password: str) -> EventSink:
     """Return a sink with its password encrypted. Raises Unavailable without a key file."""
-    sealed = available(encryptor, _WHAT).seal(password.encode(), _owner(sink))
-    return replace(sink, secret=sealed.data, key_id=sealed.key_id)
+    encrypted = available(encryptor, _WHAT).seal(password.encode(), _owner(sink))
+    return replace(sink, secret=encrypted.data, key_id=encrypted.key_id)
 
 
 def sink_password(encryptor: Encryptor | None, sink: EventSink) -> str:

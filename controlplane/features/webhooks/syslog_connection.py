@@ -26,14 +26,14 @@ class TcpSyslog(asyncio.Protocol):
     @classmethod
     async def connect(cls, target: SinkUrl, address: str, tls: ssl.SSLContext | None) -> TcpSyslog:
         """Raises OSError."""
-        _, line = await asyncio.get_running_loop().create_connection(
+        _, connection = await asyncio.get_running_loop().create_connection(
             lambda: cls(target),
             address,
             target.port,
             ssl=tls,
             server_hostname=target.host if tls else None,
         )
-        return line
+        return connection
 
     async def send(self, messages: Sequence[bytes]) -> None:
         self.check()

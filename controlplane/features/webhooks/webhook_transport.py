@@ -41,7 +41,7 @@ class HttpWebhooks:
             return str(refused)
         return ""
 
-    def line(self, url: str, hosts: Hosts) -> ConnectionPool:
+    def connection(self, url: str, hosts: Hosts) -> ConnectionPool:
         return ConnectionPool(
             self._client, lambda: self.target(url, hosts), is_tenants=hosts is not None
         )

@@ -82,7 +82,7 @@ class SyncImages:
     async def _check(self) -> bool:
         """Read the contents on the disk; return False while that fails."""
         try:
-            await self._contents.look(lambda each: self._next_task(each) is ImageTask.COPY)
+            await self._contents.scan(lambda each: self._next_task(each) is ImageTask.COPY)
         except NovacronError as error:
             log.warning("cannot read this replica's images, and will retry: %s", error)
             return False
@@ -90,7 +90,7 @@ class SyncImages:
 
     def _pass(self, tasks: asyncio.TaskGroup) -> None:
         """Start pending tasks, and cancel those that are no longer needed."""
-        known = {*self._state.images, *self._contents.held, *self._contents.begun()}
+        known = {*self._state.images, *self._contents.held, *self._contents.partial_ids()}
         for image_id in sorted(known):
             image_task = self._next_task(image_id)
             under_way = self._work.get(image_id)
@@ -123,7 +123,7 @@ class SyncImages:
         held = self._contents.held.get(image_id)
         if stored is None:
             return ImageTask.CLEAR if self._is_gone(image_id) else None
-        has_part = image_id in self._contents.begun()
+        has_part = image_id in self._contents.partial_ids()
         image_task = next_image_task(stored.record, self._replica, held, has_part=has_part)
         if image_task is not ImageTask.CLEAR:
             self._unclaimed.pop(image_id, None)

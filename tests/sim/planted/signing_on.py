@@ -69,7 +69,7 @@ def passwords_wait_for_providers() -> AbstractContextManager[Any]:
     async def asking(context: Any, *arguments: Any) -> Any:
         for each in list(context.state.all_of(IdentityProvider)):
             with context.ports[Providers].asking(each.record) as contact:
-                await contact.look()
+                await contact.probe()
         return await open_own_session(context, *arguments)
 
     return patch.object(logins, "open_own_session", asking)

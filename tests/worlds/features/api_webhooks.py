@@ -35,7 +35,7 @@ class Wire:
     def url_fault(self, url: str, hosts: Hosts) -> str:
         return "" if "example.com" in url else "its host is not allowed"
 
-    def line(self, url: str, hosts: Hosts) -> Wire:
+    def connection(self, url: str, hosts: Hosts) -> Wire:
         self.urls.append(url)
         return self
 

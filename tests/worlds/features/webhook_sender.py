@@ -73,7 +73,7 @@ class World(CoreWorld):
     async def segment(self, after, until):
         return ()
 
-    def line(self, url, hosts):
+    def connection(self, url, hosts):
         return self
 
     async def probe(self):

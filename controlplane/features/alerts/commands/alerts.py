@@ -38,7 +38,7 @@ class FireAlerts(Struct, frozen=True, kw_only=True):
             # These routes have not heard of its end, so for them it goes on.
             waiting = () if known is None else known.to_notify
             transaction.put(replace(alert, notified=dict.fromkeys(waiting, transaction.now)))
-            _tell(transaction, "fired", alert, self.by)
+            _record_event(transaction, "fired", alert, self.by)
             fired += 1
         return fired
 
@@ -62,7 +62,7 @@ class ResolveAlerts(Struct, frozen=True, kw_only=True):
                 transaction.delete(Alert, alert.id)
             else:
                 transaction.put(resolved)
-            _tell(transaction, "resolved", alert, self.by)
+            _record_event(transaction, "resolved", alert, self.by)
         return len(ended)
 
 
@@ -88,7 +88,7 @@ def is_forgotten(records: Records, alert: Alert) -> bool:
     return alert.resolved_at is not None and not is_awaited
 
 
-def _tell(transaction: Transaction, what: str, alert: Alert, by: Author) -> None:
+def _record_event(transaction: Transaction, what: str, alert: Alert, by: Author) -> None:
     transaction.event(
         f"alert.{what}",
         alert.id,

@@ -141,8 +141,8 @@ def _is_much_worse(route: AlertRoute, alert: Alert) -> bool:
 def _lacks(route: AlertRoute, alert: Alert) -> bool:
     """Return whether a route was not told of an alert. What was given up is due once it works."""
     notified_at = alert.notified.get(route.id)
-    works = route.undelivered is None or route.is_reached
-    return notified_at is None or (notified_at == GIVEN_UP and works)
+    is_reachable = route.undelivered is None or route.is_reached
+    return notified_at is None or (notified_at == GIVEN_UP and is_reachable)
 
 
 def _batches(notice: Notice) -> Iterator[tuple[Alert, ...]]:

@@ -40,7 +40,7 @@ class RecordAlerts:
         self._watch = watch
 
         self._began = term.clock.now().timestamp()
-        self._heard: float | None = None
+        self._agents_connected_at: float | None = None
         # Since when the figures of alerts are missing, by the alerts' ids.
         self._missing: dict[str, float] = {}
 
@@ -75,13 +75,13 @@ class RecordAlerts:
 
     def _online_since(self, now: float) -> float | None:
         """Return when all agents had connected, or had had the time; None: not yet."""
-        if self._heard is None:
+        if self._agents_connected_at is None:
             nodes = (stored.record for stored in self._term.state.nodes.values())
             if now - self._began >= AGENTS_WITHIN_S or all(
                 node.is_off or self._term.sessions.greeted(node.id) for node in nodes
             ):
-                self._heard = now
-        return self._heard
+                self._agents_connected_at = now
+        return self._agents_connected_at
 
 
 def _batches(items: Sequence[T]) -> Iterator[tuple[T, ...]]:

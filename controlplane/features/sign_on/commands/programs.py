@@ -62,17 +62,17 @@ class EndTrusts(Struct, frozen=True, kw_only=True, tag="end_trusts"):
 
     def decide(self, transaction: Transaction) -> str:
         account = transaction.resource(ServiceAccount, self.account_id)
-        kept = tuple(
+        retained = tuple(
             each
             for each in account.trusts
             if each.provider != self.provider_id or self.claims not in (None, each.claims)
         )
-        if kept == account.trusts:
+        if retained == account.trusts:
             raise NotFound(
                 f"{account.name} has no such trust: novacron service-account show {account.name} "
                 "lists them"
             )
-        changed = replace(account, trusts=kept, updated_at=transaction.now)
+        changed = replace(account, trusts=retained, updated_at=transaction.now)
         return put_changed(transaction, changed, "untrust", "untrusted", self.by)
 
 

@@ -34,10 +34,10 @@ class PendingSignOn(Struct, frozen=True, kw_only=True):
     joining: Joining | None = None
 
 
-def handle_of(context: Context, begun: PendingSignOn) -> str:
+def handle_of(context: Context, pending: PendingSignOn) -> str:
     """Return the text for the client. Raises Unavailable without a key file."""
-    sealed = available(context.encryptor, WHAT).seal(pack(begun), _OWNER)
-    return f"{sealed.key_id}.{base64.urlsafe_b64encode(sealed.data).decode()}"
+    encrypted = available(context.encryptor, WHAT).seal(pack(pending), _OWNER)
+    return f"{encrypted.key_id}.{base64.urlsafe_b64encode(encrypted.data).decode()}"
 
 
 def pending_sign_on(context: Context, handle: str) -> PendingSignOn:
@@ -45,10 +45,10 @@ def pending_sign_on(context: Context, handle: str) -> PendingSignOn:
     encryptor = available(context.encryptor, WHAT)
     key_id, _, data = handle.partition(".")
     try:
-        opened = encryptor.open(Sealed(key_id, base64.urlsafe_b64decode(data)), _OWNER)
-        begun = unpack(opened, PendingSignOn)
+        decrypted = encryptor.open(Sealed(key_id, base64.urlsafe_b64decode(data)), _OWNER)
+        pending = unpack(decrypted, PendingSignOn)
     except (ValueError, RecordUnreadable, Unavailable):
         raise SignOnRefused("this sign-on was not begun here: begin again") from None
-    if begun.expires_at <= context.clock.now():
+    if pending.expires_at <= context.clock.now():
         raise SignOnRefused("the sign-on has taken too long: begin again")
-    return begun
+    return pending

@@ -43,19 +43,19 @@ async def _finish(
     context: Context, principal: Principal, new: NewSession, answer: SignOnAnswer
 ) -> Login:
     require_sign_on(context.state)
-    begun = pending_sign_on(context, answer.handle)
-    if begun.browser != new.browser:
+    pending = pending_sign_on(context, answer.handle)
+    if pending.browser != new.browser:
         raise SignOnRefused("a sign-on ends where it began: in a browser, or in a terminal")
-    provider = find_provider(context, begun.provider)
+    provider = find_provider(context, pending.provider)
     if provider.directory is not None:
         check_fields(new, needed=("sign_on", "user", "password"), allowed=PASSWORD_FIELDS)
-        return await _at_directory(context, principal, new, provider, begun.joining)
+        return await _at_directory(context, principal, new, provider, pending.joining)
     check_fields(new, needed=("sign_on",), allowed=("browser",))
     # Before the provider is asked, since it answers once.
     signs = None if new.browser else signer(context)
-    person = await person_at(context, principal.address, provider, begun, answer)
+    person = await person_at(context, principal.address, provider, pending, answer)
     return await complete_login(
-        context, principal, provider, person, signs=signs, joining=begun.joining
+        context, principal, provider, person, signs=signs, joining=pending.joining
     )
 
 

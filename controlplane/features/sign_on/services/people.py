@@ -142,26 +142,28 @@ async def person_at(
     context: Context,
     address: str,
     provider: IdentityProvider,
-    begun: PendingSignOn,
+    pending: PendingSignOn,
     answer: SignOnAnswer,
 ) -> Person:
     """Return who has signed on at a provider of OpenID Connect.
 
     Raises SignOnRefused, SignOnPending, ProviderFailed, TooManyAttempts.
     """
-    secrets = begun.secrets
-    if not begun.browser:
+    secrets = pending.secrets
+    if not pending.browser:
         try:
             context.passwords.polls.take(secrets.state)
         except TooManyAttempts:
             raise SlowDown("ask no more often than interval_s says") from None
-        with _way_out(begun.joining), context.ports[Providers].asking(provider) as contact:
-            return await contact.oidc.poll(secrets, begun.device_code)
+        with _console_hint(pending.joining), context.ports[Providers].asking(provider) as contact:
+            return await contact.oidc.poll(secrets, pending.device_code)
     is_own = hmac.compare_digest((answer.state or "").encode(), secrets.state.encode())
     if not is_own or not answer.code:
         raise SignOnRefused("the provider's answer is not that of this sign-on: begin again")
     with context.passwords.attempt(address), context.ports[Providers].asking(provider) as contact:
-        return await contact.oidc.redeem(secrets, begun.redirect_uri, answer.code, answer.iss or "")
+        return await contact.oidc.redeem(
+            secrets, pending.redirect_uri, answer.code, answer.iss or ""
+        )
 
 
 async def complete_login(
@@ -203,7 +205,7 @@ async def _begin(
     if provider.kind is ProviderKind.PROGRAMS:
         raise StateConflict(f"{provider.name} serves programs only: it has no client for people")
     now, secrets = context.clock.now(), Secrets(new_secret(), new_secret(), new_secret())
-    begun = PendingSignOn(
+    pending = PendingSignOn(
         provider=provider.id,
         browser=new.browser,
         secrets=secrets,
@@ -215,19 +217,19 @@ async def _begin(
         back = public_url(context) + LOGIN_PAGE
         with context.ports[Providers].asking(provider) as contact:
             url = await contact.oidc.authorization_url(secrets, back, new.hint or "")
-        begun = replace(begun, redirect_uri=back)
+        pending = replace(pending, redirect_uri=back)
         view = replace(view, url=url, redirect_uri=back, state=secrets.state)
     elif provider.kind is ProviderKind.OIDC:
         context.passwords.count_attempt(principal.address)
-        with _way_out(joining), context.ports[Providers].asking(provider) as contact:
+        with _console_hint(joining), context.ports[Providers].asking(provider) as contact:
             code = await contact.oidc.begin_device(secrets)
         lasts = timedelta(seconds=max(0, min(code.expires_in, LIFETIME.total_seconds())))
-        begun = replace(begun, device_code=code.device_code, expires_at=now + lasts)
+        pending = replace(pending, device_code=code.device_code, expires_at=now + lasts)
         interval_s = min(max(code.interval, 1), INTERVAL_MAX_S)
         view = replace(
             view, url=code.url, user_code=printable(code.user_code), interval_s=interval_s
         )
-    return replace(view, handle=handle_of(context, begun), expires_at=begun.expires_at)
+    return replace(view, handle=handle_of(context, pending), expires_at=pending.expires_at)
 
 
 def _has_just_signed_on(context: Context, principal: Principal) -> bool:
@@ -238,7 +240,7 @@ def _has_just_signed_on(context: Context, principal: Principal) -> bool:
 
 
 @contextmanager
-def _way_out(joining: Joining | None) -> Iterator[None]:
+def _console_hint(joining: Joining | None) -> Iterator[None]:
     """Let a refused device grant name the console's page that adds a login, if that is the wish."""
     try:
         yield

@@ -8,7 +8,7 @@ from cryptography import x509
 from msgspec.structs import asdict, replace
 
 from controlplane.encryption import Encryptor
-from controlplane.features.sign_on.client_secret import sealed_secret
+from controlplane.features.sign_on.client_secret import encrypt_client_secret
 from controlplane.features.sign_on.commands.providers import ProviderChanges
 from controlplane.features.sign_on.directory_names import directory_faults
 from controlplane.features.sign_on.id_tokens import read_keys
@@ -103,8 +103,8 @@ def checked_changes(
     )
     if patch.client_secret is None:
         return changes
-    sealed = sealed_secret(encryptor, provider.issuer, patch.client_secret)
-    return replace(changes, secret=sealed.data, key_id=sealed.key_id)
+    encrypted = encrypt_client_secret(encryptor, provider.issuer, patch.client_secret)
+    return replace(changes, secret=encrypted.data, key_id=encrypted.key_id)
 
 
 def _certificates(text: str, faults: list[FieldError]) -> str:

@@ -105,7 +105,7 @@ async def change_provider(
 @needs(write_permission(IdentityProvider))
 async def try_provider(context: Context, principal: Principal, reference: str) -> ProviderTestView:
     """Ask a provider from this replica, now. Raises Forbidden, NotFound, ProviderFailed."""
-    with context.ports[Providers].asking(find_provider(context, reference), anew=True) as contact:
+    with context.ports[Providers].asking(find_provider(context, reference), fresh=True) as contact:
         return ProviderTestView(replica=context.replica, notes=await _tried(context, contact))
 
 
@@ -165,7 +165,7 @@ async def _tried(context: Context, contact: Contact) -> tuple[str, ...]:
     provider = contact.provider
     if provider.directory is not None:
         return (f"{await contact.reach()} answers, and its certificate is trusted",)
-    await contact.look()
+    await contact.probe()
     count = len(await contact.issuer.keys())
     source = "it is not asked: it has" if provider.keys else f"{provider.issuer} answers, and has"
     notes = [f"{source} {count} {'key' if count == 1 else 'keys'}"]

@@ -127,8 +127,8 @@ class NoteOutcomes(Struct, frozen=True, kw_only=True):
         known = transaction.find(DeadLetters, self.subscription)
         again, oldest = {each.seq for each in self.dead}, transaction.now - DEAD_LETTERS_RETAINED
         earlier = () if known is None else known.letters
-        kept = (each for each in earlier if each.seq not in again and each.at > oldest)
-        letters = (*kept, *self.dead)[-DEAD_LETTERS_MAX:]
+        retained = (each for each in earlier if each.seq not in again and each.at > oldest)
+        letters = (*retained, *self.dead)[-DEAD_LETTERS_MAX:]
         transaction.put(DeadLetters(id=self.subscription, letters=letters))
 
 

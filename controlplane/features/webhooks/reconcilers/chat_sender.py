@@ -43,8 +43,8 @@ TRIES_UNTIL_COUNTS = 4
 class ChatSender(HttpSender):
     """If the chat refuses a message for its content, it gets only the counts of its events."""
 
-    def __init__(self, term: TermParts, outside: SenderDependencies, webhook: Webhook) -> None:
-        super().__init__(term, outside, webhook)
+    def __init__(self, term: TermParts, dependencies: SenderDependencies, webhook: Webhook) -> None:
+        super().__init__(term, dependencies, webhook)
         self._digest = Digest()
         self._held: Position | None = None
         self._tries = 0
@@ -98,8 +98,10 @@ class ChatSender(HttpSender):
         return is_plain and (failure.status in _FOR_CONTENT or self._tries >= TRIES_UNTIL_COUNTS)
 
     async def _post(self, text: str, page: str) -> None:
-        name = message_id(self.outside.cell, f"{self._digest.first[0].seq}+{self._digest.count}")
-        body = chat_body(self.webhook.form, text, f"{self.outside.console()}{page}")
+        name = message_id(
+            self.dependencies.cell, f"{self._digest.first[0].seq}+{self._digest.count}"
+        )
+        body = chat_body(self.webhook.form, text, f"{self.dependencies.console()}{page}")
         await self.post(name, body)
 
     def _names(self) -> dict[str, str]:

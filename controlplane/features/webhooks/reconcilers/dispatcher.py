@@ -28,20 +28,22 @@ PERIOD_S = 1.0
 AFTER_DEFECT_S = 30.0
 
 
-def sender_for(term: TermParts, outside: SenderDependencies, subscription: Subscription) -> Sender:
+def sender_for(
+    term: TermParts, dependencies: SenderDependencies, subscription: Subscription
+) -> Sender:
     if isinstance(subscription, EventSink):
         sender = StreamSender if subscription.type is SinkType.NATS else SyslogSender
-        return sender(term, outside, subscription)
+        return sender(term, dependencies, subscription)
     assert isinstance(subscription, Webhook), "there are no other subscriptions"
     if subscription.form is not Form.STANDARD:
-        return ChatSender(term, outside, subscription)
-    return WebhookSender(term, outside, subscription)
+        return ChatSender(term, dependencies, subscription)
+    return WebhookSender(term, dependencies, subscription)
 
 
 class SendEvents:
-    def __init__(self, term: TermParts, outside: SenderDependencies) -> None:
+    def __init__(self, term: TermParts, dependencies: SenderDependencies) -> None:
         self._term = term
-        self._dependencies = outside
+        self._dependencies = dependencies
         self._running: dict[str, tuple[Sender, asyncio.Task[None]]] = {}
 
     async def run(self) -> None:

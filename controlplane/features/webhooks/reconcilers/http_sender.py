@@ -25,10 +25,10 @@ class HttpSender(Sender):
     A probe opens a connection and sends nothing. Its failure is shown, but delays no message.
     """
 
-    def __init__(self, term: TermParts, outside: SenderDependencies, webhook: Webhook) -> None:
-        super().__init__(term, outside, webhook, selection_of(webhook))
+    def __init__(self, term: TermParts, dependencies: SenderDependencies, webhook: Webhook) -> None:
+        super().__init__(term, dependencies, webhook, selection_of(webhook))
         self._webhook = webhook
-        self._client = WebhookEndpoint(term.state, outside.webhooks, term.encryptor)
+        self._client = WebhookEndpoint(term.state, dependencies.webhooks, term.encryptor)
         self._probes = Outage(term.clock, None)
         # A new leader starts all senders at once; their probes must not queue before messages.
         self._probe_at_s = _now_s() + PROBE_AFTER_S * (0.5 + crc32(webhook.id.encode()) / 2**33)
@@ -54,8 +54,8 @@ class HttpSender(Sender):
         self._probes.mark_delivered()
         self._probe_at_s = _now_s() + PROBE_AFTER_S
 
-    def trouble(self) -> ReceiverOutage | None:
-        return self.outage.trouble() or self._probes.trouble()
+    def outage_record(self) -> ReceiverOutage | None:
+        return self.outage.outage_record() or self._probes.outage_record()
 
     async def _probe_periodically(self) -> None:
         hosts = hosts_for(self.term.state, self._webhook.tenant)

@@ -48,12 +48,12 @@ class Outage:
         """When the receiver is to be asked again."""
         return math.inf if self.is_gone else max(self._again_s, self.quiet_until_s)
 
-    def trouble(self) -> ReceiverOutage | None:
+    def outage_record(self) -> ReceiverOutage | None:
         """Return what is to be recorded."""
-        trouble = self._outage
-        if trouble is None or trouble.is_gone or trouble.quiet_until is not None:
-            return trouble
-        return trouble if _now_s() - self._since_s >= SHOWN_AFTER_S else None
+        record = self._outage
+        if record is None or record.is_gone or record.quiet_until is not None:
+            return record
+        return record if _now_s() - self._since_s >= SHOWN_AFTER_S else None
 
     def failed(self, failure: NotDelivered) -> None:
         if self.is_gone:

@@ -1,4 +1,4 @@
-"""Defines what all senders of subscriptions have in common."""
+"""Defines the base class of the senders for webhooks and sinks."""
 
 from __future__ import annotations
 
@@ -37,21 +37,24 @@ class SenderDependencies(Struct, frozen=True, kw_only=True):
 
 
 class Sender(abc.ABC):
-    """Sends one turn of a subscription. It writes nothing: ``SendEvents`` asks it each second."""
+    """Sends a subscription's entries. ``SendEvents`` polls and commits its progress each second.
+
+    A sender serves one ``turn``: the subscription's generation, which is raised to restart sending.
+    """
 
     def __init__(
         self,
         term: TermParts,
-        outside: SenderDependencies,
+        dependencies: SenderDependencies,
         subscription: Subscription,
         selects: Selects,
     ) -> None:
         self.term = term
-        self.outside = outside
+        self.dependencies = dependencies
         self.id = subscription.id
         self.turn = subscription.turn
         start = position_of(subscription, term.state.find(Positions, POSITIONS))
-        self.feed = Feed(term.state, outside.reader, term.clock, selects, start)
+        self.feed = Feed(term.state, dependencies.reader, term.clock, selects, start)
         self.outage = Outage(term.clock, self.backlog().trouble)
         self._record_type = type(subscription)
         self._has_delivered = False
@@ -62,21 +65,21 @@ class Sender(abc.ABC):
 
     @abc.abstractmethod
     def position(self) -> Position:
-        """Return from where another leader would have to go on."""
+        """Return the position from which a new leader must resume."""
 
     def backlog(self) -> Backlog:
         return self.term.state.find(Backlog, self.id) or Backlog(id=self.id)
 
     def delivered(self) -> None:
-        """Note that the receiver has taken a message."""
+        """Note a delivery, which ends an outage and confirms the subscription."""
         self._has_delivered = True
         self.outage.mark_delivered()
 
-    def trouble(self) -> ReceiverOutage | None:
-        return self.outage.trouble()
+    def outage_record(self) -> ReceiverOutage | None:
+        return self.outage.outage_record()
 
     def outcomes(self) -> NoteOutcomes:
-        """Return what is not recorded yet."""
+        """Return the command that stores the results which are not committed yet."""
         state = self.term.state
         record = state.find(self._record_type, self.id)
         if record is None or record.is_confirmed:
@@ -84,8 +87,8 @@ class Sender(abc.ABC):
             self._has_delivered = False
         confirms = self._has_delivered and has_level(state, TOPOLOGY_LEVEL)
         return NoteOutcomes(
-            subscription=self.id, turn=self.turn, trouble=self.trouble(), confirms=confirms
+            subscription=self.id, turn=self.turn, trouble=self.outage_record(), confirms=confirms
         )
 
     def recorded(self, outcomes: NoteOutcomes) -> None:  # noqa: B027
-        """Take note that some outcomes are committed."""
+        """Handle the commit of ``outcomes``."""

@@ -1,4 +1,8 @@
-"""Defines what the senders of all sinks have in common."""
+"""Defines the base class of the senders for sinks: syslog servers and NATS streams.
+
+Unlike a webhook, a sink has no retries of single entries and no dead letters. After a failure the
+sender backs off, reconnects and resumes, so entries stay in order and none is skipped.
+"""
 
 from __future__ import annotations
 
@@ -14,18 +18,22 @@ from controlplane.store.history_filter import EntryFilter, EntryType, Owners, ma
 from shared.records.event_sinks import EventSink
 from shared.records.history_entries import AuditRecord, Event
 
-# A long backlog leaves the event loop, and its threads, time for other work.
+# A pause, so that reading a long backlog does not starve the event loop and its threads.
 BETWEEN_READS_S = 0.002
 
 
 def sink_selection(sink: EventSink) -> Selects:
-    """Return what selects a sink's entries; the kind of an audit record is its action."""
+    """Return a sink's filter for entries. An audit record's action counts as its kind."""
     owners = Owners(sink.tenants) if sink.tenants else Owners(None, cell=True)
     events, audit = (
         EntryFilter(
-            type=each, owners=owners, objects=sink.objects, names=sink.objects, kinds=sink.kinds
+            type=entry_type,
+            owners=owners,
+            objects=sink.objects,
+            names=sink.objects,
+            kinds=sink.kinds,
         )
-        for each in (EntryType.EVENT, EntryType.AUDIT)
+        for entry_type in (EntryType.EVENT, EntryType.AUDIT)
     )
     if not (sink.tenants or sink.objects or sink.kinds):
         types = (Event,) * sink.events + (AuditRecord,) * sink.audit
@@ -40,10 +48,10 @@ def sink_selection(sink: EventSink) -> Selects:
 
 
 class SinkSender(Sender):
-    """Connects again after each failure: a sink has no dead letters, and skips nothing."""
+    """Calls ``send`` again after each failure, once the outage's delay has passed."""
 
-    def __init__(self, term: TermParts, outside: SenderDependencies, sink: EventSink) -> None:
-        super().__init__(term, outside, sink, sink_selection(sink))
+    def __init__(self, term: TermParts, dependencies: SenderDependencies, sink: EventSink) -> None:
+        super().__init__(term, dependencies, sink, sink_selection(sink))
         self.sink = sink
 
     async def run(self) -> None:
@@ -55,7 +63,7 @@ class SinkSender(Sender):
                 self.outage.failed(failure)
 
     async def entries_until(self, end_s: float) -> list[Entry]:
-        """Return the next entries, if any. Only the wait for new ones ends at ``end_s``."""
+        """Return the next entries, if any. ``end_s`` limits the wait for them, not the read."""
         if self.feed.is_at_end:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(end_s):

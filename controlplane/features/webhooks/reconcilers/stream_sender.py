@@ -1,8 +1,10 @@
-"""Sends events to a stream of NATS JetStream, each once.
+"""Appends events to a NATS JetStream stream, exactly once.
 
-Each message says up to which ``seq`` it has the events, and the stream takes it only after the
-message that its sender expects. So the stream, not the recorded position, says where to go on: a
-message whose answer was lost is not sent again, and one that the stream has lost is.
+Each message is a batch of events, with the history position that it reaches in its headers. An
+append is a compare-and-set: JetStream accepts it only if the stream's last sequence number is the
+expected one. After connecting, the sender resumes from the position in the stream, not from the
+position in etcd. So a message whose acknowledgement was lost is not repeated, and a message that
+the stream has lost is sent again.
 """
 
 from __future__ import annotations
@@ -27,75 +29,80 @@ from shared.records.event_sinks import EventSink
 from shared.records.history_entries import Event
 from shared.records.webhooks import Position
 
-# Without events, the stream is asked this often whether it still ends as it did.
+# An idle sender checks this often that the stream's last sequence number has not changed.
 POLL_S = 10.0
-# If the filters have passed over all entries for so long, a message without events says so. The
-# next leader would read them again otherwise, and after 30 days take them for a gap.
-MARK_AFTER = timedelta(hours=1)
+# When the filters have skipped every entry for this long, an empty message stores the position.
+# Otherwise the next leader would read those entries again, or report a gap after their 30 days.
+CHECKPOINT_AFTER = timedelta(hours=1)
 
 
 class StreamSender(SinkSender):
-    def __init__(self, term: TermParts, outside: SenderDependencies, sink: EventSink) -> None:
-        super().__init__(term, outside, sink)
-        # The stream has all events up to ``_reached``; its last message says ``_written``.
+    def __init__(self, term: TermParts, dependencies: SenderDependencies, sink: EventSink) -> None:
+        super().__init__(term, dependencies, sink)
+        # The stream has all events up to ``_reached``; its last message carries ``_written``.
         self._reached = self._written = self.feed.position
-        self._number = self._room = 0
+        self._stream_seq = self._body_bytes_max = 0
 
     def position(self) -> Position:
         return self._reached
 
     async def send(self) -> None:
-        async with open_stream(self.outside.sinks, self.term.encryptor, self.sink) as line:
-            await self._follow(await line.end())
+        async with open_stream(
+            self.dependencies.sinks, self.term.encryptor, self.sink
+        ) as connection:
+            await self._resume_from(await connection.end())
             loop = asyncio.get_running_loop()
-            look_s = loop.time() + POLL_S
+            poll_at_s = loop.time() + POLL_S
             while True:
                 if self.feed.is_at_end:
                     self.outage.mark_delivered()
-                entries = await self.entries_until(look_s)
-                if entries or self._is_mark_due():
-                    await self._append(line, entries)
-                    look_s = loop.time() + POLL_S
+                entries = await self.entries_until(poll_at_s)
+                if entries or self._is_checkpoint_due():
+                    await self._append(connection, entries)
+                    poll_at_s = loop.time() + POLL_S
                 self._reached = self.feed.position
-                if loop.time() >= look_s:
-                    if (end := await line.end()).number != self._number:
-                        await self._follow(end)
-                    look_s = loop.time() + POLL_S
+                if loop.time() >= poll_at_s:
+                    if (end := await connection.end()).number != self._stream_seq:
+                        await self._resume_from(end)
+                    poll_at_s = loop.time() + POLL_S
 
-    async def _follow(self, end: StreamEnd) -> None:
-        """Go on where a stream ends. Raises NotDelivered."""
+    async def _resume_from(self, end: StreamEnd) -> None:
+        """Move the feed to the position in the stream's last message. Raises NotDelivered."""
         try:
-            # After the stream was asked: what a later leader has written is never continued.
+            # Confirm leadership after reading the stream's end, so that a deposed leader never
+            # appends to its successor's messages.
             await self.term.applier.submit(ReadBarrier())
         except NovacronError as error:
             raise NotDelivered(
                 f"the replica that sends is not sure that it leads: {error}"
             ) from error
-        position = position_in(end, self.outside.cell, self.sink)
+        position = position_in(end, self.dependencies.cell, self.sink)
         if position is None:
-            # One that never had a message is new, or has lost all; from another, all has expired.
+            # At sequence number 0 the stream is new or has lost its data: send everything again.
+            # Otherwise the sink's messages have only expired.
             position = self._reached if end.number else self.sink.start
         if position.seq > self.term.state.last_seq:
             raise NotDelivered(
                 f"the stream {self.sink.stream} has later events than this cell, so a restored "
                 "copy of the cell writes there: stop one of them, or use another --stream"
             )
-        self._number, self._room = end.number, end.room
+        self._stream_seq, self._body_bytes_max = end.number, end.body_bytes_max
         self._reached = self._written = self.feed.position = position
 
-    def _is_mark_due(self) -> bool:
+    def _is_checkpoint_due(self) -> bool:
         has_moved = self.feed.is_at_end and self.feed.position.seq > self._written.seq
-        return has_moved and self.term.clock.now() - self._written.at >= MARK_AFTER
+        return has_moved and self.term.clock.now() - self._written.at >= CHECKPOINT_AFTER
 
-    async def _append(self, line: StreamConnection, entries: Sequence[Entry]) -> None:
+    async def _append(self, connection: StreamConnection, entries: Sequence[Entry]) -> None:
+        """Append the events in batches that fit a message; without events, append a checkpoint."""
         epoch = epoch_of(self.term.state)
-        views = event_views([each for each in entries if type(each) is Event], epoch)
-        for count, body in batches(views, self._room):
+        views = event_views([entry for entry in entries if type(entry) is Event], epoch)
+        for count, body in batches(views, self._body_bytes_max):
             last = self.feed.position
             if count < len(views):
                 last = Position(views[count - 1].seq, views[count - 1].at)
-            headers = stream_headers(self.outside.cell, self.sink, self._written, last)
-            await line.append(self._number, headers, body)
-            self._number += 1
+            headers = stream_headers(self.dependencies.cell, self.sink, self._written, last)
+            await connection.append(self._stream_seq, headers, body)
+            self._stream_seq += 1
             self._reached = self._written = last
             self.delivered()

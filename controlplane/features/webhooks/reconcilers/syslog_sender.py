@@ -1,14 +1,16 @@
-"""Sends events and audit records to a log server, which acknowledges nothing.
+"""Sends events and audit records to a syslog server, at least once.
 
-A write says only that the own kernel has the bytes. The server may hang with them in its buffer, or
-the network may drop them, and neither shows. But a server ends its side of a connection only after
-it has read to the end. So messages go in *rounds*, each over a connection of its own:
+Syslog has no acknowledgements, and a successful write means only that the local kernel has the
+bytes. But a server closes its side of a connection only after reading to EOF. So messages are sent
+in *rounds*, each on its own connection, and two steps confirm a round:
 
-1. The next round's connection is opened, then the present one is finished: the server has read it.
-2. The next one is finished, too: the same process has lived for a round, and has had time to write.
+1. The sender opens the next round's connection, and then shuts this round's down. When the server
+   closes its side, it has read the round.
+2. The next round's connection ends cleanly too. The same server process has therefore lived for
+   another round, and has had time to write the messages.
 
-Only then does the position pass the round. After a failure, or under another leader, all after the
-position is sent again.
+Only then does the position pass the round. After a failure or a change of leader, all entries after
+the position are sent again.
 """
 
 from __future__ import annotations
@@ -31,11 +33,11 @@ from shared.records.event_sinks import EventSink
 from shared.records.history_entries import Event
 from shared.records.webhooks import GAP, Position
 
-# Up to two rounds come twice after a failure.
+# After a failure, the server may get up to two rounds again.
 ROUND_S = 5.0
-# The first one shows soon whether the server works.
+# A short first round shows soon whether the server works.
 FIRST_ROUND_S = 0.5
-# Composing them takes about 3 ms, for which the event loop waits.
+# Formatting this many messages blocks the event loop for about 3 ms.
 MESSAGES_AT_ONCE = 250
 
 
@@ -51,44 +53,47 @@ def message_of(entry: Entry, cell: str, epoch: int) -> bytes:
 
 
 class SyslogSender(SinkSender):
-    def __init__(self, term: TermParts, outside: SenderDependencies, sink: EventSink) -> None:
-        super().__init__(term, outside, sink)
-        self._safe = self.feed.position
+    def __init__(self, term: TermParts, dependencies: SenderDependencies, sink: EventSink) -> None:
+        super().__init__(term, dependencies, sink)
+        self._confirmed = self.feed.position
 
     def position(self) -> Position:
-        return self._safe
+        return self._confirmed
 
     async def send(self) -> None:
-        read = self.feed.position = self._safe
-        line = await self.outside.sinks.syslog(self.sink.url)
+        previous_end = self.feed.position = self._confirmed
+        connection = await self.dependencies.sinks.syslog(self.sink.url)
         try:
-            has_messages = await self._round(line, min(FIRST_ROUND_S, ROUND_S))
+            has_messages = await self._send_round(connection, min(FIRST_ROUND_S, ROUND_S))
             has_sent = had_sent = True
             while True:
                 if has_sent or had_sent:
-                    line, earlier = await self.outside.sinks.syslog(self.sink.url), line
+                    connection, earlier = (
+                        await self.dependencies.sinks.syslog(self.sink.url),
+                        connection,
+                    )
                     with contextlib.closing(earlier):
                         await earlier.finish()
                     self.outage.mark_delivered()
                     if has_messages:
                         self.delivered()
-                self._safe = read if has_sent else self.feed.position
-                read, had_sent = self.feed.position, has_sent
-                has_sent = has_messages = await self._round(line, ROUND_S)
+                self._confirmed = previous_end if has_sent else self.feed.position
+                previous_end, had_sent = self.feed.position, has_sent
+                has_sent = has_messages = await self._send_round(connection, ROUND_S)
         finally:
-            line.close()
+            connection.close()
 
-    async def _round(self, line: SyslogConnection, length_s: float) -> bool:
-        """Send what comes within some time; return whether anything did."""
+    async def _send_round(self, connection: SyslogConnection, length_s: float) -> bool:
+        """Send the entries that arrive within ``length_s``; return whether there were any."""
         loop, has_sent = asyncio.get_running_loop(), False
         end_s = loop.time() + length_s
         while loop.time() < end_s:
             entries = await self.entries_until(end_s)
-            cell, epoch = self.outside.cell, epoch_of(self.term.state)
+            cell, epoch = self.dependencies.cell, epoch_of(self.term.state)
             for first in range(0, len(entries), MESSAGES_AT_ONCE):
-                some = entries[first : first + MESSAGES_AT_ONCE]
-                await line.send([message_of(each, cell, epoch) for each in some])
+                batch = entries[first : first + MESSAGES_AT_ONCE]
+                await connection.send([message_of(entry, cell, epoch) for entry in batch])
                 await asyncio.sleep(BETWEEN_READS_S)
                 has_sent = True
-        line.check()
+        connection.check()
         return has_sent

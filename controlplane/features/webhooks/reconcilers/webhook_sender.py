@@ -1,4 +1,14 @@
-"""Sends a webhook its events, one a message, and tries refused ones again."""
+"""Delivers events to one webhook, one event per request and at least once.
+
+New events go from the history feed into a ``Window``, which chooses those to send. An event that
+the receiver refuses becomes a *retry* in the webhook's ``Backlog`` record, and after ``TRIES_MAX``
+tries a *dead letter*. While the receiver is down, single requests probe it and use up no tries.
+While the backlog has ``REFUSED_MAX`` refused events, no new event is sent.
+
+The sender writes nothing: the dispatcher commits ``outcomes`` and ``position``. The position does
+not pass a failed event until its retry is stored, so a new leader may repeat an event but never
+skips one.
+"""
 
 from __future__ import annotations
 
@@ -28,23 +38,23 @@ from shared.records.history_entries import Event
 from shared.records.webhooks import GAP, REFUSED_MAX, FailedDelivery, Position, Webhook
 
 AT_ONCE_MAX = 8
-# Refused messages that hang must leave room for new ones.
+# Retries that hang must leave slots for new events.
 RETRIES_AT_ONCE_MAX = 4
-# More is read when fewer events wait.
+# Read the next batch when fewer than this many events are queued.
 READ_AHEAD = 200
-# Retries become due, and people ask for some, without anything else happening.
+# Nothing wakes the sender when a retry becomes due or a user requests one, so it polls.
 POLL_S = 1.0
 TRIES_MAX = len(PAUSES_S) + 1
 
 
 class WebhookSender(HttpSender):
-    """A refused event holds the position back until it is recorded for another try."""
+    """Keeps up to ``AT_ONCE_MAX`` requests in flight, for new events and due retries."""
 
-    def __init__(self, term: TermParts, outside: SenderDependencies, webhook: Webhook) -> None:
-        super().__init__(term, outside, webhook)
+    def __init__(self, term: TermParts, dependencies: SenderDependencies, webhook: Webhook) -> None:
+        super().__init__(term, dependencies, webhook)
         self._window = Window()
         self._wake, self._has_space = asyncio.Event(), asyncio.Event()
-        self._under_way = 0
+        self._in_flight = 0
         self._retrying: set[int] = set()
         self._due: deque[FailedDelivery] = deque()
         self._poll_s = 0.0
@@ -52,16 +62,16 @@ class WebhookSender(HttpSender):
         # Outcomes that are not recorded yet, by ``seq``.
         self._refused: dict[int, FailedDelivery] = {}
         self._dead: dict[int, FailedDelivery] = {}
-        self._taken: set[int] = set()
+        self._delivered: set[int] = set()
 
     async def send(self, tasks: asyncio.TaskGroup) -> None:
         loop = asyncio.get_running_loop()
         tasks.create_task(self._read())
         while True:
             self._wake.clear()
-            for sending in self._next(loop.time()):
-                self._under_way += 1
-                tasks.create_task(sending).add_done_callback(self._ended)
+            for sending in self._due_requests(loop.time()):
+                self._in_flight += 1
+                tasks.create_task(sending).add_done_callback(self._on_request_done)
             await self._until_woken()
 
     def position(self) -> Position:
@@ -73,17 +83,18 @@ class WebhookSender(HttpSender):
             super().outcomes(),
             refused=tuple(self._refused.values()),
             dead=tuple(self._dead.values()),
-            taken=tuple(sorted(self._taken)),
+            taken=tuple(sorted(self._delivered)),
         )
 
     def recorded(self, outcomes: NoteOutcomes) -> None:
-        for each in outcomes.refused:
-            if self._refused.get(each.seq) is each:
-                del self._refused[each.seq]
-                self._window.drop_refused(each.seq)
-        for each in outcomes.dead:
-            del self._dead[each.seq]
-        self._taken.difference_update(outcomes.taken)
+        """Forget the committed outcomes, which lets the position pass their events."""
+        for retry in outcomes.refused:
+            if self._refused.get(retry.seq) is retry:
+                del self._refused[retry.seq]
+                self._window.drop_refused(retry.seq)
+        for retry in outcomes.dead:
+            del self._dead[retry.seq]
+        self._delivered.difference_update(outcomes.taken)
         self._poll_s = 0.0
         self._has_space.set()
 
@@ -97,37 +108,40 @@ class WebhookSender(HttpSender):
             while len(self._window) >= READ_AHEAD:
                 self._has_space.clear()
                 await self._has_space.wait()
-            self._window.add(each for each in await self.feed.next() if isinstance(each, Event))
+            self._window.add(entry for entry in await self.feed.next() if isinstance(entry, Event))
             self._wake.set()
 
-    def _ended(self, _: object) -> None:
-        self._under_way -= 1
+    def _on_request_done(self, _: object) -> None:
+        self._in_flight -= 1
         self._wake.set()
         self._has_space.set()
 
-    def _next(self, now_s: float) -> Iterator[Coroutine[None, None, None]]:
-        """Yield the sending of the messages whose turn has come."""
-        last, room = self.outage.last, AT_ONCE_MAX - self._under_way
+    def _due_requests(self, now_s: float) -> Iterator[Coroutine[None, None, None]]:
+        """Yield a coroutine for each request that may start now, retries first."""
+        last, free_slots = self.outage.last, AT_ONCE_MAX - self._in_flight
         if self.outage.is_gone or now_s < self.outage.quiet_until_s:
             return
         self._check_backlog(now_s)
         is_full = self._refused_count + len(self._refused) >= REFUSED_MAX
         if last is None or is_full or not self._window:
-            # If the window has nothing to ask a receiver that is down with, one retry does.
+            # During an outage, one retry serves as the probe if the window cannot supply an event.
             most = RETRIES_AT_ONCE_MAX if last is None else int(now_s >= self.outage.due_s)
-            while self._due and room > 0 and len(self._retrying) < most:
-                room -= 1
+            while self._due and free_slots > 0 and len(self._retrying) < most:
+                free_slots -= 1
                 self._retrying.add(self._due[0].seq)
                 yield self._retry(self._due.popleft())
         if not is_full:
-            for waiting in self._chosen(last, room, now_s):
+            for waiting in self._choose_events(last, free_slots, now_s):
                 self._window.sending(waiting)
                 yield self._send(waiting)
 
-    def _chosen(self, last: NotDelivered | None, room: int, now_s: float) -> list[Waiting]:
+    def _choose_events(
+        self, last: NotDelivered | None, free_slots: int, now_s: float
+    ) -> list[Waiting]:
+        """Return the new events to send: after the failure ``last``, only one at a time."""
         if last is None:
-            return list(islice(self._window.ready(), room))
-        if self._under_way:
+            return list(islice(self._window.ready(), free_slots))
+        if self._in_flight:
             return []
         waiting = self._window.counter_check(last)
         if waiting is None and now_s >= self.outage.due_s:
@@ -135,14 +149,15 @@ class WebhookSender(HttpSender):
         return [] if waiting is None else [waiting]
 
     def _check_backlog(self, now_s: float) -> None:
+        """Reload the due retries, except those in flight or with an uncommitted outcome."""
         if now_s < self._poll_s:
             return
         self._poll_s, backlog, now = now_s + POLL_S / 2, self.backlog(), self.term.clock.now()
         self._refused_count = backlog.refused
         is_full = self._refused_count >= REFUSED_MAX
-        busy = {*self._retrying, *self._refused, *self._dead, *self._taken}
-        due = (each for each in backlog.retries if each.at <= now and each.seq not in busy)
-        self._due = deque(each for each in due if each.tries or not is_full)
+        busy = {*self._retrying, *self._refused, *self._dead, *self._delivered}
+        due = (retry for retry in backlog.retries if retry.at <= now and retry.seq not in busy)
+        self._due = deque(retry for retry in due if retry.tries or not is_full)
 
     async def _send(self, waiting: Waiting) -> None:
         try:
@@ -154,59 +169,61 @@ class WebhookSender(HttpSender):
             else:
                 self.outage.failed(failure)
         else:
-            self._was_delivered(waiting)
+            self._on_delivered(waiting)
 
-    def _was_delivered(self, waiting: Waiting | None) -> None:
+    def _on_delivered(self, waiting: Waiting | None) -> None:
         self.delivered()
-        for each in self._window.mark_delivered(waiting, asyncio.get_running_loop().time()):
-            self._refuse(each)
+        for refused in self._window.mark_delivered(waiting, asyncio.get_running_loop().time()):
+            self._refuse(refused)
 
     def _refuse(self, waiting: Waiting) -> None:
         event, failure = waiting.event, waiting.failure
         assert failure is not None, "what is refused has failed"
         gap = (event.data["from"], event.data["to"]) if event.kind == GAP else None
-        # Tries while the receiver took nothing count as one.
-        missed = FailedDelivery(seq=event.seq, at=event.at, tries=int(waiting.is_retried), gap=gap)
-        self._note_try(missed, failure)
+        # All tries during an outage count as one.
+        retry = FailedDelivery(seq=event.seq, at=event.at, tries=int(waiting.is_retried), gap=gap)
+        self._count_failed_try(retry, failure)
 
-    async def _retry(self, missed: FailedDelivery) -> None:
+    async def _retry(self, retry: FailedDelivery) -> None:
         try:
-            event = gap_event(missed.seq, *missed.gap) if missed.gap else await self._event(missed)
+            event = gap_event(retry.seq, *retry.gap) if retry.gap else await self._load_event(retry)
             if event is not None:
                 await self._post(event)
-                self._taken.add(missed.seq)
-                self._was_delivered(None)
+                self._delivered.add(retry.seq)
+                self._on_delivered(None)
         except NotDelivered as failure:
-            self._retry_failed(missed, failure)
+            self._retry_failed(retry, failure)
         except Unavailable:
-            self._put_off(missed, 0.0)
+            self._postpone(retry, 0.0)
         finally:
-            self._retrying.discard(missed.seq)
+            self._retrying.discard(retry.seq)
 
-    async def _event(self, missed: FailedDelivery) -> Event | None:
-        event = await self.feed.one(missed.seq)
+    async def _load_event(self, retry: FailedDelivery) -> Event | None:
+        """Return a retry's event; if history has lost the event, make the retry a dead letter."""
+        event = await self.feed.one(retry.seq)
         if isinstance(event, Event):
             return event
         why = "history no longer has its event"
-        self._dead[missed.seq] = replace(missed, at=self.term.clock.now(), why=why)
+        self._dead[retry.seq] = replace(retry, at=self.term.clock.now(), why=why)
         return None
 
-    def _retry_failed(self, missed: FailedDelivery, failure: NotDelivered) -> None:
+    def _retry_failed(self, retry: FailedDelivery, failure: NotDelivered) -> None:
         if self.outage.last is None and may_be_message_fault(failure):
             self.outage.back_off(failure)
-            self._note_try(missed, failure)
+            self._count_failed_try(retry, failure)
         else:
             self.outage.failed(failure)
-            self._put_off(missed, failure.pause_s)
+            self._postpone(retry, failure.pause_s)
 
-    def _put_off(self, missed: FailedDelivery, pause_s: float) -> None:
-        """Try a message later, without counting a try that was not its fault."""
+    def _postpone(self, retry: FailedDelivery, pause_s: float) -> None:
+        """Reschedule a retry without counting the try, as the event did not cause the failure."""
         later = self.term.clock.now() + timedelta(seconds=max(pause_s, PAUSE_MAX_S))
-        self._refused[missed.seq] = replace(missed, at=later)
+        self._refused[retry.seq] = replace(retry, at=later)
 
-    def _note_try(self, missed: FailedDelivery, failure: NotDelivered) -> None:
+    def _count_failed_try(self, retry: FailedDelivery, failure: NotDelivered) -> None:
+        """Schedule the next try, or make the event a dead letter after the last try."""
         now, why = self.term.clock.now(), str(failure)[:WHY_CHARS_MAX]
-        tried = replace(missed, at=now, tries=missed.tries + 1, why=why, status=failure.status)
+        tried = replace(retry, at=now, tries=retry.tries + 1, why=why, status=failure.status)
         if tried.tries >= TRIES_MAX:
             self._dead[tried.seq] = tried
             return
@@ -216,7 +233,8 @@ class WebhookSender(HttpSender):
 
     async def _post(self, event: Event) -> None:
         view = event_view(event, epoch_of(self.term.state))
-        # A gap has the number of its last event, which a replay may bring after all.
+        # A gap shares its number with its last event, which a replay may still deliver. The suffix
+        # keeps the receiver from dropping that event as a duplicate.
         name = f"{view.id}.gap" if event.kind == GAP else view.id
         body = standard_body(view.kind, view.at, view)
-        await self.post(message_id(self.outside.cell, name), body)
+        await self.post(message_id(self.dependencies.cell, name), body)

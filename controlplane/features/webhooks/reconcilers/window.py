@@ -1,8 +1,13 @@
-"""Decides which of a webhook's events are sent next, and which of them its receiver refuses. Pure.
+"""Chooses the events that a webhook is sent next, and tells bad events from an outage. Pure.
 
-A failure alone does not say whether the receiver is down or dislikes the message. So the message
-keeps its place, and others are tried. Only one that fails while others are taken is *refused*: it
-leaves the window and is tried again by itself. After an outage, all follow in order.
+One failure does not show whether the receiver is down or rejects that event. So a failed event
+stays in the window while others are tried. An event that fails while others are delivered is
+*refused*: it leaves the window, and is retried on its own schedule. If all events fail, none is
+refused, and they are sent in order after the outage.
+
+An event overtakes an earlier event of the same object only if that earlier event has failed. An
+event leaves the window only when it is delivered or its retry is stored, so the webhook's position
+can always be just before the oldest entry.
 """
 
 from __future__ import annotations
@@ -16,17 +21,19 @@ from controlplane.features.alerts.notifications import PAUSES_S
 from controlplane.features.alerts.port import NotDelivered
 from shared.records.history_entries import Event
 
-# If so many different messages fail in a row, the receiver takes none.
+# When this many different events fail in a row, the receiver counts as down.
 RECENT_FAILURES_MAX = 8
-# Then only every fourth message that asks it is another than the first.
+# Probes then use the oldest event, except every fourth: otherwise a run of bad events would look
+# like an outage forever.
 OTHER_EVERY = 4
 
 
 class Waiting(Struct, eq=False):
-    """An event that the receiver lacks. ``failure`` is that of its last try, at ``failed_s``.
+    """An undelivered event. Its last try ended with ``failure``, at loop time ``failed_s``.
 
-    ``sent_at`` is how many messages were taken when that try began; ``is_retried``: another one was
-    taken after it had failed. ``is_refused``: it waits only for that to be recorded.
+    ``deliveries_before``: the window's count of deliveries when the last try began. ``is_retried``:
+    another event was delivered after this event had failed, so a further failure can refuse it.
+    ``is_refused``: the event stays only until its retry is stored.
     """
 
     event: Event
@@ -34,7 +41,7 @@ class Waiting(Struct, eq=False):
     tries: int = 0
     failure: NotDelivered | None = None
     failed_s: float = 0.0
-    sent_at: int = 0
+    deliveries_before: int = 0
     is_retried: bool = False
     is_refused: bool = False
 
@@ -46,13 +53,13 @@ def may_be_message_fault(failure: NotDelivered) -> bool:
 
 
 class Window:
-    """The events that were read and are not done with, oldest first."""
+    """The events that are read, but neither delivered nor stored for a retry; oldest first."""
 
     def __init__(self) -> None:
         self._waiting: dict[int, Waiting] = {}
-        # Those that have failed since a message was taken.
+        # The events that have failed since the last delivery.
         self._recent_failures: dict[int, Waiting] = {}
-        self._taken = 0
+        self._deliveries = 0
         self._failures_in_a_row = 0
         self._probes = 0
 
@@ -60,33 +67,34 @@ class Window:
         return len(self._waiting)
 
     def first(self) -> Event | None:
-        return next((each.event for each in self._waiting.values()), None)
+        return next((entry.event for entry in self._waiting.values()), None)
 
     def add(self, events: Iterable[Event]) -> None:
         self._waiting.update((event.seq, Waiting(event)) for event in events)
 
     def drop_refused(self, seq: int) -> None:
+        """Remove a refused event once its retry is stored."""
         if seq in self._waiting and self._waiting[seq].is_refused:
             del self._waiting[seq]
 
     def ready(self) -> Iterator[Waiting]:
-        """Yield what can be sent to a receiver that works: the first event of each object."""
+        """Yield each object's oldest event that is not refused, unless that event is in flight."""
         objects: set[str] = set()
-        for each in self._waiting.values():
-            if not each.is_refused and each.event.object not in objects:
-                objects.add(each.event.object)
-                if not each.is_sending:
-                    yield each
+        for entry in self._waiting.values():
+            if not entry.is_refused and entry.event.object not in objects:
+                objects.add(entry.event.object)
+                if not entry.is_sending:
+                    yield entry
 
     def counter_check(self, last: NotDelivered) -> Waiting | None:
-        """Return an event that can show at once that the receiver refuses only some."""
+        """Return another event to send right after a failure, to test if the receiver is up."""
         if not may_be_message_fault(last) or len(self._recent_failures) >= RECENT_FAILURES_MAX:
             return None
         other = self._least_tried()
         return other if other is not None and other.event.seq not in self._recent_failures else None
 
     def probe(self, last: NotDelivered) -> Waiting | None:
-        """Return the event by which to ask a receiver that takes nothing."""
+        """Return the event with which to test whether an outage has ended."""
         self._probes += 1
         wants_other = (
             len(self._recent_failures) < RECENT_FAILURES_MAX or self._probes % OTHER_EVERY == 0
@@ -96,51 +104,66 @@ class Window:
         return next(self.ready(), None)
 
     def sending(self, waiting: Waiting) -> None:
-        waiting.is_sending, waiting.sent_at = True, self._taken
+        waiting.is_sending, waiting.deliveries_before = True, self._deliveries
 
     def mark_delivered(self, waiting: Waiting | None, now_s: float) -> list[Waiting]:
-        """Note that a message was taken; return those that this shows to be refused."""
-        self._taken += 1
+        """Count a delivery, and return the recently failed events that are now refused.
+
+        ``waiting`` is None for a stored retry. A failed event is refused at once only if its single
+        try has just got an error status, outside an outage and without a request to pause. The
+        other failed events get another try.
+        """
+        self._deliveries += 1
         self._failures_in_a_row = 0
         if waiting is not None:
             del self._waiting[waiting.event.seq]
             self._recent_failures.pop(waiting.event.seq, None)
-        doubts, self._recent_failures = self._recent_failures.values(), {}
-        for each in doubts:
-            failure = each.failure
+        suspects, self._recent_failures = self._recent_failures.values(), {}
+        for entry in suspects:
+            failure = entry.failure
             if failure is not None and may_be_message_fault(failure):
-                is_fresh = each.tries == 1 and now_s - each.failed_s < PAUSES_S[0]
-                is_plain = (
-                    failure.status > 0 and not failure.pause_s and len(doubts) < RECENT_FAILURES_MAX
+                is_fresh = entry.tries == 1 and now_s - entry.failed_s < PAUSES_S[0]
+                is_rejection = (
+                    failure.status > 0
+                    and not failure.pause_s
+                    and len(suspects) < RECENT_FAILURES_MAX
                 )
-                each.is_refused = is_fresh and is_plain and not each.is_sending
-                each.is_retried = not each.is_refused
-        return [each for each in doubts if each.is_refused]
+                entry.is_refused = is_fresh and is_rejection and not entry.is_sending
+                entry.is_retried = not entry.is_refused
+        return [entry for entry in suspects if entry.is_refused]
 
     def failed(self, waiting: Waiting, failure: NotDelivered, now_s: float) -> bool:
-        """Note a failed try; return whether the message is refused."""
+        """Count a failed try; return whether the event is now refused."""
         waiting.is_sending, waiting.failure, waiting.failed_s = False, failure, now_s
         waiting.tries += 1
-        is_alone = failure.status > 0 and not failure.pause_s and self._taken > waiting.sent_at
+        others_delivered = (
+            failure.status > 0
+            and not failure.pause_s
+            and self._deliveries > waiting.deliveries_before
+        )
         self._failures_in_a_row += 1
-        # One message that was taken amid an outage says nothing of all that have failed in it.
-        is_again = waiting.is_retried and self._failures_in_a_row < RECENT_FAILURES_MAX
-        waiting.is_refused = may_be_message_fault(failure) and (is_again or is_alone)
+        # A single delivery during an outage must not get all the failed events refused.
+        failed_again = waiting.is_retried and self._failures_in_a_row < RECENT_FAILURES_MAX
+        waiting.is_refused = may_be_message_fault(failure) and (failed_again or others_delivered)
         if not waiting.is_refused:
             self._recent_failures[waiting.event.seq] = waiting
         return waiting.is_refused
 
     def _least_tried(self) -> Waiting | None:
-        """Return an event that overtakes none of its object but those that have just failed."""
-        seen, closed = set[str](), set[str]()
+        """Return the event that is the least likely to fail through its own fault.
+
+        Events without a recent failure come first, and among them those that overtake no event of
+        their object. Then the time of the last failure decides, oldest first.
+        """
+        seen, blocked = set[str](), set[str]()
         found: list[tuple[bool, bool, float, int]] = []
-        for seq, each in self._waiting.items():
-            name = each.event.object
-            if each.is_refused or name in closed:
+        for seq, entry in self._waiting.items():
+            name = entry.event.object
+            if entry.is_refused or name in blocked:
                 continue
-            is_doubted = seq in self._recent_failures
-            found.append((is_doubted, not is_doubted and name in seen, each.failed_s, seq))
+            has_failed = seq in self._recent_failures
+            found.append((has_failed, not has_failed and name in seen, entry.failed_s, seq))
             seen.add(name)
-            if not is_doubted:
-                closed.add(name)
+            if not has_failed:
+                blocked.add(name)
         return self._waiting[min(found)[-1]] if found else None

@@ -73,14 +73,14 @@ class DeliveryView(Struct, frozen=True, kw_only=True):
 
 def delivery_view(state: ClusterState, subscription: Subscription, now: datetime) -> DeliveryView:
     backlog = state.find(Backlog, subscription.id) or Backlog(id=subscription.id)
-    trouble, behind_since = backlog.trouble, _behind_since(state, subscription, now)
+    outage, behind_since = backlog.trouble, _behind_since(state, subscription, now)
     phase, since, why, status = DeliveryPhase.WORKING, None, None, 0
     unmatched = _unmatched_kinds(subscription)
     if unmatched and len(unmatched) == len(subscription.kinds):
         phase, why, unmatched = DeliveryPhase.NO_MATCH, "; ".join(unmatched), ()
-    elif trouble is not None:
-        phase = DeliveryPhase.GONE if trouble.is_gone else DeliveryPhase.DOWN
-        since, why, status = trouble.since, trouble.why, trouble.status
+    elif outage is not None:
+        phase = DeliveryPhase.GONE if outage.is_gone else DeliveryPhase.DOWN
+        since, why, status = outage.since, outage.why, outage.status
     elif backlog.refused >= REFUSED_MAX:
         last = next(each for each in reversed(backlog.retries) if each.tries)
         phase, since, status = DeliveryPhase.STOPPED, behind_since, last.status
@@ -97,7 +97,7 @@ def delivery_view(state: ClusterState, subscription: Subscription, now: datetime
         behind_since=behind_since,
         refused=backlog.refused,
         replays=len(backlog.retries) - backlog.refused,
-        quiet_until=None if trouble is None else trouble.quiet_until,
+        quiet_until=None if outage is None else outage.quiet_until,
         warnings=unmatched,
     )
 

@@ -234,8 +234,8 @@ async def rotate_webhook_secret(
     if faults:
         raise ValidationFailed(tuple(faults))
     known = secret_of(context.encryptor, webhook)
-    kept, until = _kept(webhook, known, rotation.keep, context.clock.now())
-    rotated = with_secret(context.encryptor, webhook, replace(known, key=key, earlier_key=kept))
+    retained, until = _retained_key(webhook, known, rotation.keep, context.clock.now())
+    rotated = with_secret(context.encryptor, webhook, replace(known, key=key, earlier_key=retained))
     await context.execute(
         RotateWebhookSecret(
             webhook_id=webhook.id,
@@ -261,7 +261,7 @@ def check_reads_events(context: Context, principal: Principal, tenant: str) -> N
         )
 
 
-def _kept(
+def _retained_key(
     webhook: Webhook, known: WebhookSecret, keep: KeptSecret | None, now: datetime
 ) -> tuple[bytes, datetime | None]:
     """Return the key that signs beside a new one, and until when."""

@@ -81,7 +81,7 @@ async def test_stored_image_is_found_by_the_next_process(files: ImageFiles) -> N
     before = contents(files)
     image = await taken(before)
     now = contents(files)
-    await now.look(lambda _: False)
+    await now.scan(lambda _: False)
     assert now.held == before.held == {IMAGE: image.segments_sha256}
     assert await now.read(IMAGE, 10, 20) == CONTENT[10:30]
     assert len(await now.digests(IMAGE)) == 3 * 32
@@ -117,7 +117,7 @@ async def test_refused_image_content_leaves_no_files(files: ImageFiles) -> None:
         held = contents(files, **settings)
         with pytest.raises(refusal):
             await taken(held, content)
-        assert (files.drafts(), files.ids(), held.begun()) == ([], [], ())
+        assert (files.drafts(), files.ids(), held.partial_ids()) == ([], [], ())
 
 
 async def test_image_content_has_one_writer_at_a_time(files: ImageFiles) -> None:
@@ -168,7 +168,7 @@ async def test_a_copy_goes_on_over_a_restart_and_past_who_lies(files: ImageFiles
     assert [replica for replica, _ in peers.reads] == ["r1", "r1", "r2", "r2", "r1"]
     peers.lying, peers.reads_left, peers.reads = set(), 100, []
     again = contents(files)
-    await again.look(lambda image_id: image_id == IMAGE)
+    await again.scan(lambda image_id: image_id == IMAGE)
     await again.copy(image, image.replicas, peers)
     assert peers.reads[0] == ("r1", SEGMENT)
     assert await again.read(IMAGE, 0, len(CONTENT)) == CONTENT
@@ -177,7 +177,7 @@ async def test_a_copy_goes_on_over_a_restart_and_past_who_lies(files: ImageFiles
 
 async def test_image_file_restored_by_hand_is_found_on_the_next_look(files: ImageFiles) -> None:
     held = contents(files)
-    await held.look(lambda _: False)
+    await held.scan(lambda _: False)
     image = await taken(contents(files))
     assert held.held == {}
     await held.poll_again(IMAGE)
@@ -194,12 +194,12 @@ async def test_a_copy_takes_the_place_of_an_upload_that_broke_off(files: ImageFi
             await taking.add(pieces(CONTENT + bytes(SEGMENT), breaks=True))
     await held.copy(image, image.replicas, Peers(source))
     assert await held.read(IMAGE, 0, 2 * len(CONTENT)) == CONTENT
-    assert held.begun() == ()
+    assert held.partial_ids() == ()
 
 
 async def test_a_draft_that_nobody_goes_on_with_is_deleted(files: ImageFiles) -> None:
     files.write_draft(IMAGE, 0, b"half")
-    await contents(files).look(lambda _: False)
+    await contents(files).scan(lambda _: False)
     assert files.drafts() == []
 
 

@@ -57,7 +57,7 @@ async def serving() -> AsyncIterator[Published]:
 
 @pytest.fixture(autouse=True)
 def _loopback_is_outside(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(download, "is_outside", lambda address: address == "127.0.0.1")
+    monkeypatch.setattr(download, "is_public", lambda address: address == "127.0.0.1")
     monkeypatch.setattr(http_connection, "READ_TIMEOUT_S", 0.2)
 
 

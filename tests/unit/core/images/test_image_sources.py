@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from controlplane.images.addresses import is_outside
+from controlplane.images.addresses import is_public
 from controlplane.images.settings import ImageSettings
 from controlplane.images.source_url import parse_source
 from shared.errors import SourceRefused
@@ -49,7 +49,7 @@ LAX = ImageSettings(allow_http=True)
     ],
 )
 def test_internal_address_is_no_allowed_source(address: str) -> None:
-    assert not is_outside(address)
+    assert not is_public(address)
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def test_internal_address_is_no_allowed_source(address: str) -> None:
     ["1.1.1.1", "100.128.0.1", "172.32.0.1", "2606:4700::1", "::ffff:8.8.8.8", "64:ff9b::8.8.8.8"],
 )
 def test_public_address_is_an_allowed_source(address: str) -> None:
-    assert is_outside(address)
+    assert is_public(address)
 
 
 @pytest.mark.parametrize(

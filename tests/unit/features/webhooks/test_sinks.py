@@ -157,7 +157,7 @@ async def test_any_reason_that_a_server_gives_can_be_recorded(world):
     outage = Outage(world.clock, ReceiverOutage(since=BORN, why=""))
     outage.failed(NotDelivered("it refuses: \ud800"))  # JSON can spell half a character
 
-    assert unpack(pack(outage.trouble()), ReceiverOutage).why == "it refuses: ?"
+    assert unpack(pack(outage.outage_record()), ReceiverOutage).why == "it refuses: ?"
 
 
 @pytest.mark.parametrize("at", ["0001-01-01T00:00+10:00", "9999-12-31T23:00-10:00"])
@@ -167,4 +167,6 @@ def test_a_time_in_a_stream_that_no_record_can_hold_is_no_position(at):
     headers = stream_headers("abcdef", sink, start, Position(2, datetime.fromisoformat(at)))
 
     with pytest.raises(NotDelivered, match="is not NovaCron's"):
-        position_in(StreamEnd(number=1, headers=headers, found=1, room=1000), "abcdef", sink)
+        position_in(
+            StreamEnd(number=1, headers=headers, found=1, body_bytes_max=1000), "abcdef", sink
+        )
