@@ -155,10 +155,10 @@ class ImageContents:
         finally:
             self._in_hand.discard(image_id)
 
-    async def _on_disk(self, function: Callable[[], T]) -> T:
+    async def _on_disk(self, work: Callable[[], T]) -> T:
         """Run ``work`` in a thread, and translate the disk's errors."""
         try:
-            return await self._offload(function)
+            return await self._offload(work)
         except OSError as error:
             if error.errno in (errno.ENOSPC, errno.EDQUOT):
                 raise DiskFull(

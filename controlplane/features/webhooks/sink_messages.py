@@ -70,7 +70,7 @@ def fitted(view: object, body_bytes_max: int) -> bytes:
 
 
 def batches(views: Sequence[object], body_bytes_max: int) -> Iterator[tuple[int, bytes]]:
-    """Yield JSON arrays of at most ``body_bytes_max`` bytes, each with the number of events so far."""
+    """Yield JSON arrays of at most ``body_bytes_max``, each with the number of events so far."""
     body_bytes_max = min(body_bytes_max, BATCH_BYTES_MAX)
     whole = to_json(views)
     if len(whole) <= body_bytes_max:
