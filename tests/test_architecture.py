@@ -132,7 +132,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.store.repair",
         "shared",
     ),
-    "controlplane/images": ("controlplane.http_client", "shared"),
+    "controlplane/images": ("controlplane.http_client", "controlplane.http_connection", "shared"),
     # Opens the passwords of power devices.
     "controlplane/power": ("controlplane.encryption", "shared"),
     "controlplane/sessions": (
@@ -242,6 +242,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.encryption",
         # Sends to webhooks.
         "controlplane.http_client",
+        "controlplane.http_connection",
         "controlplane.telemetry",
         "shared",
     ),

@@ -36,6 +36,7 @@ CLASSES: dict[str, str] = {
 METHODS: dict[str, str] = {
     "open": "decrypt",
     "seal": "encrypt",
+    "line": "connection",
 }
 
 # Today's name of a field, and the previous release's.

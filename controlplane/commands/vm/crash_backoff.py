@@ -15,6 +15,7 @@ from shared.model import (
     Vm,
     VmStatus,
 )
+from shared.runtime.retry import backoff_delay
 
 # The backoff is reset for a VM that ran this long before it crashed.
 STABLE_AFTER = timedelta(minutes=5)
@@ -59,8 +60,7 @@ def after_crash(transaction: Transaction, vm: Vm, fault: Problem | None) -> Vm:
 
 
 def _restart_delay(crashes: int) -> timedelta:
-    factor: int = 2 ** min(crashes - 1, 16)
-    return min(RESTART_CAP, RESTART_FIRST * factor)
+    return backoff_delay(crashes, RESTART_FIRST, RESTART_CAP)
 
 
 def crashed_at(status: VmStatus) -> datetime | None:

@@ -5,38 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from controlplane.features.alerts.port import DeliveryFailed
+from controlplane.features.alerts.port import NotDelivered
 
 # The hosts that a tenant's webhook may have; None for the cluster's own, which has those of alerts.
 Hosts = tuple[str, ...] | None
 
 
-class NotDelivered(DeliveryFailed):
-    """A receiver has not taken a message. ``status`` is that of its answer; 0 without one.
-
-    ``is_reached``: the message was sent, so it may itself be the cause. The text of a tenant's
-    webhook is for the tenant's users.
-    """
-
-    status = 0
-    is_reached = False
-
-    def __init__(
-        self,
-        why: str,
-        *,
-        status: int = 0,
-        is_reached: bool = False,
-        pause_s: float = 0.0,
-        is_gone: bool = False,
-    ) -> None:
-        super().__init__(why, pause_s=pause_s, is_gone=is_gone)
-        self.status = status
-        self.is_reached = is_reached or status > 0
-
-
 class WebhookConnection(Protocol):
-    """Connections to one URL that stay open; each message under way has one for itself."""
+    """Connections to one URL that stay open; each message in flight has one for itself."""
 
     async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
         """Return when the receiver has taken a message, signed with each key.
@@ -59,8 +35,8 @@ class WebhookTransport(Protocol):
         """Return why nothing may be sent to a URL, and what to change; empty if it may."""
         ...
 
-    def line(self, url: str, hosts: Hosts) -> WebhookConnection:
-        """Return a line, which connects when it is used, and checks the URL then."""
+    def connection(self, url: str, hosts: Hosts) -> WebhookConnection:
+        """Return a lazy connection: it checks the URL and connects at its first use."""
         ...
 
 
@@ -70,7 +46,7 @@ class NoWebhooks:
     def url_fault(self, url: str, hosts: Hosts) -> str:
         return ""
 
-    def line(self, url: str, hosts: Hosts) -> WebhookConnection:
+    def connection(self, url: str, hosts: Hosts) -> WebhookConnection:
         return self
 
     async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:

@@ -10,9 +10,10 @@ import msgspec
 
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.webhook import secret_text
 from controlplane.features.webhooks.commands.deliveries import NoteOutcomes
-from controlplane.features.webhooks.port import Hosts, NotDelivered, WebhookTransport
+from controlplane.features.webhooks.port import Hosts, WebhookTransport
 from controlplane.tokens import Token
 from shared.records.identity import Role, Tenant
 from shared.records.webhooks import Backlog, FailedDelivery, ReceiverOutage, Webhook
@@ -34,7 +35,7 @@ class Wire:
     def url_fault(self, url: str, hosts: Hosts) -> str:
         return "" if "example.com" in url else "its host is not allowed"
 
-    def line(self, url: str, hosts: Hosts) -> Wire:
+    def connection(self, url: str, hosts: Hosts) -> Wire:
         self.urls.append(url)
         return self
 

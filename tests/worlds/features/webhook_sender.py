@@ -8,7 +8,7 @@ import random
 from contextlib import asynccontextmanager
 from datetime import timedelta
 
-from controlplane.features.webhooks.port import NotDelivered
+from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.webhooks.reconcilers.dispatcher import SendEvents
 from controlplane.features.webhooks.reconcilers.sender import SenderDependencies
 from controlplane.features.webhooks.secrets import WebhookSecret, with_secret
@@ -73,7 +73,7 @@ class World(CoreWorld):
     async def segment(self, after, until):
         return ()
 
-    def line(self, url, hosts):
+    def connection(self, url, hosts):
         return self
 
     async def probe(self):
